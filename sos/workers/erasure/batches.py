@@ -1,4 +1,4 @@
-"""Decides which changes of blobs share their syncs and a log entry. Pure."""
+"""Decides which changes of blobs share their syncs and a log entry."""
 
 from __future__ import annotations
 

@@ -12,6 +12,7 @@ from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import RecordRebalance
+from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.workers.erasure.recoder import Recoder
 from sos.workers.repair.messages import Task
 from sos.workers.repair.orders import Orders
@@ -181,3 +182,22 @@ def test_substitutes_stop_once_the_member_rebuilds_its_own_share(monkeypatch):
         rebuild(cluster, [late])
         cluster.world.run_for(2.0)
         assert not substitutes
+
+
+@pytest.mark.long
+def test_added_member_takes_fragments_from_full_ones(monkeypatch):
+    update = BalanceScheduler.update
+
+    def with_full_members(scheduler, members, *arguments):
+        members = [replace(member, is_disk_low=member.node in full) for member in members]
+        return update(scheduler, members, *arguments)
+
+    with started(3) as cluster:
+        cluster.convert(Scheme(2, 1))
+        full = {machine.node_id for machine in cluster.machines.values()}
+        monkeypatch.setattr(BalanceScheduler, "update", with_full_members)
+        new = cluster.add("n4", "10.0.0.4")
+        new.start()
+        cluster.change({"action": "add", "name": "n4", "address": str(new.config.node.address)})
+        cluster.wait(lambda: cluster.layout() == cluster.targets() and cluster.is_settled())
+        assert sum(len(nodes & full) for nodes in cluster.layout()) < 3 * BLOBS
