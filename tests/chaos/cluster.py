@@ -52,6 +52,7 @@ from tests.support.unreached import Unreached
 CREDENTIALS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 READY_S: Final = 60.0
 _DISK_BYTES: Final = 512 << 20
+_SLOW_DISK_BYTES: Final = 1 << 30  # Checkpoints need 512 MiB above the reserve.
 _POLL_S: Final = 0.02
 _QUOTA_POLL_S: Final = 2.0  # Frequent status requests would use up a CPU quota.
 # The default ext4 mode, and the mode that preserves the least after a power loss.
@@ -223,7 +224,7 @@ class ChaosCluster:
         new_volume = self._slow_disks.enter_context(slow_volume_supply(self.directory / "images"))
         for target in targets:
             options = self.streams["disk"].choice(_MOUNT_OPTIONS)
-            volume = new_volume(target, size_bytes=_DISK_BYTES, options=options)
+            volume = new_volume(target, size_bytes=_SLOW_DISK_BYTES, options=options)
             volume.set_flush_s(self.flush_s)
             self.volumes[target.name] = volume
 
