@@ -61,6 +61,7 @@ SCENARIOS = {
     "erasure": "uploads until encoded, and GETs, on several drives and on several nodes",
     "slow_disks": "errors, latency and disk time on modelled hard disks (needs root)",
     "catalog_disk": "a modelled hard disk with and without the catalog on it (needs root)",
+    "large_store": "the cost of each walk of four drives with up to a million objects",
 }
 # The kinds of store that each scenario can compare.
 _STORE_KINDS = {
@@ -74,12 +75,18 @@ _STORE_KINDS = {
     "website": ("sos", "sos-single-process", "commit", "garage"),
     "erasure": ("sos", "sos-no-tls", "commit", "minio"),
     "slow_disks": ("sos", "sos-no-tls", "commit", "minio"),
+    "large_store": ("sos", "commit"),
 }
 _LAYOUTS = {
+    "large_store": ("100k", "1m", "photos", "hard-disks"),
     "erasure": ("4-drives", "6-drives", "3-nodes", "6-nodes"),
     "slow_disks": ("4-drives", "1-node", "3-nodes"),
 }
 _LOADS = {
+    "large_store": (
+        *("start", "election", "crash", "scrub", "lifecycle", "verify", "backup", "restore"),
+        *("expiry", "deletion", "rebalance", "rebuild"),
+    ),
     "erasure": ("put", "put-1mib", "put-sse", "multipart", "get", "degraded"),
     "slow_disks": (
         *("flush-30ms", "flush-150ms", "flush-600ms", "flush-1200ms", "pause", "dd", "overload"),
@@ -103,7 +110,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--rounds", "--runs", type=_count, default=3, help="rounds of each scenario (default 3)")
     add("--scale", type=_positive, default=1.0, help="share of the full counts (not for stores)")
     add("--dir", type=Path, help="where the nodes keep their data (default: a temporary directory)")
-    add("--filled-dir", type=Path, help="keep the filled nodes of growth there, and reuse them")
+    add("--filled-dir", type=Path, help="keep and reuse the fills of growth and large_store there")
     add("--json", type=Path, metavar="FILE", help="write all results there")
     add(
         "--stores",
@@ -113,8 +120,8 @@ def parse_arguments() -> argparse.Namespace:
         metavar="STORE",
         help=f"what the scenarios {', '.join(_STORE_KINDS)} compare: {_STORE_CHOICES}",
     )
-    add("--seconds", type=_positive, help="duration of a turn of stores (3) or slow_disks (20)")
-    add = parser.add_argument_group("the erasure and slow_disks scenarios").add_argument
+    add("--seconds", type=_positive, help="duration of a turn of stores (3), or of a load (20)")
+    add = parser.add_argument_group("erasure, large_store and slow_disks").add_argument
     for flag, choices in (("--layouts", _LAYOUTS), ("--loads", _LOADS)):
         text = "; ".join(f"{name}: {', '.join(values)}" for name, values in choices.items())
         add(flag, nargs="+", default=[], metavar="NAME", help=text)
@@ -168,7 +175,7 @@ def _check_layouts_and_loads(
 ) -> None:
     scenarios = [name for name in arguments.only if name in _LOADS]
     if not scenarios and (arguments.layouts or arguments.loads):
-        parser.error("--layouts and --loads need the erasure scenario or slow_disks")
+        parser.error("--layouts and --loads need the erasure scenario, large_store or slow_disks")
     for scenario in scenarios:
         for flag, choices in (("layouts", _LAYOUTS[scenario]), ("loads", _LOADS[scenario])):
             if set(getattr(arguments, flag)) - set(choices):

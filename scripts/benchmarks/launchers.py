@@ -80,7 +80,7 @@ async def start_sos(store: LocalStore, kind: str) -> None:
     seeds = ",".join(f"n{n}={address}" for n, address in enumerate(addresses))
     variables = {
         "PYTHONPATH": str(tree),
-        "SOS_CLUSTER_KEY": secrets.token_hex(32),
+        "SOS_CLUSTER_KEY": store.cluster_key,
         "SOS_ROOT_ACCESS_KEY": store.keys.access_key,
         "SOS_ROOT_SECRET_KEY": store.keys.secret_key,
     }

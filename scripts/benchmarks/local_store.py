@@ -67,7 +67,7 @@ class LocalStore:
     """
 
     def __init__(self, name: str, directory: Path, ports: Iterator[int], layout: Layout) -> None:
-        directory.mkdir()
+        directory.mkdir(parents=True, exist_ok=True)
         self.name = name
         self.directory = directory
         self.layout = layout
@@ -80,6 +80,7 @@ class LocalStore:
         self.keys = Credentials(  # Garage requires this form.
             access_key=f"GK{secrets.token_hex(12)}", secret_key=secrets.token_hex(32)
         )
+        self.cluster_key = secrets.token_hex(32)
         self._ports = ports
         self.s3_ports = self.take_ports()
         self.website_ports = self.take_ports() if layout.has_website else []
@@ -171,7 +172,7 @@ class LocalStore:
                 continue
             self._restarts += 1
             if self._restarts > _RESTARTS_MAX:
-                log = self._log_path(number).read_text(errors="replace").strip()[-400:]
+                log = self.log_path(number).read_text(errors="replace").strip()[-400:]
                 raise StartFailed(f"node {number + 1} exited with code {process.returncode}: {log}")
             self._processes[number] = self._spawn(number)
 
@@ -208,7 +209,7 @@ class LocalStore:
 
     def _spawn(self, number: int) -> subprocess.Popen[bytes]:
         command, environment = self._commands[number]
-        with self._log_path(number).open("ab") as log:
+        with self.log_path(number).open("ab") as log:
             return subprocess.Popen(
                 [*self.prefixes.get(number, ()), *command],
                 cwd=self.directory,
@@ -220,7 +221,7 @@ class LocalStore:
                 preexec_fn=partial(die_with_parent, os.getpid()),
             )
 
-    def _log_path(self, number: int) -> Path:
+    def log_path(self, number: int) -> Path:
         return self.directory / f"node{number}.log"
 
     def _environment(self, variables: Mapping[str, str]) -> dict[str, str]:

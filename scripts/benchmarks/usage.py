@@ -17,6 +17,10 @@ def process_tree(pid: int) -> list[int]:
     return [pid, *(each for child in child_pids(pid) for each in process_tree(child))]
 
 
+def named(pids: Iterable[int], name: str) -> list[int]:
+    return [pid for pid in pids if _proc_lines(pid, "comm") == [name]]
+
+
 def cpu_s(pids: Iterable[int]) -> float:
     """Return the CPU seconds of all threads, including those that have ended."""
     total_s = 0.0
@@ -35,8 +39,12 @@ def reaped_cpu_s(pids: Iterable[int]) -> float:
 
 def written_bytes(pids: Iterable[int]) -> int:
     """Return the bytes that the processes have sent to storage, or left in the page cache."""
-    lines = (line for pid in pids for line in _proc_lines(pid, "io"))
-    return sum(int(line.split()[1]) for line in lines if line.startswith("write_bytes:"))
+    return _sum(pids, "io", "write_bytes:")
+
+
+def read_bytes(pids: Iterable[int]) -> int:
+    """Return the bytes that the processes and their ended children have fetched from storage."""
+    return _sum(pids, "io", "read_bytes:")
 
 
 def wake_ups(pids: Iterable[int]) -> Counter[str]:
@@ -66,17 +74,17 @@ def memory_mib(pids: Iterable[int]) -> float:
 
 def anonymous_mib(pids: Iterable[int]) -> float:
     """Return the resident memory that no file backs. A shared page counts for each process."""
-    return _sum_mib(pids, "status", "RssAnon:")
+    return _sum(pids, "status", "RssAnon:") / 1024
 
 
 def proportional_anonymous_mib(pids: Iterable[int]) -> float:
     """Return the resident memory that no file backs. A shared page counts once."""
-    return _sum_mib(pids, "smaps_rollup", "Pss_Anon:")
+    return _sum(pids, "smaps_rollup", "Pss_Anon:") / 1024
 
 
-def _sum_mib(pids: Iterable[int], file: str, label: str) -> float:
+def _sum(pids: Iterable[int], file: str, label: str) -> int:
     lines = (line for pid in pids for line in _proc_lines(pid, file))
-    return sum(int(line.split()[1]) for line in lines if line.startswith(label)) / 1024
+    return sum(int(line.split()[1]) for line in lines if line.startswith(label))
 
 
 def _proc_lines(pid: int, file: str) -> list[str]:
