@@ -59,9 +59,10 @@ class CostMeter:
             f"{unit}s": count,
             f"CPU µs per {unit}": 1e6 * spent.cpu_s / count,
             f"bytes read per {unit}": spent.read_bytes / count,
-            f"log entries per 1,000 {unit}s": 1000 * spent.log_index / count,
             "peak anonymous MiB": self._peak_mib,
         }
+        if self._store.local.pids():  # The log of a restore's private store is not visible.
+            values[f"log entries per 1,000 {unit}s"] = 1000 * spent.log_index / count
         if self._volumes:
             values[f"disk reads per 1,000 {unit}s"] = 1000 * spent.disk_reads / count
             values[f"disk time, µs per {unit}"] = 1e6 * spent.disk_busy_s / count
