@@ -77,6 +77,7 @@ class Inventory:
         self._routine: asyncio.Task[None] | None = None
         self._unfinished: _Pass | None = None  # The routine pass to continue.
         self._has_saved_position = False
+        self._is_incomplete = False  # The last pass could not check some files.
         self._requested_count = 0
         self._started_at = clock.monotonic()
         self._last_began_at: float | None = None
@@ -87,7 +88,7 @@ class Inventory:
         self._listeners.append(listener)
 
     def on_incomplete(self, listener: Callable[[], None]) -> None:
-        """Call ``listener`` after each routine pass that could not check some files."""
+        """Call ``listener`` when a pass could not check some files."""
         self._incomplete_listeners.append(listener)
 
     async def run_now(self, counts: Counts) -> CompletedPass:
@@ -102,6 +103,11 @@ class Inventory:
         self._requested_count += 1
         try:
             return await self._run(self._new_pass(is_routine=False), counts)
+        except Incomplete:
+            # The leader retries within seconds, and each report interrupts this member's repair.
+            if not self._is_incomplete:
+                self._report_incomplete()
+            raise
         finally:
             self._requested_count -= 1
 
@@ -122,14 +128,18 @@ class Inventory:
                         raise outcome
             except Incomplete as error:
                 log.error("upkeep.failed", why=str(error))
-                for listener in self._incomplete_listeners:
-                    listener()
+                self._report_incomplete()
                 self._unfinished = None
                 self._retry_at = self._clock.monotonic() + min(period_s, 6 * collector.sweep_s)
             except (Unavailable, OutcomeUnknown, DiskFull, OSError) as error:
                 log.warning("upkeep.paused", why=str(error))
                 pause_s = min(_RETRY_S, period_s, collector.sweep_s)
                 self._retry_at = self._clock.monotonic() + pause_s
+
+    def _report_incomplete(self) -> None:
+        self._is_incomplete = True
+        for listener in self._incomplete_listeners:
+            listener()
 
     def _is_due(self, collector: GarbageCollector, period_s: float) -> bool:
         now = self._clock.monotonic()
@@ -191,7 +201,10 @@ class Inventory:
 
     async def _complete(self, current: _Pass, counts: Counts) -> CompletedPass:
         self._unfinished = None
-        self._last_began_at = max(current.began_at, self._last_began_at or self._started_at)
+        self._is_incomplete = False
+        # A pass from before the start has not seen every file since, so the first one stays due.
+        if current.began_at >= self._started_at:
+            self._last_began_at = max(current.began_at, self._last_began_at or self._started_at)
         if self._has_saved_position:
             self._has_saved_position = False
             await asyncio.to_thread(save_position, self._position_path, None)

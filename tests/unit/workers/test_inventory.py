@@ -17,6 +17,7 @@ from sos.catalog.schema.model import BlobId
 from sos.host.disk import SystemDisk
 from sos.workers import gc
 from sos.workers.inventory import listing, passes, walk
+from sos.workers.inventory.position import Position, save_position
 from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.repair.messages import Counts
 from tests.support.clock import ManualClock
@@ -230,6 +231,40 @@ def test_interrupted_pass_resumes_and_keeps_its_start_time(bed, restarts):
     began = (bed.clock.wall_ms(), -inf if restarts else bed.clock.monotonic())
     asyncio.run(scenario())
     assert (bed.verified, bed.completed) == ([*map(blob, range(21))], [began])
+
+
+def test_resumed_pass_does_not_replace_the_full_pass_after_a_start(bed):
+    """A file before the saved position vanished while the node was stopped."""
+    bed.catalog.add(blob(1), blob(2))
+    bed.write(blob(2))
+    save_position(bed.directory / "inventory", Position(node=NODES[0], began_ms=1, after=blob(1)))
+
+    async def scenario():
+        async with bed.routine():
+            await bed.wait(0)
+            await bed.wait(300)
+
+    asyncio.run(scenario())
+    assert bed.verified == [blob(1)]
+
+
+def test_requested_passes_report_an_unreadable_directory_once(bed):
+    """The report ends the member's kept comparison, but also interrupts its repair."""
+    reports = []
+    bed.inventory.on_incomplete(lambda: reports.append("incomplete"))
+    bed.catalog.add(blob(1))
+
+    async def scenario():
+        for fault_count in (1, 2):
+            bed.disk.unreadable = bed.path(blob(1)).parent
+            for _ in range(2):
+                with pytest.raises(Unavailable):
+                    await bed.inventory.run_now(Counts())
+            assert len(reports) == fault_count
+            bed.disk.unreadable = None
+            await bed.inventory.run_now(Counts())
+
+    asyncio.run(scenario())
 
 
 def test_requested_pass_replaces_a_routine_pass_that_waits_for_the_budget(bed):
