@@ -66,7 +66,9 @@ class Resync:
             counts = await self._repair(job, self._rounds(job, order, planner), report)
         elif planner.redundancy.is_full_replication:
             # The member is in sync only with every blob, so the figures are those of the repair.
-            lacking = await self._orders.send(job.node, comparison, lambda _: report(Counts()))
+            lacking = await self._orders.send(
+                job.node, comparison, lambda latest: report(Counts(examined=latest.examined))
+            )
             await self._access.read(lambda _: None)
             counts = await self._repair(job, self._rounds(job, order, planner, lacking), report)
         else:

@@ -267,6 +267,15 @@ def test_full_comparison_finds_replicas_not_listed_as_missing(bed, leader):
     assert not bed.missing()
 
 
+@pytest.mark.parametrize("bed", ["all"], indirect=True)
+def test_comparison_shows_its_progress_under_full_replication(bed):
+    """A restore or a conversion gives up on a store that shows no progress."""
+    bed.add(*range(1, 30), holders=(N1, N2, N3))
+    bed.disk.here = set(map(blob, range(1, 30)))
+    bed.run()
+    assert any(step.examined for step in bed.progress)
+
+
 def test_writes_do_not_keep_a_job_running(bed):
     bed.add(1)
     bed.disk.on_pull = lambda name: bed.add(int.from_bytes(name) + 1)
@@ -333,7 +342,7 @@ def test_totals_are_known_from_the_start(bed, compares):
 
     counts = bed.run(compares=compares)
 
-    totals = {(step.blobs_total, step.bytes_total) for step in bed.progress if step.examined}
+    totals = {(step.blobs_total, step.bytes_total) for step in bed.progress if step.blobs_total}
     assert totals == {(counts.blobs_done, counts.bytes_done)} == {(202, 800 * MIB + 200 * SIZE)}
 
 
