@@ -57,7 +57,6 @@ from sos.catalog.schema.commands import (
     SetBucketQuota,
     SetDefaultEncryption,
     SetKeyLimits,
-    SetLifecycleProgress,
     SetVersioning,
     UploadPart,
     WholeContent,
@@ -75,7 +74,6 @@ from sos.catalog.schema.feed.webhooks import (
     RemoveWebhook,
     WebhookRecord,
 )
-from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -569,9 +567,6 @@ EIGHTH_COMMANDS: dict[str, Command] = {
     ),
     "pause_lifecycle": PauseLifecycle(
         bucket=None, pause=LifecyclePause(reason=PauseReason.RESTORE, since_ms=5)
-    ),
-    "set_lifecycle_progress": SetLifecycleProgress(
-        bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
     ),
     "resume_lifecycle": ResumeLifecycle(bucket="bucket", if_reason=PauseReason.IMPORT),
     "set_default_encryption": SetDefaultEncryption(is_enabled=True),

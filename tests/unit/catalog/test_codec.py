@@ -35,8 +35,10 @@ from sos.catalog.schema.commands import (
     RaiseLevel,
     RenewHold,
     ReportHolders,
+    SetLifecycleProgress,
 )
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
+from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.website import Pin, Redirect, RoutingRule, SetWebsite, Website, pack_website
@@ -97,6 +99,9 @@ ALL_COMMANDS |= {
     "raise_level_17": RaiseLevel(level=17),
     "raise_level_18": RaiseLevel(level=18),
     "raise_level_19": RaiseLevel(level=19),
+    "set_lifecycle_progress": SetLifecycleProgress(
+        bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
+    ),
     "narrow_hold": RenewHold(hold=b"h" * 16, snapshot_index=7),
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
