@@ -13,8 +13,9 @@ def health_of(status: ClusterStatus) -> Health:
     """Whether the node serves requests, and if so, whether anything needs attention."""
     if not status.ready:
         return "unavailable"
-    # A new member is not in sync until its inventory is compared. That is moot without peers.
-    is_behind = len(status.members) > 1 and not all(row.in_sync for row in status.members)
+    # A member is not in sync until its inventory is compared. That is moot without peers and blobs.
+    needs_comparison = len(status.members) > 1 or status.blobs > 0
+    is_behind = needs_comparison and not all(row.in_sync for row in status.members)
     problems = (
         is_behind,
         _may_lack_replicas(status),
@@ -38,6 +39,6 @@ def _may_lack_replicas(status: ClusterStatus) -> bool:
         return False
     if replication.is_placed:
         is_unknown = replication.under_replicated_blobs is None
-    else:  # A single node does not wait for its comparison.
+    else:
         is_unknown = status.blobs_at_risk is None and len(status.members) > 1
     return is_unknown or replication.needs_repair

@@ -25,3 +25,10 @@ def test_health(row, cluster, expected):
     members = [GOOD, replace(GOOD, **row)]
     status = ClusterStatus(cluster_id="00", node="n1@0", ready=True, members=members)
     assert health_of(replace(status, **cluster)) == expected
+
+
+@pytest.mark.parametrize(("blobs", "expected"), [(0, "healthy"), (1, "degraded")])
+def test_single_node_with_blobs_waits_for_its_comparison(blobs, expected):
+    members = [replace(GOOD, in_sync=False)]
+    status = ClusterStatus(cluster_id="00", node="n1@0", ready=True, members=members, blobs=blobs)
+    assert health_of(status) == expected
