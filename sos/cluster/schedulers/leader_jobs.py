@@ -40,20 +40,25 @@ class LeaderJobScheduler:
         self._clock = clock
         self._pause_s = pause_s
         self._due_at_s = 0.0
+        self._is_cancelled = False
 
     def update(self, view: View, majority_time_ms: int | None) -> None:
         """Start the job if it is due. The leader calls this twice a second."""
         if self._slot.is_running or self._clock.monotonic() < self._due_at_s:
             return
         if (job := self._declared.next_job(view, majority_time_ms)) is not None:
+            self._is_cancelled = False
             self._slot.start(job, self._ended)
 
     def reset(self) -> None:
         """Cancel the job, because this node has gained or lost leadership."""
+        self._is_cancelled = True
         self._slot.cancel()
         self._due_at_s = 0.0
 
     def _ended(self, outcome: object) -> None:
+        if self._is_cancelled:
+            return
         pause_s = self._pause_s
         if isinstance(outcome, JobFailed):
             log.info(self._declared.failure_event, why=str(outcome))

@@ -58,3 +58,18 @@ def test_one_lifecycle_scan_runs_at_a_time() -> None:
     assert len(started) == 3
     expiry.reset()
     assert gateway.cancelled == [ExpireDue(5)]
+
+
+@pytest.mark.parametrize("end", [JobGateway.fail, JobGateway.finish])
+def test_scan_that_an_election_cancelled_is_repeated_at_once(end) -> None:
+    gateway = JobGateway()
+    expiry = LeaderJobScheduler(LIFECYCLE_JOB, gateway.jobs, ManualClock(), pause_s=3600)
+    expiry.update(None, 5)
+    expiry.reset()
+    end(gateway)
+
+    expiry.update(None, 6)
+    assert gateway.started == [ExpireDue(5), ExpireDue(6)]
+    end(gateway)
+    expiry.update(None, 7)
+    assert len(gateway.started) == 2
