@@ -54,6 +54,9 @@ _BARRIER_RETRY_S: Final = 0.25
 WATCH_INTERVAL_S: Final = 5.0  # How often the paced job checks on repairs and reports its figures.
 _REPORT_S: Final = 0.5
 _NAMES_S: Final = 60.0
+# With more lost blobs, as during a restore, a check covers only some, and names are found rarely.
+_FEW_LOST_BLOBS: Final = 2000
+_NAMES_PAUSE_FACTOR: Final = 20
 _RETRY_S: Final = 60.0
 _DURATION_MARGIN: Final = 1.25  # The next pass may meet more data and busier disks.
 
@@ -223,19 +226,23 @@ class Scrub:
 
         A blob that no member holds is missing on every member, so the local list shows it.
         """
+        lost_blobs = self._repairer.lost_blobs
         named_at = self._clock.monotonic()
+        naming_s = 0.0
         while True:
             try:
                 await self._repairer.scan_missing()
                 if self._progress.manual is None:
-                    await self._repairer.refresh()
+                    await self._repairer.check_unrepaired()
+                    await self._repairer.check_lost(unchanged_max=_FEW_LOST_BLOBS)
                 # Finding names scans every key, so it does not run for each page.
-                if (
-                    self._repairer.has_scanned_missing
-                    or self._clock.monotonic() - named_at >= _NAMES_S
-                ):
-                    await self._repairer.lost_blobs.find_names()
+                pause_s = 0.0 if self._repairer.has_scanned_missing else _NAMES_S
+                if len(lost_blobs) > _FEW_LOST_BLOBS:
+                    pause_s = max(pause_s, _NAMES_PAUSE_FACTOR * naming_s)
+                if (began_at := self._clock.monotonic()) - named_at >= pause_s:
+                    await lost_blobs.find_names()
                     named_at = self._clock.monotonic()
+                    naming_s = named_at - began_at
                 report(self.values())
             except (Unavailable, DiskFull) as error:
                 log.info("scrub.unseen", why=str(error))

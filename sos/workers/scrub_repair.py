@@ -84,6 +84,7 @@ class ScrubRepairer:
         self.unrepaired: dict[BlobId, _BadFile] = {}
         self.lost_blobs = LostBlobs(access, members, version_id)
         self._scanned = _ScanPosition()
+        self._next_lost = 0  # The position in ``lost_blobs`` at which ``check_lost`` continues.
 
     @property
     def has_scanned_missing(self) -> bool:
@@ -160,16 +161,33 @@ class ScrubRepairer:
 
     async def refresh(self) -> None:
         """Update the state of each unrepaired replica and each lost blob."""
-        policy = self._access.peek(placement_policy)
-        for number, blob in enumerate({*self.unrepaired, *self.lost_blobs.blobs}, start=1):
+        await self.check_unrepaired()
+        await self.check_lost(unchanged_max=len(self.lost_blobs))
+
+    async def check_lost(self, *, unchanged_max: int) -> None:
+        """Check the lost blobs in turns, until ``unchanged_max`` of them are still lost."""
+        blobs = self.lost_blobs.blobs
+        start = self._next_lost if self._next_lost < len(blobs) else 0
+        unchanged_count = 0
+        for number, blob in enumerate(blobs[start:] + blobs[:start], start=1):
+            if unchanged_count == unchanged_max:
+                break
             if number % PAGE_ROWS == 0:
                 await asyncio.sleep(0)  # Yield to client requests.
-            bad = self.unrepaired.get(blob)
-            whole_id = blob if bad is None else bad.whole
-            record, whole = self._record(blob), self._record(whole_id)
-            self.lost_blobs.note(whole_id, whole)
-            if bad is None:
+            self.lost_blobs.note(blob, self._record(blob))
+            unchanged_count += blob in self.lost_blobs
+        self._next_lost = start + unchanged_count
+
+    async def check_unrepaired(self) -> None:
+        """Update the state of each unrepaired replica."""
+        policy = self._access.peek(placement_policy)
+        for number, blob in enumerate(list(self.unrepaired), start=1):
+            if number % PAGE_ROWS == 0:
+                await asyncio.sleep(0)  # Yield to client requests.
+            if (bad := self.unrepaired.get(blob)) is None:
                 continue
+            record, whole = self._record(blob), self._record(bad.whole)
+            self.lost_blobs.note(bad.whole, whole)
             if whole is None:
                 del self.unrepaired[blob]
             elif record is None:

@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import patch
 
 import pytest
 
@@ -759,3 +760,61 @@ def test_duration_of_a_paced_pass_counts_across_restarts(bed: Bed) -> None:
         return saved.paced_s
 
     assert asyncio.run(finish_pass()) // 3600 == 24
+
+
+class Watch:
+    """Runs the background job on 40 lost blobs, of which a check may find 4 unchanged."""
+
+    def __init__(self, bed, monkeypatch):
+        monkeypatch.setattr("sos.workers.scrub.WATCH_INTERVAL_S", 0.0)
+        monkeypatch.setattr("sos.workers.scrub._FEW_LOST_BLOBS", 4)
+        monkeypatch.setattr("sos.workers.scrub_repair.PAGE_ROWS", 2)
+        bed.catalog.add(*map(blob, range(1, 41)), holders=())
+        self.clock = ManualClock()
+        self._scrub = bed.make(start_s=1000.0, clock=self.clock)
+
+    def run(self, checks, after_check=lambda: None):
+        """Return the last count of damaged blobs."""
+        counts = []
+
+        async def work():
+            ended = asyncio.Event()
+
+            def report(figures):
+                counts.append(figures["damaged_blobs"])
+                after_check()
+                if len(counts) == checks:
+                    ended.set()
+                    raise asyncio.CancelledError
+
+            task = asyncio.create_task(self._scrub.run_rate_limited(report))
+            await asyncio.wait_for(ended.wait(), 60)
+            task.cancel()
+
+        asyncio.run(work())
+        return counts[-1]
+
+
+def test_many_lost_blobs_are_checked_in_turns(bed: Bed, monkeypatch) -> None:
+    """All blobs are lost when `sos restore --missing` begins, which needs the gateway's time."""
+    watch = Watch(bed, monkeypatch)
+    assert watch.run(1) == 40
+
+    with patch.object(View, "blob_file", autospec=True, side_effect=View.blob_file) as lookup:
+        assert watch.run(1) == 40
+    assert lookup.call_count < 20
+
+    bed.catalog.set_holders(blob(30), holders=(N1,))
+    assert watch.run(10) == 39
+    for number in range(1, 41):
+        bed.catalog.set_holders(blob(number), holders=(N1,))
+    assert watch.run(1) == 0
+
+
+def test_names_of_many_lost_blobs_take_a_small_share_of_the_time(bed: Bed, monkeypatch) -> None:
+    watch = Watch(bed, monkeypatch)
+
+    with patch.object(LostBlobs, "find_names", side_effect=lambda: watch.clock.advance(60)) as scan:
+        watch.run(30, lambda: watch.clock.advance(60))
+
+    assert scan.call_count == 2
