@@ -171,10 +171,14 @@ class Puller:
         named = {record.blob for record, _ in wanted}
         yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
         nowhere = await self._unrecoverable(wanted) if download else frozenset()
+        # Every retry of lost blobs would otherwise write them all to the log again.
+        unrecorded = self._access.peek(partial(_not_known_missing, self._self_id, sorted(nowhere)))
+        if recorded := sorted(nowhere.difference(unrecorded)):
+            yield Outcomes([Pulled(blob, is_here=False) for blob in recorded])
         pulling = _PullState(
             iter(self._groups([w for w in wanted if w.record.blob not in nowhere]))
         )
-        pulling.add(*(Pulled(blob, is_here=False) for blob in sorted(nowhere)))
+        pulling.add(*(Pulled(blob, is_here=False) for blob in unrecorded))
         work = self._work if download else self._verify_all
         workers = [asyncio.create_task(work(pulling)) for _ in range(RESYNC_PARALLEL)]
         try:

@@ -466,3 +466,14 @@ def test_blobs_without_a_holder_are_tried_only_on_request(bed):
     assert bed.missing() == {1, 2}
     bed.run(compares=False, retries_lost=True)
     assert not bed.missing()
+
+
+def test_retry_of_blobs_without_any_file_adds_nothing_to_the_log(bed):
+    """A late report of such a loss would also undo the report of a restored replica."""
+    numbers = range(1, 2 * RESYNC_PARALLEL)
+    bed.add(*numbers, holders=())
+
+    with patch.object(FakeBundles, "nowhere", return_value=frozenset(map(blob, numbers))):
+        assert bed.run(compares=False, retries_lost=True).failed == len(numbers)
+
+    assert bed.reports == []
