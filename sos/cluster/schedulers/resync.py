@@ -294,7 +294,9 @@ class ResyncScheduler:
         jobs: Jobs,
         send_result: Callable[[NodeId, Compared], None],
         compare_period_s: float = COMPARE_PERIOD_S,
+        is_restoring: bool = False,
     ) -> None:
+        self._is_restoring = is_restoring
         self._compare_period_s = compare_period_s
         self._clock = clock
         self._jobs = jobs
@@ -346,7 +348,8 @@ class ResyncScheduler:
             self._invalidate(member, state)
             self._adopt_comparison(member, state, now)
             state.record_missing(member, now, commit_index)
-            state.record_lost(member)
+            if not self._is_restoring:  # Only the backup can supply the blobs that have no holder.
+                state.record_lost(member)
             state.is_explained = member.is_disk_low or is_one_away
             if state.missing_since is None and not member.backlog.is_due:
                 state.repairs.clear_failures()  # No further job may run that would reset them.

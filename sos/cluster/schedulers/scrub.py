@@ -45,12 +45,14 @@ class ScrubScheduler:
         broadcast: Callable[[bytes], object],
         clock: Clock,
         ids: IdSource,
+        is_restoring: bool = False,
     ) -> None:
         """``broadcast`` sends to every connected peer."""
         self._node = node
         self._broadcast = broadcast
         self._clock = clock
         self._ids = ids
+        self._is_restoring = is_restoring
         self._background: JobSlot[ScrubFigures, None] = JobSlot(jobs)
         self._manual: JobSlot[ScrubFigures, ScrubFigures] = JobSlot(jobs)
         self._is_pending = False  # No job has started for the newest request yet.
@@ -66,7 +68,8 @@ class ScrubScheduler:
 
     def update(self) -> None:
         """Start the jobs that are due, and broadcast this node's state."""
-        self._background.start(ScrubForever(), lambda _: None, self._take_figures)
+        if not self._is_restoring:  # The job would log each blob that is still to come as damaged.
+            self._background.start(ScrubForever(), lambda _: None, self._take_figures)
         if self._is_pending and self._manual.start(ScrubNow(), self._ended, self._take_figures):
             self._is_pending, self._error = False, None
             log.info("core.scrub.started", request=self._requests[-1])

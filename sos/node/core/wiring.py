@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -72,6 +73,7 @@ from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.ticker import Ticker
 from sos.cluster.trace_relay import TraceRelay
 from sos.config.disk_sizes import disk_sizes
+from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, compared_settings
 from sos.host.disk_usage import DiskUsage
@@ -264,11 +266,13 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
         elif consensus.peers.supports(member, LEVEL_LARGE_STORES):
             consensus.raft.send_app(member, result.encode())
 
+    is_restoring = INSIDE_RESTORE in os.environ
     resync_scheduler = ResyncScheduler(
         clock=clock,
         jobs=jobs,
         send_result=send_result,
         compare_period_s=given.config.test.compare_period_s,
+        is_restoring=is_restoring,
     )
     return Replication(
         inventory=inventory,
@@ -290,6 +294,7 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
             broadcast=partial(_broadcast, consensus.raft, consensus.transport),
             clock=clock,
             ids=given.ids,
+            is_restoring=is_restoring,
         ),
         under_replication=UnderReplicationMonitor(
             clock=clock,

@@ -45,11 +45,14 @@ def missing_lost(count):
 class Harness:
     """A resync scheduler and a record of the jobs that it starts."""
 
-    def __init__(self, replicas=None):
+    def __init__(self, replicas=None, **options):
         self.clock, self.gateway = ManualClock(), JobGateway()
         self.results = {}
         self.scheduler = ResyncScheduler(
-            clock=self.clock, jobs=self.gateway.jobs, send_result=self.results.__setitem__
+            clock=self.clock,
+            jobs=self.gateway.jobs,
+            send_result=self.results.__setitem__,
+            **options,
         )
         self.plan = Plan(policy=PlacementPolicy(replicas=replicas))
 
@@ -641,3 +644,13 @@ def test_comparison_shows_progress_until_it_keeps_failing():
         harness.gateway.fail("a directory is unreadable")
 
     assert steps == [7] * 6 + [0] * 2
+
+
+def test_store_of_a_restore_repairs_but_does_not_search_for_lost_blobs() -> None:
+    harness = Harness(replicas=3, is_restoring=True)
+    harness.update(BACK)
+    harness.finish()
+
+    assert not harness.update(missing_lost(1000), after_s=100)
+    assert harness.update(replace(BACK, backlog=Backlog(is_due=True, lost=Lost(999))))
+    assert not harness.gateway.started[-1].retries_lost

@@ -29,7 +29,7 @@ class Ids:
 class Harness:
     """The scheduler of one core."""
 
-    def __init__(self) -> None:
+    def __init__(self, **options) -> None:
         self.clock = ManualClock()
         self.gateway = JobGateway()
         self.sent: list[messages.Message] = []
@@ -39,6 +39,7 @@ class Harness:
             broadcast=self.broadcast,
             clock=self.clock,
             ids=Ids(),
+            **options,
         )
 
     def broadcast(self, payload: bytes) -> None:
@@ -204,3 +205,10 @@ def test_removal_check_reports_repairs_after_the_scrub() -> None:
     harness.gateway.report(read)
 
     assert look.state("n2", members) == RemovalCheckState(read_mib=9, unrepaired=3)
+
+
+def test_store_of_a_restore_scrubs_only_on_request() -> None:
+    harness = Harness(is_restoring=True)
+    harness.scrubs.update()
+    harness.scrubs.start_now()
+    assert harness.kinds() == ["ScrubNow"]
