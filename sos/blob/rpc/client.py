@@ -176,8 +176,11 @@ class PeerClient:
         """Return whether ``peer`` is unreachable. Writes then skip it entirely."""
         if peer.node not in self._down:
             return False
-        self._probed[peer.node] = peer  # Probe the current address, in case the member has moved.
-        return True
+        if self._probed[peer.node].address == peer.address:
+            return True
+        self._probed[peer.node] = peer  # The member has moved, and only its old address failed.
+        self._down.discard(peer.node)
+        return False
 
     def suspect(self, peer: PeerAddress, *, down: bool = False) -> None:
         """Mark ``peer`` as late, or with ``down`` as unreachable, until it answers a probe."""
