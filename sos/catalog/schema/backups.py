@@ -34,10 +34,11 @@ class GcHold:
         """Return whether the backup may need a file that was unlisted at ``released_index``.
 
         ``first_index`` is where the upload of the blob began, or that of a fragment's parent.
+        Its commit came after that index.
         """
         if self.snapshot_index is None:
             return self.index < released_index
-        return first_index <= self.snapshot_index < released_index
+        return first_index < self.snapshot_index < released_index
 
 
 @value()

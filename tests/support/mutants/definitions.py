@@ -1764,8 +1764,8 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "GcHold.keeps",
-                "first_index <= self.snapshot_index < released_index",
-                "first_index <= self.index < released_index",
+                "first_index < self.snapshot_index < released_index",
+                "first_index < self.index < released_index",
             )
         ],
         tests={"unit": ["test_narrowed_hold_keeps_exactly_the_blobs_of_its_snapshot"]},
