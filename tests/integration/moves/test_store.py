@@ -17,6 +17,7 @@ MAY_BE_EMPTY = {
     **dict.fromkeys(("abandoned", "releasing", "forgotten", "tombstones"), _CLEANUP),
     **dict.fromkeys(("history_trims", "mirror_leftovers"), _CLEANUP),
     "digests": "Members compare their catalogs with it, and it holds no data of users.",
+    "lifecycle_scans": "It holds the position of a running scan, which can start over.",
     "running_tasks": "A task ends by itself. test_restore_snapshots.py restores a running one.",
 }
 

@@ -46,7 +46,7 @@ def replay(program, directory, entries):
 def test_released_log_gives_the_released_digests(tmp_path, release, level):
     old = checkout(release, tmp_path)
     with open_catalog(tmp_path) as catalog:
-        full = FullBucket(catalog)
+        full = FullBucket(catalog, level)
         full.rotate(OLD, NEW)
         full.empty()
         full.delete()

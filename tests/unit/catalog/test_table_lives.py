@@ -13,7 +13,7 @@ from typing import get_args, get_type_hints
 import pytest
 
 import sos
-from sos.base.features import LEVEL
+from sos.base.features import LEVEL, LEVEL_LARGE_STORES
 from sos.base.key_wrapping import WrappedKey
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import commands, keys, records, upload_records
@@ -44,7 +44,7 @@ DELETE_BUCKET = commands.DeleteBucket(access_key=ROOT, bucket="bucket", abandons
 class FullBucket:
     """A bucket with rows in every table that a bucket owns, in a catalog with every secret."""
 
-    def __init__(self, catalog):
+    def __init__(self, catalog, level=LEVEL):
         self.catalog, self.versions = catalog, []
         webhook = ALL_COMMANDS["put_webhook"]
         pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=NOW)
@@ -54,11 +54,12 @@ class FullBucket:
             commands.SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED),
             replace(ALL_COMMANDS["notification_rule"], access_key=ROOT),
             commands.PauseLifecycle(bucket="bucket", pause=pause),
-            ALL_COMMANDS["set_lifecycle_progress"],
             SetBucketErasure(bucket="bucket", is_exempt=True),
             ALL_COMMANDS["set_snapshot_schedule"],
             set_window(60),
         )
+        if level >= LEVEL_LARGE_STORES:
+            self.do(ALL_COMMANDS["set_lifecycle_progress"])
         self.rotate("", OLD)
         self.add_objects()
         lease = replace(ALL_COMMANDS["set_mirror_lease"], base=0, takes_snapshot=True)
