@@ -257,7 +257,9 @@ class ObjectReader:
 
     async def _open_segment(self, key: DataKey | None, segment: Segment) -> SourceStream:
         """Raises: as ``open``."""
-        start, stop, data = segment.start, segment.stop, segment.data
+        start = segment.start
+        stop = segment.stop
+        data = segment.data
         cipher = None if key is None else key.part_cipher(segment.number, segment.salt)
         size_bytes = segment.size_bytes if key is None else plain_size(segment.size_bytes)
         if stop > size_bytes:
