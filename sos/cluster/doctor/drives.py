@@ -12,7 +12,7 @@ from sos.base.log_text import printable
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.drive_types import DriveState, DriveStatus
-from sos.cluster.health.drives import urgency
+from sos.cluster.health.drives import WAIT_REMEDY, urgency
 from sos.cluster.health.status_types import ClusterStatus, UnformedStatus
 
 _EFFECTS_OF_ANY_DRIVE: Final = {
@@ -49,6 +49,12 @@ _WORDING: Final = {
 # A quoted command is one word, so that it stays as it is.
 _WORD: Final = re.compile(r"`[^`]*`|[\w/.-]+")
 _NOUNS: Final = {"node": "drive", "nodes": "drives", "member": "drive", "members": "drives"}
+_STORE_IS_STARTING: Final = Finding(
+    severity=Severity.BROKEN,
+    runbook=Runbook.DRIVE_NOT_READY,
+    what="the store is starting, and does not serve requests yet",
+    do=f"{WAIT_REMEDY}; if this lasts, look at the log",
+)
 
 
 def for_drives(status: ClusterStatus | UnformedStatus, general: Iterable[Finding]) -> list[Finding]:
@@ -56,8 +62,18 @@ def for_drives(status: ClusterStatus | UnformedStatus, general: Iterable[Finding
     if not status.drives:
         return list(general)
     drives = sorted(status.drives, key=urgency, reverse=True)
-    own = [_finding(drive, status) for drive in drives if drive.state != DriveState.OK]
-    return own + [_reworded(one, drives) for one in general if not _is_effect(one, drives)]
+    others = [_reworded(finding, drives) for finding in general if not _is_effect(finding, drives)]
+    unsettled = [drive for drive in drives if not drive.is_settled]
+    is_starting = not status.ready and bool(unsettled) and all(map(_needs_only_time, unsettled))
+    if is_starting and status.quorum_impossible:  # That finding would advise a recovery.
+        others = [finding for finding in others if finding.runbook is not Runbook.NO_LEADER]
+    if is_starting and all(finding.severity is not Severity.BROKEN for finding in others):
+        return [_STORE_IS_STARTING, *others]
+    return [_finding(drive, status) for drive in drives if drive.state != DriveState.OK] + others
+
+
+def _needs_only_time(drive: DriveStatus) -> bool:
+    return drive.remedy == WAIT_REMEDY
 
 
 def _finding(drive: DriveStatus, status: ClusterStatus | UnformedStatus) -> Finding:
@@ -66,9 +82,10 @@ def _finding(drive: DriveStatus, status: ClusterStatus | UnformedStatus) -> Find
         runbook = Runbook.DRIVE_NEEDED
     elif drive.has_failed:
         runbook = Runbook.DRIVE_FAILED
+    may_stop_requests = not status.ready and not _needs_only_time(drive)
     if drive.is_settled:
         severity = Severity.NOTE
-    elif not status.ready or (drive.is_needed and status.unreachable_blobs):
+    elif may_stop_requests or (drive.is_needed and status.unreachable_blobs):
         severity = Severity.BROKEN
     return Finding(severity=severity, runbook=runbook, what=drive.describe(), do=drive.remedy)
 

@@ -17,7 +17,7 @@ from sos.cluster.health.status_types import ClusterStatus, MemberStatus, Unforme
 
 _Status = TypeVar("_Status", ClusterStatus, UnformedStatus)
 
-_WAIT: Final = "wait, and take out no drive meanwhile"
+WAIT_REMEDY: Final = "wait, and take out no drive meanwhile"
 _UNHIDE: Final = (
     "stop SOS, unmount the new file system over {path}, and start again; erase nothing "
     "(`sos help shared-disks` moves a drive to another disk)"
@@ -174,9 +174,13 @@ def _with_remedy(
         is_needed = True
         remedy = _keep(f"put back the drive that was at {path}", drives, status)
     elif any(row.name == drive.name and row.is_short_of_space for row in status.members):
-        remedy = _WAIT if drive.state == DriveState.RETIRING else f"make room on {path}; {_WAIT}"
+        remedy = (
+            WAIT_REMEDY
+            if drive.state == DriveState.RETIRING
+            else f"make room on {path}; {WAIT_REMEDY}"
+        )
     else:
-        remedy = drive.remedy or _WAIT
+        remedy = drive.remedy or WAIT_REMEDY
     return replace(drive, is_needed=is_needed, remedy=printable(remedy))
 
 
@@ -206,7 +210,14 @@ def _lacks_majority(drives: Sequence[DriveStatus], status: ClusterStatus | Unfor
 def _is_predecessor_needed(drive: DriveStatus, status: ClusterStatus | UnformedStatus) -> bool:
     """Whether an empty drive has taken the place of one that the store cannot do without."""
     is_replacement = any(row.name == drive.name and not row.reachable for row in status.members)
-    return is_replacement and bool(status.quorum_impossible or status.unreachable_blobs)
+    lacks_quorum = bool(status.quorum_impossible) and not _is_first_start(status)
+    return is_replacement and (lacks_quorum or bool(status.unreachable_blobs))
+
+
+def _is_first_start(status: ClusterStatus | UnformedStatus) -> bool:
+    """Whether only the first member list is applied, and no drive is known to be emptied since."""
+    has_emptied_drive = isinstance(status, ClusterStatus) and bool(status.without_data)
+    return status.applied_index <= 1 and not has_emptied_drive
 
 
 def _renew(revival: str, drive: DriveStatus) -> str:

@@ -14,7 +14,14 @@ from sos.cli.operations.status import show
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.drives import reword
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
-from sos.cluster.health.status_types import ResyncProgress, parse_status
+from sos.cluster.health.drive_types import DriveStatus
+from sos.cluster.health.drives import with_drives
+from sos.cluster.health.status_types import (
+    ResyncProgress,
+    UnformedStatus,
+    parse_status,
+    to_document,
+)
 from sos.cluster.recovery.rollback_detection import can_spare
 from tests.support.samples.drive_status import DOWN, GIB, REBUILDING, drive_status
 
@@ -62,6 +69,49 @@ def test_needed_drive_is_never_offered_for_replacement(state, rows, unreachable)
 def test_mistaken_replacement_asks_for_the_old_drive():
     status = drive_status({"d2": {"state": "waiting"}}, {"d2": DOWN}, unreachable_blobs=7)
     assert "put back the drive that was at /mnt/disk1" in status["advice"]
+
+
+def diagnose_unformed(third):
+    drives = [DriveStatus(name=name, path=f"/{name}", state="waiting") for name in ("d1", "d2")]
+    drives.append(DriveStatus(name="d3", path="/d3", **third))
+    return diagnose(to_document(with_drives(UnformedStatus(node="d1@1"), drives)))
+
+
+@pytest.mark.parametrize("state", ["waiting", "starting"])
+def test_first_start_is_one_finding_that_blames_no_drive(state):
+    (finding,) = diagnose_unformed({"state": state})
+    assert finding.what == "the store is starting, and does not serve requests yet"
+
+
+@pytest.mark.parametrize("third", [{"state": "absent"}, {"state": "waiting", "remedy": "act"}])
+def test_only_the_drive_that_needs_an_operator_is_called_broken(third):
+    findings = diagnose_unformed(third)
+    broken = [finding for finding in findings if finding.severity.value == "broken"]
+    assert [finding.what.split()[0] for finding in broken] == ["/d3"]
+
+
+def diagnose_without_majority(state, **fields):
+    names = ["d2", "d3"]
+    seen = {name: {"state": state} for name in names}
+    fields |= {"ready": False, "leader": None, "quorum_impossible": names}
+    return diagnose(drive_status(seen, dict.fromkeys(names, DOWN), **fields))
+
+
+@pytest.mark.parametrize(("state", "applied_index"), [("waiting", 1), ("starting", 90)])
+def test_drive_that_starts_first_does_not_advise_a_recovery(state, applied_index):
+    (finding,) = diagnose_without_majority(state, applied_index=applied_index)
+    assert "the store is starting" in finding.what
+
+
+@pytest.mark.parametrize("fields", [{"applied_index": 90}, {"without_data": {"d2": "empty"}}])
+def test_emptied_majority_is_not_taken_for_a_first_start(fields):
+    assert "put back" in diagnose_without_majority("waiting", **fields)[0].do
+
+
+def test_starting_drive_is_not_blamed_for_an_election():
+    status = drive_status({"d2": {"state": "starting"}}, {"d2": DOWN}, ready=False, leader=None)
+    broken = [finding.what for finding in diagnose(status) if finding.severity.value == "broken"]
+    assert broken == ["there is no leader"]
 
 
 def test_rebuild_is_one_finding_with_its_progress():
