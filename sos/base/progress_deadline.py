@@ -3,10 +3,14 @@
 A *position* is any value that changes as the work advances, such as a count of rows. Work in
 another process sends a step for each change: ``sos.host.process.progress`` does so through a pipe,
 and ``PeerExchange.reporting_progress`` on the blob port.
+
+A loop polls a ``ProgressDeadline``. A task that awaits the work uses ``progress_timeout``.
 """
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from math import inf
 from typing import Final
 
@@ -35,3 +39,21 @@ class ProgressDeadline:
 
     def has_expired(self, now_s: float, position: object) -> bool:
         return self.left_s(now_s, position) <= 0
+
+
+@asynccontextmanager
+async def progress_timeout(
+    stall_s: float, position: object
+) -> AsyncIterator[Callable[[object], None]]:
+    """Yield a function that records later positions. Raises: TimeoutError once they stall."""
+    import asyncio  # Commands that only poll start faster without it.
+
+    loop = asyncio.get_running_loop()
+    deadline = ProgressDeadline(loop.time(), stall_s)
+
+    def record(position: object) -> None:
+        if not timeout.expired():
+            timeout.reschedule(loop.time() + deadline.left_s(loop.time(), position))
+
+    async with asyncio.timeout(deadline.left_s(loop.time(), position)) as timeout:
+        yield record

@@ -14,6 +14,7 @@ from sos.base.limits import (
     MIB,
     RESYNC_BATCH_BLOBS,
 )
+from sos.base.progress_deadline import progress_timeout
 from sos.base.telemetry import log
 from sos.blob.store.verify import Checked, Expected, ReplicaState
 from sos.catalog.rules.placement import placement_policy
@@ -261,16 +262,15 @@ class ScrubRepairer:
 
     async def _pull_blobs(self, blobs: Sequence[BlobId]) -> None:
         """Pull ``blobs`` as resync does, and wait until the catalog shows the results."""
-        loop, begun_bytes = asyncio.get_running_loop(), 0
+        pulled_count = 0
         with suppress(Unavailable, TimeoutError):
-            async with asyncio.timeout(self._repair_s_max) as timeout:
+            async with progress_timeout(self._repair_s_max, (0, 0)) as record_position:
                 for start in range(0, len(blobs), RESYNC_BATCH_BLOBS):
                     batch = await self._files_to_pull(blobs[start : start + RESYNC_BATCH_BLOBS])
                     async with aclosing(self._pull(batch)) as outcomes:
                         async for page in outcomes:
-                            if page.pulled or page.begun_bytes != begun_bytes:
-                                timeout.reschedule(loop.time() + self._repair_s_max)
-                            begun_bytes = page.begun_bytes
+                            pulled_count += len(page.pulled)
+                            record_position((pulled_count, page.begun_bytes))
                     # A report is acknowledged before it is visible.
                     await self._access.read(lambda _: None)
 

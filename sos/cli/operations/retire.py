@@ -14,6 +14,7 @@ from rich.console import Console
 from sos.admin.client import AdminUnavailable, AdminUnreachable, for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.errors import Conflict
+from sos.base.progress_deadline import ProgressDeadline
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, request_as_root, root_secret
 from sos.cli.operations.cluster_settings import parse_erasure
@@ -150,7 +151,8 @@ def _change(admin: Address, data: str | None, change: JsonObject, drives: list[D
 
 def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterStatus:
     """Show what is ``pending`` until nothing is. Give up once no data has moved for a while."""
-    moved_at = time.monotonic()
+    deadline = ProgressDeadline(time.monotonic(), _PATIENCE_S)
+    polls_with_progress = 0
     with LiveLine(Console(stderr=True, highlight=False)) as line:
         while True:
             try:
@@ -163,8 +165,8 @@ def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterSta
                     if not (text := pending(status)):
                         return status
                     if (moving := status.replication.progress) and not moving.last_error:
-                        moved_at = time.monotonic()
-            if time.monotonic() - moved_at > _PATIENCE_S:
+                        polls_with_progress += 1
+            if deadline.has_expired(time.monotonic(), polls_with_progress):
                 fail(f"{text}; see `sos doctor`, {_RESUMES}")
             line.show(text)
             time.sleep(_POLL_S)

@@ -20,6 +20,7 @@ from sos.base.backoff import Backoff
 from sos.base.errors import Unavailable
 from sos.base.limits import GIB, RESYNC_BATCH_BLOBS, UNLINK_DELAY_S
 from sos.base.node_id import name_of
+from sos.base.progress_deadline import progress_timeout
 from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
@@ -210,10 +211,10 @@ class Converter:
                 last_error="" if counts.blobs_done else tally.last_error,
             )
             seen = counts
-            silence.reschedule(asyncio.get_running_loop().time() + _SILENT_S_MAX)
+            record_position(counts)
 
         try:
-            async with asyncio.timeout(_SILENT_S_MAX) as silence:
+            async with progress_timeout(_SILENT_S_MAX, seen) as record_position:
                 await self._orders.send(node, order, note)
         except Unavailable as error:
             return str(error)
