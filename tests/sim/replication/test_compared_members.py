@@ -204,3 +204,23 @@ def test_removal_finds_a_file_that_vanished_after_the_last_comparison(cluster):
 
     assert cluster.walked == {machine.name for machine in staying}, "P27"
     assert all(machine.durable_files(blob) for machine in staying)
+
+
+def test_replacement_finds_that_the_only_other_replica_has_vanished(cluster):
+    """The rebuild reads what it relies on, so it needs no comparison of the other members."""
+    replaced = cluster.follower()
+    blob = blob_of(cluster, replaced)
+    replaced.kill()
+    for machine in cluster.machines.values():
+        for path in machine.durable_files(blob):
+            machine.disk.lose_file(path)
+    replaced.wipe()
+    replaced.start()
+    cluster.wait(lambda: status(cluster.leader())["health"] != "healthy")
+
+    def is_reported():
+        report = status(cluster.leader())
+        assert report["health"] != "healthy"
+        return report["damaged_blobs"] == 1
+
+    cluster.wait(is_reported)
