@@ -22,7 +22,7 @@ services:
     restart: unless-stopped
     # SOS logs each request, and the default driver keeps logs until the disk is full.
     logging: {driver: local}
-    stop_grace_period: 20s
+    stop_grace_period: 60s
     healthcheck:
       test: [CMD, curl, --fail, --silent, --show-error, "http://127.0.0.1:9000/_sos/readyz"]
       interval: 5s

@@ -16,7 +16,7 @@ x-node: &node
   restart: unless-stopped
   # SOS logs each request, and the default driver keeps logs until the disk is full.
   logging: {driver: local}
-  stop_grace_period: 20s
+  stop_grace_period: 60s
   environment: &environment
     SOS_CLUSTER_KEY: ${SOS_CLUSTER_KEY:?set SOS_CLUSTER_KEY to a secret of your own}
     SOS_ROOT_ACCESS_KEY: ${SOS_ROOT_ACCESS_KEY:-}

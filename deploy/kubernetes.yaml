@@ -55,8 +55,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The preStop hook takes 5 s, and the node then drains requests for at most 10 s.
-      terminationGracePeriodSeconds: 30
+      # The preStop hook takes 5 s, and the node then stops within 10 s, or 50 s on a slow disk.
+      terminationGracePeriodSeconds: 65
       securityContext:
         runAsNonRoot: true
         runAsUser: 999

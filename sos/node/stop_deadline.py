@@ -8,7 +8,7 @@ from sos.base.limits import DRAIN_S_MAX
 from sos.base.progress_deadline import ProgressDeadline
 
 STOP_POLL_S: Final = 0.25
-_STOP_S_MAX: Final = 50.0
+STOP_S_MAX: Final = 50.0  # The files in deploy/ wait longer before they kill a node.
 
 
 def stop_deadline(now_s: float) -> ProgressDeadline:
@@ -16,7 +16,7 @@ def stop_deadline(now_s: float) -> ProgressDeadline:
 
     A closing core alternates between writes and syncs, so it writes nothing more on a hung disk.
     """
-    return ProgressDeadline(now_s, DRAIN_S_MAX, total_s=_STOP_S_MAX)
+    return ProgressDeadline(now_s, DRAIN_S_MAX, total_s=STOP_S_MAX)
 
 
 def unclosed_message(name: str) -> str:

@@ -18,6 +18,7 @@ from sos.cli.commands import serve
 from sos.cli.options import given_flags
 from sos.config.loader import load
 from sos.config.model import Config
+from sos.node.stop_deadline import STOP_S_MAX
 
 REPOSITORY = Path(__file__).parents[3]
 DEPLOY = REPOSITORY / "deploy"
@@ -52,6 +53,22 @@ def test_service_uses_valid_settings_and_exit_codes() -> None:
     assert set(re.findall(r"SOS_\w+", unit)) == set(environment)
     assert config.node.data == "/var/lib/" + re.findall(r"^StateDirectory=(.+)$", unit, re.M)[0]
     assert f"\nRestartPreventExitStatus={EXIT_BUG} {EXIT_DAMAGE} {EXIT_REMOVED}\n" in unit
+
+
+@pytest.mark.parametrize(
+    ("pattern", "setting", "hook_s"),
+    [
+        ("sos.service", "TimeoutStopSec=", 0),
+        ("sos-drives.service", "TimeoutStopSec=", 0),
+        ("compose*.yaml", "stop_grace_period: ", 0),
+        ("kubernetes.yaml", "terminationGracePeriodSeconds: ", 5),
+        ("helm/sos/templates/nodes.yaml", "terminationGracePeriodSeconds: ", 5),
+    ],
+)
+def test_the_slowest_stop_ends_before_the_kill(pattern: str, setting: str, hook_s: int) -> None:
+    texts = [path.read_text() for path in DEPLOY.glob(pattern)]
+    allowed_s = min(int(re.findall(rf"{setting}(\d+)", text)[0]) for text in texts)
+    assert allowed_s > hook_s + STOP_S_MAX
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")

@@ -48,8 +48,8 @@ spec:
     spec:
       {{- include "sos.pod" . | nindent 6 }}
       automountServiceAccountToken: false
-      # The preStop hook takes 5 s, and the node then drains requests for at most 10 s.
-      terminationGracePeriodSeconds: 30
+      # The preStop hook takes 5 s, and the node then stops within 10 s, or 50 s on a slow disk.
+      terminationGracePeriodSeconds: 65
       nodeSelector: {{ $group.nodeSelector | default .Values.nodeSelector | toJson }}
       tolerations: {{ $group.tolerations | default .Values.tolerations | toJson }}
       affinity:
