@@ -206,6 +206,35 @@ def test_deny_that_arrives_later_is_refused_or_applies(node, site):
     assert "a Deny" in refusal(node, "bucket", "fork", bucket, "guarded-fork")
 
 
+@pytest.mark.parametrize("effect", ["Deny", "Allow"])
+def test_condition_that_arrives_later_covers_the_stored_keys(node, site, effect):
+    bucket = site.bucket
+    other = Site(node)
+    for key in ("secret/a", "open"):
+        site.upload(key, "x")
+    operator = "StringLike" if effect == "Deny" else "StringNotLike"
+    tests = {
+        "s3:ListBucket": {"s3:prefix": "/secret/*"},
+        "s3:PutObject": {"s3:x-amz-copy-source": f"{bucket}//secret/*"},
+    }
+    resources = [f"arn:aws:s3:::{name}" for name in (bucket, f"{bucket}/*", other.bucket)]
+    limits = [
+        allow(action, resources, Effect=effect, Condition={operator: test})
+        for action, test in tests.items()
+    ]
+    granted = allow("*" if effect == "Deny" else "s3:GetObject")
+    _, key = create_user(aws_client(node, "iam"), f"user-{effect}", granted, *limits)
+    user = aws_client(node, "s3", key)
+    for prefix in ("/secret/", "secret/"):
+        assert error_code(user.list_objects_v2, Bucket=bucket, Prefix=prefix) == "AccessDenied"
+        source = f"{bucket}/{prefix}a"
+        code = error_code(user.copy_object, Bucket=bucket, Key="copy", CopySource=source)
+        assert code == "AccessDenied"
+    user.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}//open")
+    assert user.list_objects_v2(Bucket=bucket, Prefix="copy")["KeyCount"] == 1
+    assert user.list_objects_v2(Bucket=other.bucket, Prefix="secret/")["KeyCount"] == 0
+
+
 def test_upload_that_overlaps_the_change_stores_no_unreachable_key(node, raw):
     site = Site(node)
     path = f"/{site.bucket}//a"

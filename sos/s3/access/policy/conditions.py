@@ -8,10 +8,11 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Final
 
+from sos.base.leading_slash import merge_slashes, names_slash_key, without_leading_slash
 from sos.s3.access.policy.keys import (
     GROUPS,
     SEPARATOR,
@@ -66,6 +67,7 @@ class Condition:
     is_multivalued: bool = False
     templates: tuple[Template, ...] = ()
     compare: _Compare = Template.equals
+    slashless: Condition | None = None  # Its wider form in a bucket that drops leading slashes.
     # Caches the last value and its result, because all keys of a DeleteObjects share one value.
     _last: dict[str, bool] = field(default_factory=dict, init=False, repr=False, compare=False)
 
@@ -230,6 +232,29 @@ def parse_conditions(
             for key, values in keys.items()
         ]
     return tuple(found)
+
+
+def with_slashless_values(
+    condition: Condition, key_types: KeyTypes, *, has_variables: bool
+) -> Condition:
+    """Add the form that also lists the keys and prefixes without their leading slash."""
+    texts = []
+    if condition.key == "s3:prefix":
+        texts = [without_leading_slash(text) for text in condition.values if text.startswith("/")]
+    elif condition.key == "s3:x-amz-copy-source":
+        texts = [merge_slashes(text) for text in condition.values if names_slash_key(text)]
+    if not texts:
+        return condition
+    added = _parse_condition(
+        condition.operator, condition.key, texts, key_types, has_variables=has_variables
+    )
+    widened = replace(
+        condition,
+        values=condition.values + added.values,
+        tests=condition.tests + added.tests,
+        templates=condition.templates + added.templates,
+    )
+    return replace(condition, slashless=widened)
 
 
 def _parse_condition(

@@ -213,12 +213,20 @@ class Policy:
 
     @cached_property
     def has_slash_denies(self) -> bool:
-        return any(statement.slashless_resources for statement in self.statements)
+        return any(
+            statement.slashless_resources or any(test.slashless for test in statement.conditions)
+            for statement in self.statements
+        )
 
     def slashless(self) -> Policy:
         """Return the policy as it applies in a bucket that drops leading slashes."""
         widened = (
-            replace(row, resources=row.resources + row.slashless_resources, slashless_resources=())
+            replace(
+                row,
+                resources=row.resources + row.slashless_resources,
+                slashless_resources=(),
+                conditions=tuple(test.slashless or test for test in row.conditions),
+            )
             for row in self.statements
         )
         return Policy(name=self.name, statements=tuple(widened))

@@ -21,7 +21,7 @@ from sos.base.leading_slash import merge_slashes, names_slash_key
 from sos.catalog.schema.identities import LEVEL_16_MARK
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
-from sos.s3.access.policy.conditions import parse_conditions
+from sos.s3.access.policy.conditions import Condition, parse_conditions, with_slashless_values
 from sos.s3.access.policy.keys import KeyTypes, basic_key_type, permission_key_type, trust_key_type
 from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets
 from sos.s3.access.policy.model import (
@@ -266,9 +266,7 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
         is_not_actions="NotAction" in row,
         resources=tuple([_parse_resource(text, grammar) for text in resources]),
         is_not_resources="NotResource" in row,
-        conditions=parse_conditions(
-            row.get("Condition", {}), grammar.key_types, has_variables=grammar.has_variables
-        ),
+        conditions=tuple(_conditions(row.get("Condition", {}), effect, grammar)),
         is_of_bucket=grammar.kind is PolicyKind.BUCKET,
         slashless_resources=tuple([_parse_resource(text, grammar) for text in slashless]),
     )
@@ -284,6 +282,15 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
     if denies_listening and statement.covers(LISTEN) and not statement.covers(LIST):
         raise MalformedPolicy(message="In SOS, listening needs s3:ListBucket. Deny that action.")
     return statement
+
+
+def _conditions(block: object, effect: Effect, grammar: _Grammar) -> Iterator[Condition]:
+    has_variables = grammar.has_variables
+    for condition in parse_conditions(block, grammar.key_types, has_variables=has_variables):
+        if (effect is Effect.DENY) != condition.is_negated:  # Its values take rights away.
+            yield with_slashless_values(condition, grammar.key_types, has_variables=has_variables)
+        else:
+            yield condition
 
 
 def _check_covers_cluster(statement: Statement) -> None:
