@@ -17,7 +17,7 @@ from sos.base.telemetry import log
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.commands import Command, RotateRootKey
+from sos.catalog.schema.commands import Command, CreateAccessKey, RevokeAccessKey, RotateRootKey
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WebhookTarget
 from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
@@ -26,6 +26,7 @@ from sos.catalog.schema.signers import operator_id
 from sos.catalog.schema.tables import WEBHOOKS
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
+from sos.cluster.node_tls.key_delivery import slow_hash
 from sos.cluster.root_key_sync import RootKeySync
 from sos.config.model import Config, DeclaredWebhook, Provisioning
 from sos.config.root_keys_file import RootPair
@@ -120,10 +121,12 @@ class Provisioner:
             root, existing = view.root_key(), view.access_key(access_key)
         if existing is not None and not existing.root:
             raise StartRefused(f"MINIO_ROOT_USER: another key has the id {access_key}")
-        if existing is not None and self._secret_of(existing) == secret:
-            if existing.enabled:
+        is_stored = existing is not None and self._secret_of(existing) == secret
+        former = existing if is_stored else await self._tombstone(RootPair(access_key, secret))
+        if former is not None:
+            if is_stored and former.enabled:
                 return
-            if root.access_key == access_key or await self._has_rotated_since(existing):
+            if root.access_key == former.access_key or await self._has_rotated_since(former):
                 log.warning(
                     "core.root_keys.former",
                     access_key=access_key,
@@ -137,6 +140,8 @@ class Provisioner:
                 "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD can change only on a single node: set "
                 "them to the cluster's pair, which `sos key rotate-root` replaces"
             )
+        if existing is not None and not is_stored:
+            await self._write_tombstone(existing)
         await self._end_sessions()
         sealed = self._member.master_keys.seal(secret)
         await self._commit(
@@ -150,14 +155,40 @@ class Provisioner:
             )
         )
         await self._root_key.refresh()
-        # The catalog keeps only the last secret of each id, so it cannot recognize every old pair.
         log.warning(
             "core.root_keys.replaced",
             access_key=access_key,
             former=root.access_key,
-            why="MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have changed, and are now the root key. "
-            "If this pair was rotated away earlier, it works again: set a new password",
+            why="MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have changed, and are now the root key",
         )
+
+    async def _write_tombstone(self, key: AccessKeyRecord) -> None:
+        """Record a pair as a revoked key, because the catalog keeps one secret for each id."""
+        access_key = await self._tombstone_id(RootPair(key.access_key, self._secret_of(key)))
+        secret = self._ids.random_bytes(20).hex()  # Nobody learns it.
+        sealed = self._member.master_keys.seal(secret)
+        # An earlier attempt may have created the key. After any other rejection, revoking fails.
+        await self._member.propose(
+            CreateAccessKey(
+                access_key=access_key,
+                secret_key="" if sealed else secret,
+                sealed_secret=sealed,
+                created_ms=key.created_ms,
+                name="former-root-password",
+            )
+        )
+        await self._commit(RevokeAccessKey(access_key=access_key))
+
+    async def _tombstone(self, pair: RootPair) -> AccessKeyRecord | None:
+        access_key = await self._tombstone_id(pair)
+        with await self._catalog.view() as view:
+            return view.access_key(access_key)
+
+    async def _tombstone_id(self, pair: RootPair) -> AccessKeyId:
+        """The id is listed, so it must not allow guessing the password."""
+        purpose = f"former root {self._member.record.token_secret.hex()}"
+        digest = await asyncio.to_thread(slow_hash, pair, purpose)
+        return AccessKeyId(f"SOS{digest[:16].upper()}")
 
     async def _has_rotated_since(self, former: AccessKeyRecord) -> bool:
         """Whether `sos key rotate-root` has generated a root key after ``former``."""

@@ -307,6 +307,22 @@ def test_a_rotated_root_pair_neither_stops_a_start_nor_returns(tmp_path):
     start_with_the_leaked_pair(("admin", "chosen-password"))
 
 
+@pytest.mark.timeout(300)
+def test_a_rotated_password_does_not_return_after_another_of_the_same_user(tmp_path):
+    node = Container(tmp_path)
+    with node.running("minio", "leaked-password") as s3:
+        s3.list_buckets()
+        node.exec("key", "rotate-root")
+    for password in ("second-password", "third-password", "second-password"):
+        with node.running("minio", password) as s3:
+            s3.list_buckets()
+    with node.running("minio", "leaked-password") as s3:
+        with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
+            s3.list_buckets()
+        node.client("minio", "second-password").list_buckets()
+    assert "set a new MINIO_ROOT_PASSWORD" in node.log.read_text()
+
+
 def test_the_api_line_appears_when_the_node_is_ready(tmp_path):
     node = Container(tmp_path)
     with node.process("abc", "8-chars!", DEFAULT_BUCKETS="site:download"):
