@@ -221,7 +221,7 @@ class Cleanup:
         for drive in drives:
             self._remove_file(drive, _FORMAT_FILE)
         for drive in drives:
-            for item in walk_system(drive):
+            for item in walk_system(drive, set(self._record.folders)):
                 meter.advance(count=1)
                 match item:
                     case SystemFile(path) if path != _FORMAT_FILE:

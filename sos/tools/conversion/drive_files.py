@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -26,22 +26,32 @@ from sos.tools.importer.local_tree import LocalVersion, local_versions
 from sos.tools.importer.minio_system import FORMER_FILES
 
 _UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
-# Objects in another folder, such as config.bak, are a user's backup.
-_SYSTEM_FOLDERS: Final = r"""
-      buckets | multipart | tmp(-old)? | (pool|rebalance)\.bin
-    | config/(config\.json|history|iam)
+# What MinIO stores as an object, or as a plain file. Any other name may be a user's backup.
+_SYSTEM_OBJECTS: Final = rf"""
+      (pool|rebalance)\.bin
+    | buckets/\.(background-heal|bloomcycle|healing|tracker|usage)\.(bin|json)(\.bkp)?
+    | buckets/([^/]+/)?\.usage-cache\.bin(\.bkp)?
+    | buckets/([^/]+/)?\.(heal|replication)/(mrf/)?[^/]+\.(bin|stats)
+    | buckets/[^/]+/\.metacache/({_UUID}/block-\d+|index)\.s2
+    | buckets/[^/]+/(\.metadata\.bin|{"|".join(map(re.escape, FORMER_FILES))})
+    | config/(config\.json|history/{_UUID}\.kv|iam/format\.json)
+    | config/iam/(users|service-accounts|sts)/.+/identity\.json
+    | config/iam/(groups/.+/members|policies/.+/policy)\.json
+    | config/iam/policydb/(users|groups|service-accounts|sts-users)/.+\.json
+    | multipart/[0-9a-f]{{64}}/{_UUID}(x\d+)?
 """
+_OBJECT_FILES: Final = rf"xl\.meta(\.bkp)? | (xl|fs)\.json | ({_UUID}/)?part\.\d+(\.meta)?"
+_TEMPORARY_NAME: Final = rf"(\.writable-check-)?{_UUID}(x\d+|\.tmp)?"
 _SYSTEM_FILE: Final = re.compile(
     rf"""
       format\.json
-    | ({_SYSTEM_FOLDERS})/(.*/)?(xl\.meta(\.bkp)?|xl\.json|fs\.json|part\.\d+(\.meta)?)
-    | tmp(-old)?/(.*/)?(\.writable-check-)?{_UUID}(\.tmp)?
-    | buckets/([^/]+/)?\.(bloomcycle|healing|metadata|tracker|usage|usage-cache)\.(bin|json)
-    | buckets/[^/]+/({"|".join(map(re.escape, FORMER_FILES))})
-    | config/(config\.json|iam/(policydb/.*|.*/(identity|members|policy)|format)\.json)
+    | ({_SYSTEM_OBJECTS})(/({_OBJECT_FILES}))?
+    | buckets/[^/]+/.+/fs\.json
+    | tmp(-old)?/(\.trash/)?{_TEMPORARY_NAME}(/(.*/)?({_OBJECT_FILES}|{_TEMPORARY_NAME}))?
     """,
     re.VERBOSE | re.DOTALL,
 )
+_BUCKET_SETTINGS: Final = re.compile(rf"{re.escape(SYSTEM_BUCKET)}/buckets/([^./][^/]*)/")
 _LEFTOVER: Final = re.compile(rf".*/({_UUID}/part\.\d+|xl\.meta\.bkp)", re.DOTALL)
 # A listing marks each name with its type. No name can contain a slash.
 _FILE: Final = "/f"
@@ -95,9 +105,14 @@ def walk_data(drive: Path) -> Iterator[Item]:
             yield _foreign(name, kind)
 
 
-def walk_system(drive: Path) -> Iterator[Item]:
-    """Yield the content of ``.minio.sys``."""
-    return _walk(drive, SYSTEM_BUCKET, None)
+def walk_system(drive: Path, buckets: Container[str]) -> Iterator[Item]:
+    """Yield the content of ``.minio.sys``, for a volume that has or had ``buckets``."""
+    for item in _walk(drive, SYSTEM_BUCKET, None):
+        settings = _BUCKET_SETTINGS.match(item.path)
+        if isinstance(item, SystemFile) and settings and settings[1] not in buckets:
+            yield Foreign(item.path, "a file for a bucket that does not exist")
+        else:
+            yield item
 
 
 def _walk(drive: Path, top: str, plain: FolderTree | None) -> Iterator[Item]:

@@ -132,7 +132,7 @@ class Survey:
         meter.begin("checking MinIO's files", unit="entries")
         system_count = 0
         for drive in self._source.drives:
-            for item in chain(walk_data(drive), walk_system(drive)):
+            for item in chain(walk_data(drive), walk_system(drive, set(self.digests.buckets))):
                 meter.advance(count=1)
                 match item:
                     case SystemFile():
