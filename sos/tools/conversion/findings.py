@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import StrEnum
+from itertools import filterfalse
 from typing import NamedTuple
 
 from sos.base.errors import SosError
@@ -68,10 +69,10 @@ class Findings:
         self.add(Finding(Fate.LOST, _subject(problem), problem.place, problem.message, problem))
 
     def add_changes(self, report: Report) -> None:
-        """Add the notes and the differences of an import."""
+        """Add the notes and the differences of an import, except its losses."""
         for note in report.notes:
             self.add(Finding(Fate.CHANGED, Subject.SETTING, "", note))
-        for difference in report.differences:
+        for difference in filterfalse(report.is_loss, report.differences):
             consequence = difference.consequence.value.replace("_", " ")
             name = f"{difference.bucket}, {difference.aspect} ({consequence})"
             self.add(Finding(Fate.CHANGED, Subject.SETTING, name, difference.message))

@@ -16,7 +16,7 @@ from sos.s3.handlers.bucket_config import stored_setting
 from sos.tools.importer.acls import stored_acl
 from sos.tools.importer.minio_policy import translate_policy
 from sos.tools.importer.policy import readable_policy
-from sos.tools.importer.report import SETTING_REMEDY, BucketReport, Kind
+from sos.tools.importer.report import SETTING_REMEDY, BucketReport
 from sos.tools.transfer.s3_replies import S3Refused
 
 if TYPE_CHECKING:
@@ -86,7 +86,8 @@ def describe_protection(
         documents[BucketSetting.POLICY], omissions, lacks_deny = readable_policy(policy, bucket)
         for omission in omissions:
             message = f"SOS cannot evaluate a part of the policy, and omits {omission}"
-            report.problem(Kind.SETTING, f"{message.removesuffix('.')}; {SETTING_REMEDY}")
+            loss = f"{message.removesuffix('.')}; {SETTING_REMEDY}"
+            report.lost_setting("policy", loss, part=message)
             consequence = Consequence.MORE_OPEN if lacks_deny else Consequence.STRICTER
             report.differs("policy", consequence, message)
     description = replace(base.with_documents(documents), unknown=tuple(sorted(unknown)))

@@ -129,6 +129,8 @@ class Report:
         self.identities: defaultdict[str, IdentityCounts] = defaultdict(IdentityCounts)
         self.notes: list[str] = []
         self.differences: dict[ProtectionDifference, None] = {}  # An ordered set.
+        # Each has a bucket, an aspect, and a difference's message or "" for the whole setting.
+        self.lost_settings: set[tuple[str, str, str]] = set()
         self.problem_count = 0
         self.has_saved_map = False
         self.is_unfinished = False  # More may be missing than the problems name.
@@ -148,6 +150,13 @@ class Report:
         for line in self._file:
             kind, *fields = json.loads(line)
             yield Problem(Kind(kind), *fields)
+
+    def is_loss(self, difference: ProtectionDifference) -> bool:
+        """Whether a problem already reports this difference as a lost setting."""
+        return any(
+            (difference.bucket, difference.aspect, part) in self.lost_settings
+            for part in ("", difference.message)
+        )
 
     def check_finished(self, work: str) -> None:
         """Raise SosError with the causes if the import has stopped early."""
@@ -174,6 +183,11 @@ class BucketReport:
         self, kind: Kind, message: str, key: str | None = None, version_id: str | None = None
     ) -> None:
         self._report.add(Problem(kind, self._bucket, key, version_id, message))
+
+    def lost_setting(self, aspect: str, message: str, *, part: str = "") -> None:
+        """Report a setting that was not stored, or the ``part`` that one difference describes."""
+        self.problem(Kind.SETTING, message)
+        self._report.lost_settings.add((self._bucket, aspect, part))
 
     def problem_once(self, kind: Kind, message: str) -> None:
         """Report a problem that many objects of the bucket share."""

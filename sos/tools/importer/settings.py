@@ -177,7 +177,7 @@ def report_event_rules(settings: SourceSettings, report: BucketReport) -> None:
 
 
 def _report_not_copied(selector: str, message: str, report: BucketReport) -> None:
-    report.problem(Kind.SETTING, message)
+    report.lost_setting(selector, message)
     report.differs(selector, Consequence.OTHER, "The configuration was not copied.")
 
 
@@ -312,15 +312,15 @@ class SettingsImport:
         policy = carried.documents.get(setting)
         if lacks_a_deny(original, carried) or missing_statements(original, carried):
             lacks_deny = True
-            self.report.problem(
-                Kind.SETTING,
+            self.report.lost_setting(
+                "policy",
                 "SOS cannot map a restriction of the policy by name, and omits every Allow:"
                 " correct the policy at the source, or with PutBucketPolicy once SOS serves",
             )
         is_blocked = not lacks_deny and await self._is_blocked(carried)
         if is_blocked:
             message = "the bucket blocks public policies, so only the policy's Denies were stored"
-            self.report.problem(Kind.SETTING, message)
+            self.report.lost_setting("policy", message)
         is_whole = not (lacks_deny or is_blocked)
         if policy and not is_whole:
             policy = without_allows(policy)
@@ -395,5 +395,5 @@ class SettingsImport:
         elif not outcome.is_ok:
             cause = outcome.reason.removesuffix(".")
             message = f"no part of the {name} configuration was stored: {cause}; {SETTING_REMEDY}"
-            self.report.problem(Kind.SETTING, message)
+            self.report.lost_setting(SETTINGS[setting].name, message)
         return outcome.is_ok

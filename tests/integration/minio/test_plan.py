@@ -9,6 +9,7 @@ import subprocess
 import sys
 from dataclasses import replace
 
+from tests.support.cluster.identity import allow, policy
 from tests.support.s3.conversion import (
     Server,
     assert_serves,
@@ -63,6 +64,26 @@ def test_a_plan_classifies_a_volume_and_writes_nothing(tmp_path):
     for wrong in (scratch, tmp_path / "absent", ""):
         done = sos("minio", "plan", wrong)
         assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
+
+
+def test_a_lost_setting_is_not_also_listed_as_changed(tmp_path):
+    unknown = {"StringEquals": {"no:such-key": "a"}}
+    statement = allow("s3:GetObject", "arn:aws:s3:::texts/*", Principal="*", Condition=unknown)
+    rule = "<{0}Configuration><Rule><Unknown/></Rule></{0}Configuration>"
+    files = {
+        "format.json": '{"version": "1", "format": "fs"}',
+        "buckets/texts/lifecycle.xml": rule.format("Lifecycle"),
+        "buckets/texts/replication.xml": rule.format("Replication"),
+        "buckets/texts/policy.json": policy(statement),
+    }
+    (tmp_path / "texts").mkdir()
+    (tmp_path / ".minio.sys/buckets/texts").mkdir(parents=True)
+    for name, text in files.items():
+        (tmp_path / ".minio.sys" / name).write_text(text)
+    shown = plan(tmp_path, code=1)
+    for setting in ("lifecycle", "replication", "no:such-key"):
+        rows = [row for row in shown["findings"] if setting in row["name"] + row["message"]]
+        assert [row["fate"] for row in rows] == ["lost"], rows
 
 
 def test_a_folder_that_minio_cannot_enter_is_only_named(tmp_path):
