@@ -18,6 +18,7 @@ from sos.base.limits import MIB
 from sos.base.values import value
 from sos.config.drive_paths import (
     CONVERSION_NAME,
+    CONVERSION_RECORD,
     CONVERTED_ELSEWHERE,
     STORE_NAME,
     UNFINISHED_CONVERSION,
@@ -32,7 +33,7 @@ from sos.node.drives.files import Inspector, read_record
 VERSION_MAP_NAME: Final = "version-ids.jsonl"
 LOSSES_NAME: Final = "losses.jsonl"
 MANIFEST_PREFIX: Final = "copied-"  # The id of the cluster that received the copy follows.
-_RECORD_NAME: Final = "record"
+_RECORD_NAME: Final = Path(CONVERSION_RECORD).name
 _README_NAME: Final = "README"
 _README: Final = f"""\
 SOS has converted a volume of MinIO into this store. The folder .sos holds every later write.

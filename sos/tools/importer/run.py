@@ -80,11 +80,8 @@ async def run_import(
             owner=owner,
             version_map=version_map,
         )
-        if options.delete and isinstance(source, LocalStore) and source.converted_drive:
-            raise SosError(
-                f"nothing was changed: {source.converted_drive} was converted, and a cleanup may"
-                " have removed objects that only SOS has now. Leave out --delete"
-            )
+        if options.delete:
+            await _refuse_converted(job, found)
         if options.delete and not options.allow_empty:
             await _refuse_emptied_folders(job, found, report)
         if options.identities:
@@ -132,6 +129,22 @@ async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
             f"the root account has {others.describe('bucket')} that MinIO does not list, and"
             " policies such as readwrite cover every bucket of an account: import into a new"
             " account with --account NAME, or accept this with --account root"
+        )
+
+
+async def _refuse_converted(job: Job, found: SourceBuckets) -> None:
+    """After a cleanup, MinIO looks as if its clients had deleted every carried object."""
+    danger = "a cleanup may have removed objects that only SOS has now. Leave out --delete"
+    if isinstance(job.source, LocalStore) and (drive := job.source.converted_drive):
+        raise SosError(f"nothing was changed: {drive} was converted, and {danger}")
+    converted = Sample()
+    for name in filter(is_bucket_name, job.options.buckets or found.created_ms):
+        if await job.ingest.is_converted(name):
+            converted.add(name)
+    if converted.count:
+        raise SosError(
+            f"nothing was changed: SOS has converted {converted.describe('bucket')} from a volume"
+            f" of MinIO, where {danger}, or name other buckets with --bucket"
         )
 
 

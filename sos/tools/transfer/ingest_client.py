@@ -62,6 +62,10 @@ class IngestClient:
         (found,) = await self._bulk.request("ingest.find_bucket", [name])
         return decode(BucketLookup, found)
 
+    async def is_converted(self, bucket: str) -> bool:
+        """Whether the node's drive records that the bucket came from a volume of MinIO."""
+        return await self._if_offered("is_converted", [bucket]) == bytes([True])
+
     async def create_bucket(self, bucket: NewBucket) -> Outcome:
         """Create a bucket, or give an existing one the versioning and object lock that it lacks.
 

@@ -107,6 +107,25 @@ def test_later_writes_of_minio_are_kept_and_minio_still_serves_them(tmp_path):
     assert "`mv" not in server.refusal()
 
 
+def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path):
+    """The second MinIO has an empty drive, as after a cleanup."""
+    (data,) = stopped_volume(tmp_path, fill_small).drives
+    with Server(tmp_path, [data]).serving() as s3, serve_minio(tmp_path) as minio:
+        for bucket in ("photos", "later"):
+            minio.client().create_bucket(Bucket=bucket)
+        command = ("import", "--from", minio.endpoint, "--data", data, "--delete", "--yes")
+        login = {
+            "AWS_ACCESS_KEY_ID": minio.access_key,
+            "AWS_SECRET_ACCESS_KEY": minio.secret_key,
+        }
+        refused = sos(*command, **login)
+        assert keys(s3) == ["cat", "cat"]
+        assert refused.returncode == 1
+        assert "Leave out --delete" in refused.stderr
+        done = sos(*command, "--bucket", "later", **login)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_nothing_is_deleted_while_the_store_lacks_its_data(tmp_path):
     server, data = converted(tmp_path)
     before = minio_files([data])
