@@ -12,7 +12,7 @@ import hashlib
 import os
 import shutil
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
@@ -53,6 +53,22 @@ def hashed_key(number: int) -> str:
 
 def fill_drives(drives: Sequence[Path], bucket: str, count: int, size_bytes: int) -> None:
     """Add ``count`` objects of zeros. ``size_bytes`` must be a multiple of the scheme's K."""
+
+    def write(catalog: CatalogStore, blob_directories: Mapping[str, str], term: int) -> int:
+        catalog.close()
+        return _fill_catalog(catalog.file.parent, blob_directories, bucket, count, size_bytes, term)
+
+    change_drives(drives, write)
+
+
+def change_drives(
+    drives: Sequence[Path], write: Callable[[CatalogStore, Mapping[str, str], int], int]
+) -> None:
+    """Let ``write`` change the newest catalog, and give all drives the result.
+
+    ``write`` also gets each node's blob directory and the term. It closes the catalog, and returns
+    its new log index.
+    """
     disk = SystemDisk()
     with ExitStack() as stack:
         blob_directories = {}
@@ -65,9 +81,9 @@ def fill_drives(drives: Sequence[Path], bucket: str, count: int, size_bytes: int
         term = max(journal.getCurrentTerm() for journal in journals)
         catalogs = [CatalogStore.open(drive / "catalog") for drive in drives]
         *others, newest = sorted(catalogs, key=CatalogStore.applied)
-        for catalog in catalogs:
+        for catalog in others:
             catalog.close()
-        index = _fill_catalog(newest.file.parent, blob_directories, bucket, count, size_bytes, term)
+        index = write(newest, blob_directories, term)
         for catalog in others:
             shutil.copyfile(newest.file, catalog.file)
         for journal in journals:

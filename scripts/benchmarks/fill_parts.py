@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
+from benchmarks.fill_drives import change_drives
 from sos.base.clock import SystemIds
 from sos.blob.ids import BlobIds
 from sos.blob.store.format import BlockChecksums, encode_tail
@@ -19,40 +19,20 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema import codec, commands, model
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.bootstrap.identity import read_identity
-from sos.host.disk import SystemDisk
-from sos.raft.engine import NO_OP
-from sos.raft.log.journal import open_journal
 from sos.workers.repair.messages import Conditions
 from sos.workers.repair.plan import Planner
 
 
 def fill_parts(drives: Sequence[Path], bucket: str, key: str, count: int, size_bytes: int) -> None:
     """``size_bytes`` is that of one part, and must be a multiple of the scheme's K."""
-    disk = SystemDisk()
-    with ExitStack() as stack:
-        directories = {}
-        journals = []
-        for drive in drives:
-            identity = read_identity(disk, str(drive)).identity
-            directories[identity.node] = f"{drive}/blobs"
-            journal = open_journal(disk, f"{drive}/journal", incarnation=identity.incarnation)
-            journals.append(stack.enter_context(closing(journal)))
-        term = max(journal.getCurrentTerm() for journal in journals)
-        catalogs = [CatalogStore.open(drive / "catalog") for drive in drives]
-        *others, newest = sorted(catalogs, key=CatalogStore.applied)
-        uploader = _Uploader(newest, directories, term, size_bytes)
-        uploader.upload(bucket, key, count)
-        for catalog in catalogs:
-            catalog.close()
-        for catalog in others:
-            shutil.copyfile(newest.file, catalog.file)
-        for journal in journals:
-            if journal.getCurrentTerm() < term:
-                journal.setCurrentTerm(term, None)
-            journal.reset_to([(NO_OP, uploader.index - 1, term), (NO_OP, uploader.index, term)])
-            journal.sync()
-            journal.setRaftCommitIndex(uploader.index)
+
+    def write(catalog: CatalogStore, blob_directories: Mapping[str, str], term: int) -> int:
+        with closing(catalog):
+            uploader = _Uploader(catalog, blob_directories, term, size_bytes)
+            uploader.upload(bucket, key, count)
+        return uploader.index
+
+    change_drives(drives, write)
 
 
 class _Uploader:
