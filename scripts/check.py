@@ -2,7 +2,7 @@
 
     python3 scripts/check.py               lint, types, docs, and fixed tests of every feature
     python3 scripts/check.py --full        as CI does: also all unit and upgrade tests, a fault
-                                           test for each feature, and a sixth of all other tests
+                                           test for each feature, and a twelfth of all other tests
     python3 scripts/check.py --all         everything; run it again to resume
     python3 scripts/check.py --all sim     only this part of a check; --list names the parts
     python3 scripts/check.py tests/unit/raft tests/sim/test_nodes.py::NAME     only these tests

@@ -225,6 +225,7 @@ _RELEASES_FULL: Final = """
     integration/releases/test_upgrade_from_0_4_0.py
     integration/releases/test_upgrade_from_0_5_0.py
     integration/releases/test_upgrade_from_0_6_0.py
+    integration/releases/test_upgrade_from_0_7_0.py
 """
 
 

@@ -14,7 +14,7 @@ from tests.support.check.cpu_times import CpuTimes
 from tests.support.check.selection import ROOT, Selection, select
 from tests.support.faults import points
 
-SHARES: Final = 6
+SHARES: Final = 12
 # These tests install Wine and QEMU, so they are in no share.
 ONLY_IN_ALL: Final = "tests/emulated/"
 # A cheaper file stays in one piece, so that its cases share their nodes.

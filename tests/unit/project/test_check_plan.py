@@ -14,7 +14,7 @@ from tests.support.check.selection import ROOT, Selection, select
 
 RECORDED = CpuTimes.read()
 OUTDATED = CpuTimes({file: FileTimes(1.0, {"test_renamed": 500.0}) for file in RECORDED.by_file})
-SHARES = range(1, 7)
+SHARES = range(1, 13)
 with_any_times = pytest.mark.parametrize(
     "times", [RECORDED, OUTDATED, CpuTimes({})], ids=["recorded", "outdated", "missing"]
 )
@@ -46,13 +46,13 @@ def every_case(collected):
 
 
 @with_any_times
-def test_six_shares_run_each_fixed_test_six_times_and_every_other_once(collected, times):
+def test_shares_run_each_fixed_test_always_and_every_other_once(collected, times):
     fixed = runs_of(select(fixed_tests.FULL), collected)
 
     runs = runs_of([each for share in SHARES for each in plan.full_check(share, times)], collected)
 
     emulated = runs_of(select(["tests/emulated"]), collected)
-    expected = dict.fromkeys(fixed, 6) | dict.fromkeys(emulated, 0)
+    expected = dict.fromkeys(fixed, len(SHARES)) | dict.fromkeys(emulated, 0)
     assert [case for case in every_case(collected) if runs[case] != expected.get(case, 1)] == []
 
 
@@ -100,7 +100,7 @@ def test_shares_take_similar_cpu_time():
     assert max(totals) < 1.1 * min(totals)
 
 
-def test_six_consecutive_commits_select_all_shares(tmp_path):
+def test_consecutive_commits_select_all_shares(tmp_path):
     git = ["git", "-C", tmp_path, "-c", "user.name=test", "-c", "user.email=test@example.com"]
     subprocess.run([*git, "init", "-q"], check=True)
     shares = []
