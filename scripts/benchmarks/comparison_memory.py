@@ -23,7 +23,8 @@ if _HAS_INVENTORY := (_WORKERS / "inventory").is_dir():
     from sos.workers.inventory.listing import LocalListing
     from sos.workers.inventory.walk import InventoryWalk
 if _WALKS_RANGES:
-    from sos.workers.repair.messages import Conditions, Counts, Order, Task
+    from sos.service.replica_plan import Conditions
+    from sos.workers.repair.messages import Counts, Order, Task
     from sos.workers.repair.ranges import MemberFiles, RangeWalk
 
 _PAGE_IDS = 4096

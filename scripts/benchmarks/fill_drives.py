@@ -34,12 +34,11 @@ from sos.cluster.bootstrap.identity import read_identity
 from sos.host.disk import SystemDisk
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import open_journal
+from sos.service.replica_plan import Conditions, Planner
 from sos.tools.backup.packs import PIECE_BYTES, PackWriter, Piece
 from sos.tools.backup.repository import Repository
 from sos.tools.backup.uploads import Uploads
 from sos.tools.transfer.directory_destination import DirectoryDestination
-from sos.workers.repair.messages import Conditions
-from sos.workers.repair.plan import Planner
 
 _AGE_DAYS: Final = 30
 _BATCH_OBJECTS: Final = 100

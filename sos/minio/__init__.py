@@ -1,1 +1,6 @@
-"""MinIO's own protocols, translated onto those of SOS."""
+"""MinIO's own protocols and files: ``admin`` serves `mc admin`, and ``volume`` reads its drives.
+
+- Its command line and variables: ``sos.cli.minio``. Its metrics: ``sos.node.minio_metrics``.
+- Its policies and identities: ``sos.s3.access.policy.minio`` and ``sos.iam.actions.minio``.
+- Moving its data: ``sos.tools.importer`` and ``sos.tools.conversion``.
+"""

@@ -65,6 +65,9 @@ from sos.s3.website.handlers import WebsiteHandlers
 from sos.s3.website.port import WebsitePort
 from sos.service.catalog_client import CatalogClient
 from sos.service.cluster_names import host_id_prefix
+from sos.service.erasure.file_writer import FileWriter
+from sos.service.erasure.on_arrival import ArrivalEncoder
+from sos.service.erasure.streaming import StreamingEncoder
 from sos.service.peers import MemberAddresses
 from sos.service.quorum_read.connections import OpenStreams, serve_positions
 from sos.service.quorum_read.rounds import QuorumReads
@@ -72,10 +75,7 @@ from sos.service.read_repair import PeerRows, serve_rows
 from sos.service.server_side_copy import Copier
 from sos.service.services import Services
 from sos.workers.dropped_replicas import DroppedReplicaCollector
-from sos.workers.erasure.file_writer import FileWriter
-from sos.workers.erasure.on_arrival import ArrivalEncoder
 from sos.workers.erasure.recoder import Recoder
-from sos.workers.erasure.streaming import StreamingEncoder
 from sos.workers.inventory.passes import Inventory
 from sos.workers.repair.orders import Orders
 from sos.workers.replica_drop import ReplicaDropper

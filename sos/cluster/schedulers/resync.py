@@ -36,7 +36,8 @@ from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.messages import Compared, Comparison
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
-from sos.workers.repair.messages import Backlog, Conditions, Counts, Lost, ResyncMember
+from sos.service.replica_plan import Conditions
+from sos.workers.repair.messages import Backlog, Counts, Lost, ResyncMember
 
 _LATE_REPLICA_S: Final = 1.0  # Late replica writes complete within this time, and need no resync.
 # A member is still in sync while no replica has been missing for longer than this.

@@ -3,4 +3,8 @@
 ``layout`` decides which drive a path is, ``files`` reads and writes the drives, and ``supervisor``
 runs their nodes. ``health`` decides which nodes accept clients, and ``sos.net.connection_guard``
 frees the clients of a hung node. See docs/operating/drives.md.
+
+- Paths: ``sos.config.drive_paths``. Redundancy: ``sos.cluster.health.drive_plan``.
+- Reports: ``sos.cluster.health.drives`` and ``sos.cli.operations.drive_table``.
+- Stopped drives: ``sos.cli.offline.drives`` and ``sos.tools.restore.drives``.
 """

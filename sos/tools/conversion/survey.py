@@ -16,12 +16,12 @@ from sos.config.model import Config
 from sos.tools.conversion.drive_files import Foreign, KeyFiles, SystemFile, walk_data, walk_system
 from sos.tools.conversion.findings import Fate, Finding, Findings, Subject
 from sos.tools.conversion.manifest import Checklist
-from sos.tools.conversion.private_store import scratch_store
 from sos.tools.conversion.request import Request
 from sos.tools.conversion.review import Digests
 from sos.tools.conversion.source import IMPORT_OPTIONS, Source, import_into
 from sos.tools.conversion.space import DiskNeed, SpaceEstimate
 from sos.tools.conversion.state import Record
+from sos.tools.conversion.store_process import scratch_store
 from sos.tools.importer.listing import Unlisted, is_utf8
 from sos.tools.importer.local_bucket import LocalBucket
 from sos.tools.importer.local_store import unfinished_uploads

@@ -20,12 +20,19 @@ from sos.node.launcher import prepare_directory
 from sos.tools.conversion import state
 from sos.tools.conversion.findings import Fate, Findings, temporary_files
 from sos.tools.conversion.obstacles import lack_of_space, unaccepted_losses
-from sos.tools.conversion.private_store import PrivateStore
 from sos.tools.conversion.request import Request, say
 from sos.tools.conversion.review import set_aside
-from sos.tools.conversion.source import IMPORT_OPTIONS, MinioWatch, Source, import_into
+from sos.tools.conversion.source import (
+    IMPORT_OPTIONS,
+    MinioWatch,
+    RunningStore,
+    Source,
+    import_into,
+)
+from sos.tools.conversion.store_process import ready_store
 from sos.tools.conversion.survey import Survey
 from sos.tools.importer.report import Report
+from sos.tools.private_store import PrivateStore
 from sos.tools.transfer.runner import arm_failpoints, run_until_signal
 
 assert sys.platform == "linux"
@@ -67,8 +74,7 @@ class Conversion:
             self._refuse_outdated_copy(survey)
             self._check_findings(survey.findings, *lack_of_space(request, survey.disk_needs))
             record = self._begin(survey)
-            with closing(PrivateStore(request.stores, self._config, self._port_flags)) as store:
-                cluster_id = store.wait_ready()
+            with ready_store(request.stores, self._config, self._port_flags) as (store, cluster_id):
                 self._copy(store, survey)
             self._check_findings(survey.findings)
             self._watch.wait_for_silence()
@@ -125,7 +131,8 @@ class Conversion:
         )
 
         async def watched_import() -> None:
-            task = asyncio.create_task(import_into(store.running, source, options, report, meter))
+            running = RunningStore(store.admin, self._config.secrets.root_secret_key)
+            task = asyncio.create_task(import_into(running, source, options, report, meter))
             while not task.done():
                 await asyncio.wait([task], timeout=_WATCH_S)
                 self._watch.check()

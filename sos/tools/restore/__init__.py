@@ -4,7 +4,7 @@
   rows for the new cluster, and ``bodies`` writes the inline bodies and blob files.
   ``disks`` prepares the directories for those files.
 - ``drives``: a full restore onto several drives. ``drive_targets`` checks and guards them, and
-  ``private_store`` runs their nodes.
+  ``store_process`` runs their nodes.
 - ``missing``: the restore of the blobs that a running cluster lacks. ``blob_sender`` streams them.
 - ``bucket``: the restore of one bucket. ``bucket_setup`` stores its settings, and ``versions`` its
   objects.

@@ -31,8 +31,8 @@ from sos.tools.backup.repository import Repository
 from sos.tools.restore.drive_targets import Plan, check_paths, check_space, claimed, marked
 from sos.tools.restore.missing import BlobRepair
 from sos.tools.restore.node import NodeRequest, RestoredNode, check_request, restore_node
-from sos.tools.restore.private_store import free_node_address, private_store, store_environment
 from sos.tools.restore.staging import DAMAGED, DamagedBackup, OnOmission
+from sos.tools.restore.store_process import free_node_address, private_store, store_environment
 from sos.tools.transfer.bulk_client import BulkClient
 from sos.tools.transfer.meter import Meter
 
@@ -80,7 +80,7 @@ async def restore_drives(
                 node=node,
             )
         with marked(plan), private_store(paths, plan.listen, environment) as store:
-            await store.wait(partial(remaining_growth, len(paths)), meter)
+            await store.wait(partial(remaining_growth, len(paths)), meter.begin)
             secret = _root_secret(paths)
             if plan.is_tight:
                 await _set_encoding_age(store.admin, secret, 1)
@@ -92,7 +92,7 @@ async def restore_drives(
                     "keep everything except the objects listed, or try another --backup in new "
                     "directories"
                 )
-            status = await store.wait(partial(remaining_repair, plan, lost_count), meter)
+            status = await store.wait(partial(remaining_repair, plan, lost_count), meter.begin)
             if plan.is_tight:
                 await _set_encoding_age(store.admin, secret, None)
             meter.begin("stopping the drives")

@@ -30,10 +30,10 @@ from sos.catalog.rules.drops import fenced
 from sos.catalog.schema.model import Fragment
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.results import Done
+from sos.service.erasure.encoding import Rows, check_slices, encode, whole_blocks
+from sos.service.erasure.file_writer import FileWriter, NewFile, Progress
+from sos.service.replica_plan import Change, Encode, Replace, Replicate, freed_by
 from sos.workers.erasure.batches import Recoding
-from sos.workers.erasure.encoding import Rows, check_slices, encode, whole_blocks
-from sos.workers.erasure.file_writer import FileWriter, NewFile, Progress
-from sos.workers.repair.plan import Change, Encode, Replace, Replicate, freed_by
 
 if TYPE_CHECKING:
     from sos.base.metrics import Metrics

@@ -25,10 +25,10 @@ from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.views import View
+from sos.service.replica_plan import Conditions, Planner
 from sos.workers import unindexed
 from sos.workers.repair.blob_ages import settled_index
-from sos.workers.repair.messages import Conditions, Counts, Order, Tally, Task, describe_failure
-from sos.workers.repair.plan import Planner
+from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.ranges import PAGE_PAUSE_S, records_of
 from sos.workers.repair.rebalance import yield_to
 from sos.workers.resync_pull import ROWS

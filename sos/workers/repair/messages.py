@@ -11,18 +11,7 @@ from msgspec import Struct
 
 from sos.catalog.schema.model import BlobId, NodeId, Scheme
 from sos.link.jobs import Job
-
-
-class Conditions(Struct, frozen=True):
-    """What a plan depends on besides the catalog, as the leader sees it."""
-
-    reachable: tuple[NodeId, ...] = ()
-    full: tuple[NodeId, ...] = ()  # The next member in a blob's ranking stands in for these.
-    learners: tuple[NodeId, ...] = ()
-    is_space_short: bool = False  # Blobs are then encoded whatever their age.
-    # Those of ``full`` whose reserve still has room for a repair, and for an exchange of files.
-    may_repair: tuple[NodeId, ...] = ()
-    may_exchange: tuple[NodeId, ...] = ()
+from sos.service.replica_plan import Conditions
 
 
 class Task(StrEnum):

@@ -19,11 +19,11 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drops import Surplus
 from sos.catalog.store.views import View
+from sos.service.replica_plan import Change, Encode, Planner, Replace
 from sos.workers import unindexed
 from sos.workers.erasure.batches import Recoding, in_batches
 from sos.workers.pull_protocol import Outcomes
 from sos.workers.repair.messages import Counts, Order, Task
-from sos.workers.repair.plan import Change, Encode, Planner, Replace
 from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:

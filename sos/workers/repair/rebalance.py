@@ -35,9 +35,9 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.placement import RebalancePass, RecordRebalance
 from sos.catalog.store.rebalancing import current_pass, has_passes
 from sos.catalog.store.views import View
+from sos.service.replica_plan import Conditions, Planner
 from sos.workers import unindexed
-from sos.workers.repair.messages import Conditions, Counts, Order, Tally, Task, describe_failure
-from sos.workers.repair.plan import Planner
+from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.ranges import PAGE_PAUSE_S, placed_blobs
 from sos.workers.resync_pull import ROWS
 

@@ -21,9 +21,9 @@ from msgspec.structs import replace
 
 from sos.base.concurrency import task_group
 from sos.catalog.store.views import View
+from sos.service.replica_plan import Planner
 from sos.workers import unindexed
 from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
-from sos.workers.repair.plan import Planner
 
 if TYPE_CHECKING:
     from sos.base.metrics import Metrics

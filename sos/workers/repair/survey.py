@@ -15,11 +15,11 @@ from sos.base.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.store.views import View
+from sos.service.replica_plan import Conditions, Planner
 from sos.workers import unindexed
 from sos.workers.repair.convert import Converter
 from sos.workers.repair.messages import (
     Backlog,
-    Conditions,
     Lost,
     Rebuild,
     Survey,
@@ -27,7 +27,6 @@ from sos.workers.repair.messages import (
     WatchReplicas,
     describe_failure,
 )
-from sos.workers.repair.plan import Planner
 from sos.workers.repair.rebalance import Rebalancer
 
 if TYPE_CHECKING:

@@ -20,10 +20,10 @@ from sos.blob.store.buffers import forget_unneeded
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.service.erasure.on_arrival import ArrivalEncoder
+from sos.service.erasure.streaming import StreamingEncoder
 from sos.service.peers import MemberAddresses
 from sos.service.placed_writer import PlacedWriter
-from sos.workers.erasure.on_arrival import ArrivalEncoder
-from sos.workers.erasure.streaming import StreamingEncoder
 from tests.support.cluster.blob_nodes import body, chunked, run, until
 
 SCHEME = Scheme(2, 1)

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from sos.catalog.schema.model import Scheme
-from sos.workers.erasure import file_writer
+from sos.service.erasure import file_writer
 from sos.workers.erasure.recoder import Recoder
 from tests.sim.replication.test_erasure_work import BLOBS, started
 

@@ -1,7 +1,6 @@
 """The lines of progress that a restore shows."""
 
 import asyncio
-import io
 from unittest.mock import Mock
 
 import pytest
@@ -9,7 +8,7 @@ import pytest
 from sos.base.errors import SosError
 from sos.base.limits import MIB
 from sos.cluster.health.status_types import SnapshotDownload
-from sos.tools.restore import private_store
+from sos.tools import private_store
 from sos.tools.restore.drives import remaining_growth
 from sos.tools.transfer.meter import Meter
 
@@ -55,8 +54,9 @@ def test_restore_gives_up_five_minutes_after_the_last_step(monkeypatch, row_at):
     monkeypatch.setattr(private_store, "request_json", status_a_minute_later)
     monkeypatch.setattr(private_store, "time", Mock(monotonic=lambda: 60 * minutes))
     monkeypatch.setattr(private_store, "_POLL_S", 0)
-    store = private_store.PrivateStore(Mock(poll=lambda: None), Mock(), io.StringIO())
+    store = private_store.PrivateStore(Mock(poll=lambda: None), Mock())
 
-    with pytest.raises(SosError, match="could not continue with counting"):
-        asyncio.run(store.wait(lambda _: "counting", Meter()))
+    with pytest.raises(SosError, match="did not become ready"):
+        asyncio.run(store.wait(lambda _: "counting"))
+    assert store.work == "counting"
     assert minutes == 25

@@ -2,29 +2,23 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-import socket
 import subprocess
 import tempfile
-import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from typing import IO, Any, Final
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
+from typing import Any, Final
 
-from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.base.errors import SosError, StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
-from sos.base.progress_deadline import ProgressDeadline
-from sos.cluster.health.status_types import ClusterStatus, parse_status, work_position
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.host import files
 from sos.host.process.child import child_command
 from sos.net.address import Address, is_loopback
 from sos.net.binding import open_listener
 from sos.node.drives.settings import PORTS_PER_DRIVE
-from sos.tools.transfer.meter import Meter
+from sos.tools.private_store import PrivateStore, StoreFailed, private_addresses
 
 # Other settings could change the restored data, as SOS_BUCKETS does, or expose it.
 _INHERITED: Final = (
@@ -35,7 +29,6 @@ _INHERITED: Final = (
     "SOS_TEST_",
 )
 _PORT_STEP: Final = 200  # From the default, this skips the default admin port.
-_POLL_S: Final = 0.2
 
 
 def free_node_address(first: Address, drive_count: int) -> Address:
@@ -65,53 +58,15 @@ def store_environment(master_key: str) -> dict[str, str]:
     return environment | {INSIDE_RESTORE: "1", "SOS_ALLOW_TWO_DRIVES": "1"}
 
 
-class PrivateStore:
-    """The running store."""
-
-    def __init__(self, process: subprocess.Popen[bytes], admin: Address, log: IO[str]) -> None:
-        self._process = process
-        self._log = log
-        self.admin = admin
-
-    async def wait(self, remaining: Callable[[ClusterStatus], str], meter: Meter) -> ClusterStatus:
-        """Return the first status for which ``remaining`` names no work. Raises: SosError."""
-        work = "starting the drives"
-        shown = ""
-        advice = ""
-        position: object = None
-        deadline = ProgressDeadline(time.monotonic())
-        while self._process.poll() is None:
-            with suppress(AdminUnreachable, AdminRefused):
-                document = await asyncio.to_thread(request_json, self.admin, "GET", "/status")
-                status = parse_status(document)
-                if isinstance(status, ClusterStatus) and not (work := remaining(status)):
-                    return status
-                advice = status.advice
-                position = work_position(status)
-            if work != shown:
-                shown = work
-                meter.begin(work)
-            if deadline.has_expired(time.monotonic(), (work, position)):
-                break
-            await asyncio.sleep(_POLL_S)
-        self._log.seek(0)
-        causes = "".join(deque(self._log, maxlen=3)) + advice
-        raise SosError(
-            f"the restore is unfinished, because it could not continue with {work}. Remove the "
-            f"cause, and run the same command again\n{causes}".rstrip()
-        )
-
-
 @contextmanager
 def private_store(
     paths: Sequence[str], listen: str, environment: Mapping[str, str]
 ) -> Iterator[PrivateStore]:
     """Serve during the block. The kernel ends the store if this process is killed."""
-    host = "127.0.0.1"
-    with socket.create_server((host, 0)) as one, socket.create_server((host, 0)) as other:
-        s3, admin = (Address(host=host, port=each.getsockname()[1]) for each in (one, other))
+    s3, admin = private_addresses()
     flags = (f"--listen={listen}", f"--s3={s3}", f"--admin={admin}", "--log-level=error")
-    owner, as_owner = os.stat(paths[0]), dict[str, Any]()
+    owner = os.stat(paths[0])
+    as_owner: dict[str, Any] = {}
     if files.is_root() and owner.st_uid != 0:
         as_owner = {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": ()}
     with (
@@ -125,8 +80,14 @@ def private_store(
             process_group=0,  # Ctrl-C must reach only the restore, which then stops the store.
             **as_owner,
         ) as process,
+        closing(PrivateStore(process, admin)) as store,
     ):
         try:
-            yield PrivateStore(process, admin, log)
-        finally:
-            process.terminate()
+            yield store
+        except StoreFailed as error:
+            log.seek(0)
+            causes = "".join(deque(log, maxlen=3)) + store.advice
+            raise SosError(
+                f"the restore is unfinished, because it could not continue with {store.work}. "
+                f"Remove the cause, and run the same command again\n{causes}".rstrip()
+            ) from error

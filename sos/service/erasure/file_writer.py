@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from sos.blob.store.batch import SmallBlob
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.format import Buffer
+    from sos.service.erasure.encoding import Rows
     from sos.service.peers import MemberAddresses
-    from sos.workers.erasure.encoding import Rows
 
 Progress = Callable[[int], None]  # Receives the size of each block that was written.
 

@@ -18,9 +18,9 @@ from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.free_space import Claim, Purpose
 from sos.blob.block_fetch import BlobRead, Blocks
 from sos.blob.fanout import WrittenBlob
+from sos.service.erasure.encoding import Rows, check_slices, encode, whole_blocks
+from sos.service.erasure.file_writer import FileWriter, NewFile
 from sos.service.ingest.bodies import Splitter
-from sos.workers.erasure.encoding import Rows, check_slices, encode, whole_blocks
-from sos.workers.erasure.file_writer import FileWriter, NewFile
 
 if TYPE_CHECKING:
     from sos.blob.reader import BlobReader

@@ -31,9 +31,8 @@ from sos.catalog.rules.blob import scheme_on_arrival
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
-from sos.workers.erasure.encoding import check_slices, encode
-from sos.workers.repair.messages import Conditions
-from sos.workers.repair.plan import Planner
+from sos.service.erasure.encoding import check_slices, encode
+from sos.service.replica_plan import Conditions, Planner
 
 if TYPE_CHECKING:
     from sos.base.clock import Clock
@@ -46,8 +45,8 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.bodies import Replicate
     from sos.service.catalog_client import CatalogClient
+    from sos.service.erasure.streaming import StreamingEncoder
     from sos.service.peers import MemberAddresses
-    from sos.workers.erasure.streaming import StreamingEncoder
 
 # A client is slow if it sends less than this share of its body in one interval.
 _CLIENT_SHARE_MIN: Final = 0.1

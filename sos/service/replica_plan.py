@@ -13,6 +13,8 @@ from collections.abc import Sequence
 from functools import cached_property, partial
 from typing import NamedTuple
 
+from msgspec import Struct
+
 from sos.base.checksum import crc32
 from sos.catalog.placement import Placement, placement_group
 from sos.catalog.redundancy import Holders, Redundancy
@@ -20,7 +22,18 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.model import BlobId, BlobRecord, Member, NodeId, Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
-from sos.workers.repair.messages import Conditions
+
+
+class Conditions(Struct, frozen=True):
+    """What a plan depends on besides the catalog, as the leader sees it. Sent to peers."""
+
+    reachable: tuple[NodeId, ...] = ()
+    full: tuple[NodeId, ...] = ()  # The next member in a blob's ranking stands in for these.
+    learners: tuple[NodeId, ...] = ()
+    is_space_short: bool = False  # Blobs are then encoded whatever their age.
+    # Those of ``full`` whose reserve still has room for a repair, and for an exchange of files.
+    may_repair: tuple[NodeId, ...] = ()
+    may_exchange: tuple[NodeId, ...] = ()
 
 
 class Trim(NamedTuple):

@@ -10,7 +10,7 @@ from sos.blob.erasure.codec import Coder
 from sos.blob.store.format import piece_stop
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import AgeMark
-from sos.workers.erasure.encoding import encode
+from sos.service.erasure.encoding import encode
 from sos.workers.repair.blob_ages import next_marks
 
 
