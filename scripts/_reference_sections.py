@@ -19,7 +19,7 @@ from _reference_levels import actions_by_level
 from _reference_moves import MOVE_COLUMNS, move_rows
 from _reference_source import declared_exit_codes, declared_metrics
 
-from sos.admin.authentication import AuthPolicy, DirectoryAccess
+from sos.admin.operations.declaration import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.cli.commands import _TASKS, sos
@@ -153,7 +153,7 @@ def _routes() -> str:
         fields = ", ".join(f"`{field.encode_name}`" for field in _body_fields(route))
         usage = f"{name} ({fields})" if fields else name
         line = f"- {usage}: {_summary(route.handler.__doc__, name)}"
-        by_signer[_credentials(route.auth, route.needs)].append(line)
+        by_signer[_credentials(route.operation.auth, route.operation.needs)].append(line)
     blocks = ["## Public routes", "\n".join(public), "## Signed routes"]
     for signer, lines in by_signer.items():
         blocks += [f"**Signed with {signer}:**", "\n".join(lines)]
@@ -169,7 +169,7 @@ def api_details() -> str:
         blocks += [
             f"## {method} {path}",
             _required(route.handler.__doc__, f"{method} {path}"),
-            f"Signed with {_credentials(route.auth, route.needs)}.",
+            f"Signed with {_credentials(route.operation.auth, route.operation.needs)}.",
         ]
         if fields := _body_fields(route):
             blocks.append(_table(("Field", "Type", "Default", "Meaning"), map(_field, fields)))
@@ -179,7 +179,7 @@ def api_details() -> str:
 
 
 def _body_fields(route: Route) -> Sequence[msgspec.inspect.Field]:
-    return getattr(msgspec.inspect.type_info(route.body), "fields", ())
+    return getattr(msgspec.inspect.type_info(route.operation.body), "fields", ())
 
 
 def _credentials(policy: AuthPolicy, needs: str | None) -> str:

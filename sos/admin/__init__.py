@@ -1,6 +1,6 @@
 """The admin port: health probes, status, metrics, and the operator's commands.
 
-Read ``routes`` first: it declares every route. In the admin process, a request passes through
+Read ``operations`` first: it declares the API. In the admin process, a request passes through
 ``http_server`` (aiohttp, and the limits that protect Raft's event loop). ``channel`` carries it to
 the core, where it passes through ``server`` (routing, authentication, validation and the audit log)
 and its handler in ``routes``. Handlers call ``stores`` and the components of ``sos.cluster``. The

@@ -3,27 +3,15 @@
 from __future__ import annotations
 
 import json
-from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from sos.admin.authentication import Caller, NotAuthenticated
 from sos.admin.messages import JsonObject, Request, Response
+from sos.admin.operations.declaration import Audit
 from sos.base.clock import Clock
 from sos.base.telemetry import RateLimitedLog, log
 
 _POLL_GAP_S_MAX: Final = 10.0
-
-
-@dataclass(frozen=True, slots=True)
-class Audit:
-    """What the audit log records for a route. The listed fields must never hold a secret."""
-
-    action: str
-    _: KW_ONLY
-    arguments: tuple[str, ...] = ()  # fields of the request body
-    result: tuple[str, ...] = ()  # fields of the response body
-    is_polled: bool = False  # clients repeat the request, so identical lines are logged once
-    poller: str = ""  # the argument that distinguishes clients that poll at the same time
 
 
 class AuditLog:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from sos.admin import directory_proof
 from sos.admin.messages import Request
+from sos.admin.operations.declaration import AuthPolicy, Barrier, DirectoryAccess
 from sos.admin.signing import (
     ACCESS_KEY_HEADER,
     CHALLENGE_HEADER,
@@ -30,7 +31,6 @@ if TYPE_CHECKING:  # The command line imports this module, and must not load the
     from sos.admin.stores.logins import ConsoleLogins, Login
     from sos.catalog.schema.model import AccessKeyRecord
 
-ROTATE_ROOT_PATH: Final = "/keys/rotate-root"
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
 _UNVERIFIED_WAITERS_MAX: Final = 8
 
@@ -64,35 +64,6 @@ class Credential(enum.StrEnum):
     ACCESS_KEY = "access-key"
     CLUSTER_KEY = "cluster-key"
     DATA_DIRECTORY = "data-directory"
-
-
-class Barrier(enum.Enum):
-    """How a route makes sure that the root key has not just been revoked or replaced."""
-
-    REQUIRED = enum.auto()
-    BEST_EFFORT = enum.auto()  # without a majority, this node's catalog decides
-    ON_LEADER = enum.auto()  # the leader checks the key again, after its own barrier
-
-
-class DirectoryAccess(enum.Enum):
-    """When a route accepts write access to the node's data directory as a credential."""
-
-    NEVER = enum.auto()
-    IF_ROOT_REVOKED = enum.auto()
-    ALWAYS = enum.auto()
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AuthPolicy:
-    """How a route authenticates its requests. Every route accepts the root secret key."""
-
-    barrier: Barrier = Barrier.REQUIRED
-    accepts_cluster_key: bool = False
-    accepts_any_key: bool = False  # the handler authorizes ``Caller.login`` itself
-    directory: DirectoryAccess = DirectoryAccess.NEVER
-
-
-DEFAULT_AUTH: Final = AuthPolicy()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,6 +12,7 @@ JsonObject = dict[str, Any]
 
 READ_METHODS: Final = ("GET", "HEAD")
 CREDENTIAL_FIELD: Final = "needs_credential"  # marks the 401 of `--admin-auth all`
+ROOT_ACCOUNT: Final = "root"  # the account that every cluster has from its formation
 ACCESS_LEVELS: Final = ("read", "write", "admin")
 HOLD_LEASE_S: Final = 300  # the default time for which a GC hold outlives its last renewal
 

@@ -1,21 +1,16 @@
-"""The route table: how a route is declared, how a request finds it, and how its body is decoded."""
+"""The route table: what a handler receives, and how a request finds its handler."""
 
 from __future__ import annotations
 
 import enum
-import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol
 
-import msgspec
-
-from sos.admin.audit import Audit
-from sos.admin.authentication import DEFAULT_AUTH, AuthPolicy, Caller
+from sos.admin.authentication import Caller
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
+from sos.admin.operations.declaration import Audit, AuthPolicy, Body, Operation
 from sos.admin.signing import Challenges
-from sos.base.admin_actions import Admin
-from sos.base.validation import in_words
 
 if TYPE_CHECKING:
     from sos.admin.stores.backups import GcHolds, LifecyclePauses
@@ -33,8 +28,6 @@ if TYPE_CHECKING:
     from sos.cluster.disks.requests import NodeDisks
     from sos.cluster.local_member import LocalMember
     from sos.cluster.master_keys.rotation import MasterKeyRotation
-
-Body = TypeVar("Body")
 
 
 class NotInCluster(Exception):
@@ -127,33 +120,10 @@ class PublicRoute:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Route(Generic[Body]):
-    """A route whose requests are authenticated and logged, and whose 200 responses are sealed."""
+    """An operation and its handler."""
 
+    operation: Operation[Body]
     handler: Handler[Body]
-    body: type[Body]
-    audit: Audit
-    needs: Admin | None = None  # without an action, no policy opens the route
-    auth: AuthPolicy = DEFAULT_AUTH
-
-    def decode(self, payload: bytes) -> Body:
-        """Decode and validate a body. An empty body counts as ``{}``. Raises: ValueError."""
-        try:
-            document = json.loads(payload or b"{}")
-            json.dumps(document, ensure_ascii=False).encode()  # rejects unpaired surrogates
-        except (ValueError, RecursionError):
-            document = None
-        if not isinstance(document, dict):
-            raise ValueError("the body is not a JSON object with UTF-8 strings")
-        body = self.body
-        if issubclass(body, msgspec.Struct) and body.__struct_config__.forbid_unknown_fields:
-            unknown = sorted(document.keys() - body.__struct_fields__)
-            if unknown:
-                # A newer client recognizes a node that is too old for a field by this wording.
-                raise ValueError(f"unknown: {', '.join(unknown)}")
-        try:
-            return msgspec.convert(document, self.body)
-        except msgspec.ValidationError as error:
-            raise ValueError(in_words(error)) from error
 
 
 async def _not_found(*_: object) -> Response:
@@ -166,9 +136,9 @@ async def _method_not_allowed(_: PublicCall) -> Response:
 
 _UNKNOWN_PROTECTED: Final = Route(
     handler=_not_found,
-    body=JsonObject,
-    audit=Audit("unknown"),
-    auth=AuthPolicy(accepts_any_key=True),
+    operation=Operation(
+        "", "", body=JsonObject, audit=Audit("unknown"), auth=AuthPolicy(accepts_any_key=True)
+    ),
 )
 
 
@@ -179,23 +149,13 @@ class RouteTable:
         self._routes: dict[tuple[str, str], Route[Any]] = {}
         self._public: dict[str, PublicRoute] = {}
 
-    def route(
-        self,
-        method: str,
-        path: str,
-        *,
-        body: type[Body],
-        audit: Audit,
-        needs: Admin | None = None,
-        auth: AuthPolicy = DEFAULT_AUTH,
-    ) -> Callable[[Handler[Body]], Handler[Body]]:
-        """Declare an authenticated route. A ValueError from its handler becomes a 400."""
+    def serves(self, operation: Operation[Body]) -> Callable[[Handler[Body]], Handler[Body]]:
+        """Give an operation its handler. A ValueError from the handler becomes a 400."""
 
         def declare(handler: Handler[Body]) -> Handler[Body]:
-            assert (method, path) not in self._routes
-            self._routes[method, path] = Route(
-                handler=handler, body=body, audit=audit, needs=needs, auth=auth
-            )
+            key = (operation.method, operation.path)
+            assert key not in self._routes
+            self._routes[key] = Route(operation=operation, handler=handler)
             return handler
 
         return declare

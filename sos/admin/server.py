@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from sos.admin.audit import Audit, AuditLog
+from sos.admin.audit import AuditLog
 from sos.admin.authentication import (
     AdminAuthenticator,
     Caller,
@@ -23,8 +23,9 @@ from sos.admin.messages import (
     error_response,
     json_response,
 )
+from sos.admin.operations.declaration import Audit, Body
 from sos.admin.routes import ROUTES
-from sos.admin.routing import AdminBackend, Body, Call, NotInCluster, PublicCall, PublicRoute, Route
+from sos.admin.routing import AdminBackend, Call, NotInCluster, PublicCall, PublicRoute, Route
 from sos.admin.signing import ACCESS_KEY_HEADER, SIGNATURE_HEADER, Challenges
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, OutcomeUnknown, Refusal, Unavailable, shortage_of
@@ -102,14 +103,14 @@ class AdminServer:
         logins = await self._logins(request)
         try:
             caller = await self._authenticator.authenticate(
-                request, route.auth, stores.keys, logins
+                request, route.operation.auth, stores.keys, logins
             )
         except NotAuthenticated as error:
-            self._audit.refusal(route.audit, request, error)
+            self._audit.refusal(route.operation.audit, request, error)
             return error_response(error.status, str(error))
         call = Call(stores=stores, caller=caller, client=request.client)
         response = await self._map_errors(request, _call_handler(route, call, request.body))
-        self._audit.action(route.audit, request, caller, response)
+        self._audit.action(route.operation.audit, request, caller, response)
         return _sealed(response, caller)
 
     async def _logins(self, request: Request) -> ConsoleLogins | None:
@@ -143,10 +144,12 @@ def _sealed(response: Response, caller: Caller) -> Response:
 
 
 async def _call_handler(route: Route[Body], call: Call, payload: bytes) -> Response:
-    if not route.auth.accepts_any_key and (denial := call.caller.denial(route.needs)):
+    if not route.operation.auth.accepts_any_key and (
+        denial := call.caller.denial(route.operation.needs)
+    ):
         return error_response(403, denial)
     try:
-        return await route.handler(call, route.decode(payload))
+        return await route.handler(call, route.operation.decode(payload))
     except Refusal as error:
         return error_response(error.status, str(error))
     except ValueError as error:

@@ -27,12 +27,13 @@ import hmac
 import struct
 from typing import Any, Final
 
+from sos.admin.operations.backups import OPEN_SESSION
 from sos.admin.signing import RequestSignature
 from sos.base.cipher import AESGCM, InvalidTag
 from sos.base.limits import MIB
 from sos.base.packing import PackingError, unpack
 
-SESSION_PATH: Final = "/bulk/session"
+SESSION_PATH: Final = OPEN_SESSION.path
 PROTOCOL: Final = "sos-bulk/1"  # the value of the Upgrade header
 FRAME_BYTES_MAX: Final = 8 * MIB  # of plaintext
 BUFFER_BYTES: Final = MIB  # of each stream's read buffer and write buffer

@@ -1,8 +1,7 @@
-"""Every route of the admin port, in one module for each topic.
+"""Every handler of the admin port, in one module for each topic.
 
-A declaration gives the method, the path, the type of the JSON body, the audit log entry and the
-handler. A route requires the root secret key or the policy action that it ``needs``, unless it is
-declared with ``public_get``. Public routes must not reveal the name of a key or an object.
+A handler ``serves`` one of ``sos.admin.operations``, unless it is declared with ``public_get``.
+Public routes must not reveal the name of a key or an object.
 
 scripts/reference.py copies the first paragraph of each handler's docstring to
 docs/reference/admin-api.md. With ``--api``, it also prints the rest and describes the fields.

@@ -2,50 +2,29 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
-from msgspec import Meta, Struct
-
-from sos.admin.audit import Audit
 from sos.admin.messages import JsonObject, Response, json_response
-from sos.admin.routes.table import ROUTES, NoArguments
+from sos.admin.operations import encryption as ops
+from sos.admin.operations.declaration import NoArguments
+from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
-from sos.base.admin_actions import Admin
 from sos.config.cluster_key import check_new_key
 
 
-class DefaultEncryption(Struct, frozen=True, forbid_unknown_fields=True):
-    is_enabled: Annotated[bool, Meta(description="Whether every new object is encrypted.")]
-
-
-@ROUTES.route(
-    "GET", "/encryption", body=JsonObject, needs=Admin.CLUSTER, audit=Audit("encryption.status")
-)
+@ROUTES.serves(ops.SHOW_DEFAULT_ENCRYPTION)
 async def show_default_encryption(call: Call, _: JsonObject) -> Response:
     """Return `is_enabled`, which says whether SSE-S3 is the default in every bucket."""
     return json_response({"is_enabled": await call.stores.buckets.has_default_encryption()})
 
 
-@ROUTES.route(
-    "POST",
-    "/encryption",
-    body=DefaultEncryption,
-    needs=Admin.CLUSTER,
-    audit=Audit("encryption.set", arguments=("is_enabled",)),
-)
-async def set_default_encryption(call: Call, wanted: DefaultEncryption) -> Response:
+@ROUTES.serves(ops.SET_DEFAULT_ENCRYPTION)
+async def set_default_encryption(call: Call, wanted: ops.DefaultEncryption) -> Response:
     """Turn the cluster-wide default on or off. A cluster without a master key gives 409."""
     await call.stores.buckets.set_default_encryption(is_enabled=wanted.is_enabled)
     return json_response({"is_enabled": wanted.is_enabled})
 
 
-@ROUTES.route(
-    "POST",
-    "/master-key/rotate",
-    body=NoArguments,
-    audit=Audit("master_key.rotate", result=("changed",)),
-)
+@ROUTES.serves(ops.ROTATE_MASTER_KEY)
 async def rotate_master_key(call: Call, _: NoArguments) -> Response:
     """Begin to rewrap with this node's newest unused master key.
 
@@ -54,17 +33,8 @@ async def rotate_master_key(call: Call, _: NoArguments) -> Response:
     return json_response({"changed": await call.stores.master_key.rotate()})
 
 
-class NewClusterKey(Struct, frozen=True, forbid_unknown_fields=True):
-    sealed_key: Annotated[str, Meta(description="The new key, sealed with the root secret key.")]
-
-
-@ROUTES.route(
-    "POST",
-    "/cluster/rotate-key",
-    body=NewClusterKey,
-    audit=Audit("cluster.rotate-key", result=("state",), is_polled=True),
-)
-async def rotate_cluster_key(call: Call, new: NewClusterKey) -> Response:
+@ROUTES.serves(ops.ROTATE_CLUSTER_KEY)
+async def rotate_cluster_key(call: Call, new: ops.NewClusterKey) -> Response:
     """Begin a rotation of the cluster key, or report its progress.
 
     Repeat the request while `state` is `working`; the final state is `done`. `phase` is `trust`,

@@ -5,101 +5,33 @@ from __future__ import annotations
 import re
 from dataclasses import asdict
 from datetime import UTC, datetime
-from typing import Annotated, Final
+from typing import Final
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET
 
-from sos.admin.audit import Audit
-from sos.admin.authentication import (
-    ROTATE_ROOT_PATH,
-    AuthPolicy,
-    DirectoryAccess,
+from sos.admin.messages import (
+    ROOT_ACCOUNT,
+    JsonObject,
+    Response,
+    error_response,
+    json_response,
 )
-from sos.admin.messages import ACCESS_LEVELS, JsonObject, Response, error_response, json_response
-from sos.admin.routes.table import ROUTES, NoArguments, Page
+from sos.admin.operations import keys as ops
+from sos.admin.operations.declaration import (
+    NoArguments,
+    Page,
+)
+from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
-from sos.admin.stores.keys import ROOT_ACCOUNT, KeyChange, KeyLimits, KeyPair, KeyRow
-from sos.base.admin_actions import Admin
+from sos.admin.stores.keys import KeyChange, KeyLimits, KeyPair, KeyRow
 
-_NAME_CHARS_MAX: Final = 64
-_LIFETIME_S_MAX: Final = 100 * 365 * 86400
 # Signature Version 4 separates the fields of a credential with the characters that are left out.
 _IMPORTED_ID: Final = re.compile(r"[A-Za-z0-9._@+:~-]{3,128}")
 _SECRET_CHARS: Final = range(8, 129)
 
-_BucketsOrPrefixes = Annotated[
-    tuple[Annotated[str, Meta(min_length=1, max_length=1024)], ...], Meta(max_length=100)
-]
-_ACCOUNT_NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
-
-class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
-    name: Annotated[str, Meta(description="A label of at most 64 printable characters.")] = ""
-    account: Annotated[str, Meta(description="The account that owns the key.")] = ROOT_ACCOUNT
-    access: Annotated[
-        str | UnsetType, Meta(description="`read`, `write` or `admin` (the default).")
-    ] = UNSET
-    read_only: Annotated[
-        bool | UnsetType, Meta(description="The older form of `access`: true means `read`.")
-    ] = UNSET
-    buckets: Annotated[
-        _BucketsOrPrefixes, Meta(description="Limits the key to these buckets, at most 100.")
-    ] = ()
-    prefixes: Annotated[
-        _BucketsOrPrefixes, Meta(description="Limits the key to these prefixes, at most 100.")
-    ] = ()
-    expires_s: Annotated[
-        Annotated[int, Meta(ge=1, le=_LIFETIME_S_MAX)] | None,
-        Meta(description="The key expires after this many seconds, at most 100 years."),
-    ] = None
-    access_key: Annotated[str | None, Meta(description="The id of a pair to import.")] = None
-    sealed_secret_key: Annotated[
-        str | None, Meta(description="Its secret, encrypted with the signer's secret key.")
-    ] = None
-
-    def __post_init__(self) -> None:
-        _check_name(self.name)
-        _check_level(self.level)
-        if (self.access_key is None) != (self.sealed_secret_key is None):
-            raise ValueError("an import needs both access_key and sealed_secret_key")
-        if self.read_only is not UNSET and self.read_only != (self.level == "read"):
-            raise ValueError(f"read_only contradicts access {self.level}: give only access")
-
-    @property
-    def level(self) -> str:
-        if self.access is not UNSET:
-            return self.access
-        return "read" if self.read_only is True else "admin"
-
-
-class NewLimits(Struct, frozen=True, forbid_unknown_fields=True):
-    access_key: Annotated[str, Meta(max_length=128, description="The id of an existing key.")]
-    name: Annotated[str | UnsetType, Meta(description="The new label.")] = UNSET
-    access: Annotated[str | UnsetType, Meta(description="`read`, `write` or `admin`.")] = UNSET
-    buckets: Annotated[
-        _BucketsOrPrefixes | UnsetType, Meta(description="An empty list allows every bucket.")
-    ] = UNSET
-    prefixes: Annotated[
-        _BucketsOrPrefixes | UnsetType, Meta(description="An empty list allows every key.")
-    ] = UNSET
-
-
-def _check_name(name: str) -> None:
-    if len(name) > _NAME_CHARS_MAX or not name.isprintable():
-        raise ValueError(f"a name has at most {_NAME_CHARS_MAX} printable characters")
-
-
-def _check_level(level: str) -> None:
-    if level not in ACCESS_LEVELS:
-        raise ValueError("access must be read, write or admin")
-
-
-class ExistingKey(Struct, frozen=True):
-    access_key: Annotated[str, Meta(description="The id of an existing key.")]
-
-
-@ROUTES.route("GET", "/keys", body=Page, needs=Admin.IDENTITIES, audit=Audit("key.list"))
+@ROUTES.serves(ops.LIST_KEYS)
 async def list_keys(call: Call, page: Page) -> Response:
     """Return one page of `keys`, without secrets. An empty page ends the listing.
 
@@ -123,18 +55,8 @@ def _key_document(row: KeyRow) -> JsonObject:
     return document
 
 
-@ROUTES.route(
-    "POST",
-    "/keys",
-    body=NewKey,
-    needs=Admin.IDENTITIES,
-    audit=Audit(
-        "key.create",
-        arguments=tuple(name for name in NewKey.__struct_fields__ if name != "sealed_secret_key"),
-        result=("access_key",),
-    ),
-)
-async def create_key(call: Call, key: NewKey) -> Response:
+@ROUTES.serves(ops.CREATE_KEY)
+async def create_key(call: Call, key: ops.NewKey) -> Response:
     """Create an access key, and return its id and its secret.
 
     An import returns only the id. An id that is or was in use gives 409.
@@ -169,24 +91,18 @@ def _imported_pair(access_key: str, sealed: str, call: Call) -> KeyPair:
     return KeyPair(access_key, secret)
 
 
-@ROUTES.route(
-    "POST",
-    "/keys/limit",
-    body=NewLimits,
-    needs=Admin.IDENTITIES,
-    audit=Audit("key.limit", arguments=NewLimits.__struct_fields__),
-)
-async def limit_key(call: Call, limits: NewLimits) -> Response:
+@ROUTES.serves(ops.LIMIT_KEY)
+async def limit_key(call: Call, limits: ops.NewLimits) -> Response:
     """Change the limits of a key for all later requests on every node, and return the key.
 
     An omitted field stays as it is. An unknown or revoked key gives 404, and the root key 409.
     """
     change = KeyChange()
     if limits.name is not UNSET:
-        _check_name(limits.name)
+        ops.check_name(limits.name)
         change["name"] = limits.name
     if limits.access is not UNSET:
-        _check_level(limits.access)
+        ops.check_level(limits.access)
         change["read_only"] = limits.access == "read"
         change["objects_only"] = limits.access == "write"
     if limits.buckets is not UNSET:
@@ -198,14 +114,8 @@ async def limit_key(call: Call, limits: NewLimits) -> Response:
     )
 
 
-@ROUTES.route(
-    "POST",
-    "/keys/rotate",
-    body=ExistingKey,
-    needs=Admin.IDENTITIES,
-    audit=Audit("key.rotate", arguments=("access_key",), result=("access_key",)),
-)
-async def rotate_key(call: Call, key: ExistingKey) -> Response:
+@ROUTES.serves(ops.ROTATE_KEY)
+async def rotate_key(call: Call, key: ops.ExistingKey) -> Response:
     """Create a key with the limits and the expiry time of an existing key, which stays valid.
 
     A user's key gives 409.
@@ -219,14 +129,8 @@ async def rotate_key(call: Call, key: ExistingKey) -> Response:
     return json_response(pair._asdict())
 
 
-@ROUTES.route(
-    "POST",
-    "/keys/revoke",
-    body=ExistingKey,
-    needs=Admin.IDENTITIES,
-    audit=Audit("key.revoke", arguments=("access_key",)),
-)
-async def revoke_key(call: Call, key: ExistingKey) -> Response:
+@ROUTES.serves(ops.REVOKE_KEY)
+async def revoke_key(call: Call, key: ops.ExistingKey) -> Response:
     """Revoke an access key on every node. An unknown key gives 404."""
     is_root = key.access_key == call.stores.keys.root_key().access_key
     if is_root and call.caller.login is not None:
@@ -236,14 +140,7 @@ async def revoke_key(call: Call, key: ExistingKey) -> Response:
     return json_response({"access_key": key.access_key, "root": is_root})
 
 
-@ROUTES.route(
-    "POST",
-    ROTATE_ROOT_PATH,
-    body=NoArguments,
-    audit=Audit("key.rotate-root", result=("access_key",)),
-    # The rotation must also work when the root secret is lost or revoked.
-    auth=AuthPolicy(accepts_cluster_key=True, directory=DirectoryAccess.ALWAYS),
-)
+@ROUTES.serves(ops.ROTATE_ROOT_KEY)
 async def rotate_root_key(call: Call, _: NoArguments) -> Response:
     """Replace the root key and return the new one. Losing to a concurrent rotation gives 409."""
     pair = await call.stores.keys.rotate_root(
@@ -254,32 +151,14 @@ async def rotate_root_key(call: Call, _: NoArguments) -> Response:
     return json_response(pair._asdict())
 
 
-class NewAccount(Struct, frozen=True):
-    name: Annotated[
-        str, Meta(description="Required: 1 to 64 letters, digits, dots, underscores or hyphens.")
-    ] = ""
-
-    def __post_init__(self) -> None:
-        if not _ACCOUNT_NAME.fullmatch(self.name):
-            raise ValueError(
-                f"an account's name has 1 to {_NAME_CHARS_MAX} of A-Z, a-z, 0-9, . _ -"
-            )
-
-
-@ROUTES.route("GET", "/accounts", body=Page, needs=Admin.IDENTITIES, audit=Audit("account.list"))
+@ROUTES.serves(ops.LIST_ACCOUNTS)
 async def list_accounts(call: Call, page: Page) -> Response:
     """Return one page of `accounts`. An empty page ends the listing."""
     rows = await call.stores.keys.list_accounts(page.after)
     return json_response({"accounts": [asdict(row) for row in rows]})
 
 
-@ROUTES.route(
-    "POST",
-    "/accounts",
-    body=NewAccount,
-    needs=Admin.IDENTITIES,
-    audit=Audit("account.create", arguments=("name",), result=("number",)),
-)
-async def create_account(call: Call, account: NewAccount) -> Response:
+@ROUTES.serves(ops.CREATE_ACCOUNT)
+async def create_account(call: Call, account: ops.NewAccount) -> Response:
     """Create an account and return it. An existing account is left unchanged."""
     return json_response(asdict(await call.stores.keys.create_account(account.name)))

@@ -6,13 +6,13 @@ import asyncio
 from importlib import import_module
 from typing import Final
 
-from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
-from sos.admin.routes.table import ROUTES, NoArguments
+from sos.admin.operations import monitoring as ops
+from sos.admin.operations.declaration import NoArguments
+from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.space_findings import space_findings
-from sos.base.admin_actions import Admin
 from sos.base.features import LEVEL_PROTECTION
 from sos.cluster.reporting.status import leader_rows
 
@@ -64,13 +64,7 @@ async def challenge(call: PublicCall) -> Response:
     return json_response({"challenge": call.challenges.new()})
 
 
-@ROUTES.route(
-    "GET",
-    "/findings",
-    body=NoArguments,
-    needs=Admin.CLUSTER,
-    audit=Audit("findings.list", is_polled=True),
-)
+@ROUTES.serves(ops.LIST_FINDINGS)
 async def list_findings(call: Call, _: NoArguments) -> Response:
     """Return the `findings` of `sos doctor` that name policies or buckets, unlike the status."""
     await asyncio.to_thread(import_module, "sos.admin.stores.findings")

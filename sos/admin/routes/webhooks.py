@@ -5,134 +5,17 @@ No error message quotes a URL or a secret.
 
 from __future__ import annotations
 
-import base64
-import re
 from dataclasses import asdict
-from typing import Annotated, Final
-from urllib.parse import urlsplit
 
-from msgspec import Meta, Struct
-
-from sos.admin.audit import Audit
 from sos.admin.messages import Response, json_response
-from sos.admin.routes.table import ROUTES, NoArguments
+from sos.admin.operations import webhooks as ops
+from sos.admin.operations.declaration import NoArguments
+from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
-from sos.base.admin_actions import Admin
-from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
-
-_URL_CHARS_MAX: Final = 2048
-_URL_CHARACTERS: Final = re.compile(r"[!-\[\]-~]+")  # printable ASCII without a backslash
-_HOST: Final = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|[0-9a-f.]*:[0-9a-f:.]+")
-_TOKEN_CHARS_MAX: Final = 4096
-_TOKEN: Final = re.compile(r"[!-~]+( [!-~]+)?")
-_KEY_BYTES_MIN: Final = 24  # The limits are those of Standard Webhooks.
-_KEY_BYTES_MAX: Final = 64
-
-_Name = Annotated[
-    str, Meta(description="Required: 1 to 64 letters, digits, dots, underscores or hyphens.")
-]
 
 
-class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
-    name: _Name = ""
-    url: Annotated[str, Meta(description="Required: an http or https URL.")] = ""
-    secret: Annotated[
-        str | None,
-        Meta(description="`whsec_` and the base64 of 24 to 64 bytes. SOS generates one if null."),
-    ] = None
-    replace: Annotated[bool, Meta(description="Replace a webhook that has this name.")] = False
-    auth_token: Annotated[
-        str | None, Meta(description="A bearer token, or a scheme and its credentials.")
-    ] = None
-    sealed_auth_token: Annotated[
-        str | None, Meta(description="Replaces `auth_token`. Sealed like a `sealed_secret_key`.")
-    ] = None
-    keep_secret: Annotated[
-        bool, Meta(description="Keep a replaced webhook's secret if `secret` is null.")
-    ] = False
-
-    def __post_init__(self) -> None:
-        _check_name(self.name)
-        if self.secret is not None:
-            _check_secret(self.secret)
-        origin_of(self.url)
-        if self.auth_token is not None:
-            _check_token(self.auth_token, self.url)
-
-    @property
-    def origin(self) -> str:
-        return origin_of(self.url)
-
-
-class WebhookRemoval(Struct, frozen=True, forbid_unknown_fields=True):
-    name: _Name = ""
-    force: Annotated[bool, Meta(description="Remove it although buckets use it.")] = False
-
-    def __post_init__(self) -> None:
-        _check_name(self.name)
-
-
-class ExistingWebhook(Struct, frozen=True, forbid_unknown_fields=True):
-    name: _Name = ""
-
-    def __post_init__(self) -> None:
-        _check_name(self.name)
-
-
-def _check_name(name: str) -> None:
-    if not WEBHOOK_NAME.fullmatch(name):
-        raise ValueError(
-            "a webhook's name has 1 to 64 of A-Z, a-z, 0-9, . _ - and does not start with . or -"
-        )
-
-
-def _check_secret(secret: str) -> None:
-    try:
-        key = base64.b64decode(secret.removeprefix(SECRET_PREFIX), validate=True)
-    except ValueError:
-        key = b""
-    if not secret.startswith(SECRET_PREFIX) or not _KEY_BYTES_MIN <= len(key) <= _KEY_BYTES_MAX:
-        raise ValueError(
-            f"a signing secret is {SECRET_PREFIX} and the base64 of {_KEY_BYTES_MIN} to "
-            f'{_KEY_BYTES_MAX} bytes: `echo "{SECRET_PREFIX}$(openssl rand -base64 32)"` makes one'
-        )
-
-
-def _check_token(token: str, url: str) -> None:
-    if len(token) > _TOKEN_CHARS_MAX or not _TOKEN.fullmatch(token):
-        raise ValueError(
-            f"a token is TOKEN or SCHEME TOKEN, in 1 to {_TOKEN_CHARS_MAX} visible ASCII characters"
-        )
-    if "@" in urlsplit(url).netloc:
-        raise ValueError("give either a token or a user in the URL: both set Authorization")
-
-
-def origin_of(url: str) -> str:
-    """Validate a URL, and return its scheme, host and port. Raises: ValueError."""
-    if len(url) > _URL_CHARS_MAX:
-        raise ValueError(f"the URL is longer than {_URL_CHARS_MAX} characters")
-    if not url.lower().startswith(("http://", "https://")):
-        raise ValueError("the URL must start with http:// or https://")
-    if not _URL_CHARACTERS.fullmatch(url) or "#" in url:
-        raise ValueError("the URL has a blank, a #, a backslash or non-ASCII text: encode it")
-    try:
-        parts = urlsplit(url)
-        is_valid = parts.port != 0 and _HOST.fullmatch(parts.hostname or "") is not None
-    except ValueError:
-        is_valid = False
-    if not is_valid:
-        raise ValueError("the URL needs a valid host, and a port from 1 to 65535 if it has one")
-    return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
-
-
-@ROUTES.route(
-    "GET",
-    "/webhooks",
-    body=NoArguments,
-    needs=Admin.BUCKETS,
-    audit=Audit("webhook.list", is_polled=True),
-)
+@ROUTES.serves(ops.LIST_WEBHOOKS)
 async def list_webhooks(call: Call, _: NoArguments) -> Response:
     """Return all `webhooks`. Of a URL, only the scheme, host and port are shown."""
     return json_response(
@@ -140,21 +23,15 @@ async def list_webhooks(call: Call, _: NoArguments) -> Response:
     )
 
 
-@ROUTES.route(
-    "POST",
-    "/webhooks",
-    body=NewWebhook,
-    needs=Admin.BUCKETS,
-    audit=Audit("webhook.add", arguments=("name", "replace"), result=("origin",)),
-)
-async def add_webhook(call: Call, new: NewWebhook) -> Response:
+@ROUTES.serves(ops.ADD_WEBHOOK)
+async def add_webhook(call: Call, new: ops.NewWebhook) -> Response:
     """Register a webhook. Return its `arn`, and a new `secret`, which no other route returns."""
     token = new.auth_token
     if new.sealed_auth_token is not None:
         token = unseal_secret(call.caller.secret, new.sealed_auth_token)
         if token is None:
             raise ValueError("sealed_auth_token was not sealed with the signer's secret key")
-        _check_token(token, new.url)
+        ops.check_token(token, new.url)
     added = await call.stores.webhooks.add(
         new.name,
         new.url,
@@ -167,27 +44,15 @@ async def add_webhook(call: Call, new: NewWebhook) -> Response:
     return json_response(asdict(added))
 
 
-@ROUTES.route(
-    "POST",
-    "/webhooks/test",
-    body=ExistingWebhook,
-    needs=Admin.BUCKETS,
-    audit=Audit("webhook.test", arguments=("name",)),
-)
-async def send_test_event(call: Call, webhook: ExistingWebhook) -> Response:
+@ROUTES.serves(ops.SEND_TEST_EVENT)
+async def send_test_event(call: Call, webhook: ops.ExistingWebhook) -> Response:
     """Post one signed `s3:TestEvent` from this node. `failure` is null after a 2xx status."""
     failure = await call.stores.webhooks.send_test_event(webhook.name)
     return json_response({"name": webhook.name, "failure": failure})
 
 
-@ROUTES.route(
-    "POST",
-    "/webhooks/remove",
-    body=WebhookRemoval,
-    needs=Admin.BUCKETS,
-    audit=Audit("webhook.remove", arguments=("name", "force")),
-)
-async def remove_webhook(call: Call, removal: WebhookRemoval) -> Response:
+@ROUTES.serves(ops.REMOVE_WEBHOOK)
+async def remove_webhook(call: Call, removal: ops.WebhookRemoval) -> Response:
     """Remove a webhook, and return the `buckets` that still name it. Without `force`, none may."""
     buckets = await call.stores.webhooks.remove(removal.name, even_if_used=removal.force)
     return json_response({"name": removal.name, "buckets": buckets})

@@ -9,10 +9,11 @@ from typing import Final, NamedTuple, TypedDict
 
 from msgspec import structs
 
+from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.replies import BucketRow, DeletionPosition, DeletionProgress, FeedRow, QuotaRow
 from sos.admin.stores.bucket_deletion import BucketDeletion
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
-from sos.admin.stores.keys import ROOT_ACCOUNT, AccessKeys
+from sos.admin.stores.keys import AccessKeys
 from sos.base.bucket_names import check_bucket_name
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable

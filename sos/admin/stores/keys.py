@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import Final, NamedTuple, TypedDict
+from typing import NamedTuple, TypedDict
 
+from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.replies import AccountRow
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
@@ -32,7 +33,6 @@ from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync
 
-ROOT_ACCOUNT: Final = "root"  # the account that every cluster has from its formation
 _SECRET_BYTES = 30
 # Raft shares this event loop. Listing thousands of keys at once would delay its heartbeats long
 # enough to cause an election.

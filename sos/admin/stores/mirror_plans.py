@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from sos.admin.messages import JsonObject
-from sos.admin.mirror_messages import Preview
+from sos.admin.operations.mirrors import Preview
 from sos.base.errors import Conflict
 from sos.catalog.rules.mirror.settings import names_identities
 from sos.catalog.schema.commands import PutBucketSetting

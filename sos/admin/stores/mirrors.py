@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 
 from sos.admin.messages import JsonObject
-from sos.admin.mirror_messages import Connection, Preview
+from sos.admin.operations.mirrors import Connection, Preview
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.mirror_plans import merge_former_denies, plan_for, promotion_warnings
 from sos.base.bucket_names import is_bucket_name

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from sos.admin.routes.webhooks import NewWebhook
+from sos.admin.operations.webhooks import NewWebhook
 from sos.base.bucket_names import check_bucket_name
 from sos.base.text_input import split_list
 from sos.cli.minio.variables import Variables, parse_switch

@@ -11,7 +11,6 @@ from typing import Final
 
 import click
 
-from sos.admin.authentication import ROTATE_ROOT_PATH
 from sos.admin.client import (
     AdminRefused,
     ResponseLost,
@@ -22,6 +21,7 @@ from sos.admin.client import (
 )
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, JsonObject
+from sos.admin.operations.keys import ROTATE_ROOT_KEY
 from sos.admin.replies import BucketRow, KeyReply
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
@@ -402,7 +402,7 @@ def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> J
     for name, source in _credentials(data, key_file).items():
         try:
             response = send_signed(
-                admin, "POST", ROTATE_ROOT_PATH, b"{}", source, timeout_s=_RESPONSE_S_MAX
+                admin, "POST", ROTATE_ROOT_KEY.path, b"{}", source, timeout_s=_RESPONSE_S_MAX
             )
         except ResponseLost as error:
             fail(f"{error}: {_IF_DONE}")

@@ -28,7 +28,7 @@ from tests.support.console_client import ConsoleClient
 from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
 
 SIGNED = [row for row in ROUTES.declared() if isinstance(row[2], Route)]
-GUARDED = [row for row in SIGNED if not row[2].auth.accepts_any_key]
+GUARDED = [row for row in SIGNED if not row[2].operation.auth.accepts_any_key]
 TOKEN = "a-token-that-only-reads-the-state-0123456789"
 WILDCARDS = ["*", "iam:*", "admin:*", "sos:*"]
 
@@ -82,13 +82,15 @@ def session(root, key, call, **arguments):
 
 
 def test_routes_that_reach_the_clusters_secrets_or_hosts_have_no_action():
-    assert {path for _, path, route in GUARDED if route.needs is None} == {
+    assert {path for _, path, route in GUARDED if route.operation.needs is None} == {
         *("/backup/begin", "/backup/renew", "/backup/abort", "/backup/end", "/bulk/session"),
         "/backup/narrow",
         *("/keys/rotate-root", "/master-key/rotate", "/cluster/rotate-key"),
         *("/member", "/disks/add", "/disks/drain", "/disks/remove", "/disks/retiring"),
     }
-    assert {path for _, path, route in SIGNED if route.auth.accepts_any_key} == {"/iam/own"}
+    assert {path for _, path, route in SIGNED if route.operation.auth.accepts_any_key} == {
+        "/iam/own"
+    }
 
 
 @pytest.mark.parametrize("action", [*Admin, None])
@@ -98,7 +100,7 @@ def test_every_route_refuses_a_caller_without_its_action(root, action):
     console = ConsoleClient(root.node).sign_in(**key)
     assert console.api("GET", "session").json["admin_actions"] == others
     for method, path, route in GUARDED:
-        if route.needs is action:
+        if route.operation.needs is action:
             direct, relayed = send(root, key, method, path), console.admin(method, path)
             assert (direct.status, relayed.status) == (403, 403), path
             assert (action or "only the root key") in direct.message
@@ -109,7 +111,7 @@ def test_every_route_refuses_a_caller_without_its_action(root, action):
 def test_every_route_accepts_a_caller_with_only_its_action(root, action):
     key = root.new_user(f"only-{action.name}", allow(action))
     for method, path, route in GUARDED:
-        if route.needs is action:  # The invalid body keeps the handler from running.
+        if route.operation.needs is action:  # The invalid body keeps the handler from running.
             assert "not a JSON object" in send(root, key, method, path, []).message, path
 
 

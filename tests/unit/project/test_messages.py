@@ -6,6 +6,7 @@ from functools import cache
 
 from sos.admin.client import AdminRefused, AdminResponse
 from sos.admin.routes import ROUTES
+from sos.admin.routing import Route
 from sos.cluster.doctor.runbooks import Runbook
 from sos.tools.transfer.s3_replies import Reply, S3Refused
 from tests.support.cluster import shell
@@ -60,9 +61,11 @@ def test_every_validation_pattern_has_a_description():
 def test_no_admin_route_refuses_a_field_with_a_pattern():
     errors = []
     for _, _, route in ROUTES.declared():
-        for field in getattr(getattr(route, "body", None), "__struct_encode_fields__", ()):
+        if not isinstance(route, Route):
+            continue
+        for field in getattr(route.operation.body, "__struct_encode_fields__", ()):
             try:
-                route.decode(f'{{"{field}": "? ?"}}'.encode())
+                route.operation.decode(f'{{"{field}": "? ?"}}'.encode())
             except ValueError as error:
                 errors.append(str(error))
     assert any("hexadecimal digits" in error for error in errors)

@@ -61,7 +61,7 @@ def route_facts():
     for method, path, route in ROUTES.declared():
         yield f"declared route {method} {path}"
         if isinstance(route, Route):
-            yield from _field_facts(f"request {method} {path}", route.body)
+            yield from _field_facts(f"request {method} {path}", route.operation.body)
     for (method, path), route in MINIO_ROUTES.items():
         yield f"declared route {method} {MINIO_PREFIX}{path}"
         yield from _field_facts(f"request {method} {MINIO_PREFIX}{path}", route.arguments)

@@ -1,4 +1,4 @@
-"""The bodies of the admin requests that manage mirrors."""
+"""Operations that manage this cluster's mirrors."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
+from sos.admin.operations.declaration import Audit, Operation
+from sos.base.admin_actions import Admin
 from sos.base.bucket_names import check_bucket_name
 from sos.base.validation import text_form
 from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
@@ -53,3 +55,52 @@ class Connection(Selection, frozen=True):
 class NewMirror(Connection, frozen=True):
     adopt: Annotated[bool, Meta(description="Turn an existing bucket into the mirror.")] = False
     force: Annotated[bool, Meta(description="Adopt also from an empty bucket or a mirror.")] = False
+
+
+def _audit(action: str, *arguments: str) -> Audit:
+    return Audit(f"mirror.{action}", arguments=("bucket", *arguments))
+
+
+LIST_MIRRORS = Operation(
+    "GET", "/mirrors", body=Listing, needs=Admin.MIRRORS, audit=Audit("mirror.list", is_polled=True)
+)
+PREVIEW_PROTECTION = Operation(
+    "GET",
+    "/mirrors/protection",
+    body=Preview,
+    needs=Admin.MIRRORS,
+    audit=Audit("mirror.preview", is_polled=True),
+)
+ADD_MIRROR = Operation(
+    "POST",
+    "/mirrors",
+    body=NewMirror,
+    needs=Admin.MIRRORS,
+    audit=_audit("add", "url", "access_key", "adopt", "access"),
+)
+SET_SOURCE = Operation(
+    "POST",
+    "/mirrors/set",
+    body=Connection,
+    needs=Admin.MIRRORS,
+    audit=_audit("set", "url", "access_key", "access"),
+)
+PAUSE_MIRROR = Operation(
+    "POST", "/mirrors/pause", body=Selection, needs=Admin.MIRRORS, audit=_audit("pause")
+)
+RESUME_MIRROR = Operation(
+    "POST", "/mirrors/resume", body=Selection, needs=Admin.MIRRORS, audit=_audit("resume")
+)
+SYNC_MIRROR = Operation(
+    "POST", "/mirrors/sync", body=Selection, needs=Admin.MIRRORS, audit=_audit("sync")
+)
+PROMOTE_MIRROR = Operation(
+    "POST",
+    "/mirrors/promote",
+    body=Promotion,
+    needs=Admin.MIRRORS,
+    audit=_audit("promote", "allow_namesakes"),
+)
+REMOVE_MIRROR = Operation(
+    "POST", "/mirrors/remove", body=Selection, needs=Admin.MIRRORS, audit=_audit("remove")
+)

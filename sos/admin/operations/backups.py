@@ -1,0 +1,101 @@
+"""Operations of a backup, a restore and an import: GC holds, lifecycle pauses, bulk sessions."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+from sos.admin.messages import HOLD_LEASE_S
+from sos.admin.operations.declaration import Audit, NoArguments, Operation, Page
+from sos.base.admin_actions import Admin
+from sos.base.validation import text_form
+
+_HoldId = Annotated[
+    str, text_form("[0-9a-f]{32}", "32 hexadecimal digits", description="The id of the hold.")
+]
+_Number = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
+_Bucket = Annotated[
+    Annotated[str, Meta(min_length=1, max_length=63)] | None,
+    Meta(description="The name of the bucket, or null for the whole cluster."),
+]
+_Reason = Literal["operator", "restore", "import"]
+
+
+class NewHold(Struct, frozen=True, forbid_unknown_fields=True):
+    lease_s: Annotated[
+        int, Meta(ge=1, le=3600, description="How long the hold lasts without a renewal.")
+    ] = HOLD_LEASE_S
+
+
+class ExistingHold(Struct, frozen=True, forbid_unknown_fields=True):
+    hold: _HoldId
+
+
+class HeldSnapshot(Struct, frozen=True, forbid_unknown_fields=True):
+    hold: _HoldId
+    index: Annotated[_Number, Meta(description="The log index of the snapshot.")]
+
+
+class FinishedBackup(Struct, frozen=True, forbid_unknown_fields=True):
+    hold: _HoldId
+    index: Annotated[_Number, Meta(description="The log index of the backup.")]
+    size_bytes: Annotated[_Number, Meta(description="The size of the data in the backup.")]
+
+
+class Pause(Struct, frozen=True, forbid_unknown_fields=True):
+    bucket: _Bucket = None
+    reason: Annotated[_Reason, Meta(description="What pauses the rules.")] = "operator"
+
+
+class Resumption(Struct, frozen=True, forbid_unknown_fields=True):
+    bucket: _Bucket = None
+    reason: Annotated[_Reason | None, Meta(description="End only a pause with this reason.")] = None
+
+
+BEGIN_HOLD = Operation(
+    "POST", "/backup/begin", body=NewHold, audit=Audit("backup.begin", result=("hold", "index"))
+)
+RENEW_HOLD = Operation(
+    "POST",
+    "/backup/renew",
+    body=ExistingHold,
+    audit=Audit("backup.renew", arguments=("hold",), is_polled=True),
+)
+NARROW_HOLD = Operation(
+    "POST",
+    "/backup/narrow",
+    body=HeldSnapshot,
+    audit=Audit("backup.narrow", arguments=HeldSnapshot.__struct_fields__),
+)
+RELEASE_HOLD = Operation(
+    "POST", "/backup/abort", body=ExistingHold, audit=Audit("backup.abort", arguments=("hold",))
+)
+COMPLETE_BACKUP = Operation(
+    "POST",
+    "/backup/end",
+    body=FinishedBackup,
+    audit=Audit("backup.end", arguments=FinishedBackup.__struct_fields__),
+)
+LIST_PAUSES = Operation(
+    "GET",
+    "/lifecycle",
+    body=Page,
+    needs=Admin.BUCKETS,
+    audit=Audit("lifecycle.status", is_polled=True),
+)
+PAUSE_LIFECYCLE = Operation(
+    "POST",
+    "/lifecycle/pause",
+    body=Pause,
+    needs=Admin.BUCKETS,
+    audit=Audit("lifecycle.pause", arguments=("bucket", "reason"), result=("changed",)),
+)
+RESUME_LIFECYCLE = Operation(
+    "POST",
+    "/lifecycle/resume",
+    body=Resumption,
+    needs=Admin.BUCKETS,
+    audit=Audit("lifecycle.resume", arguments=("bucket", "reason"), result=("changed",)),
+)
+OPEN_SESSION = Operation("POST", "/bulk/session", body=NoArguments, audit=Audit("bulk.session"))

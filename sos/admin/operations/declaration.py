@@ -1,0 +1,108 @@
+"""What an admin operation declares, and the bodies that several topics share."""
+
+from __future__ import annotations
+
+import enum
+import json
+from dataclasses import KW_ONLY, dataclass
+from typing import Annotated, Final, Generic, TypeVar
+
+import msgspec
+from msgspec import Meta, Struct
+
+from sos.base.admin_actions import Admin
+from sos.base.validation import in_words
+
+Body = TypeVar("Body")
+
+_ID_BYTES_MAX: Final = 256  # short enough for a catalog lookup
+
+
+class Barrier(enum.Enum):
+    """How a route makes sure that the root key has not just been revoked or replaced."""
+
+    REQUIRED = enum.auto()
+    BEST_EFFORT = enum.auto()  # without a majority, this node's catalog decides
+    ON_LEADER = enum.auto()  # the leader checks the key again, after its own barrier
+
+
+class DirectoryAccess(enum.Enum):
+    """When a route accepts write access to the node's data directory as a credential."""
+
+    NEVER = enum.auto()
+    IF_ROOT_REVOKED = enum.auto()
+    ALWAYS = enum.auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AuthPolicy:
+    """How a route authenticates its requests. Every route accepts the root secret key."""
+
+    barrier: Barrier = Barrier.REQUIRED
+    accepts_cluster_key: bool = False
+    accepts_any_key: bool = False  # the handler authorizes ``Caller.login`` itself
+    directory: DirectoryAccess = DirectoryAccess.NEVER
+
+
+DEFAULT_AUTH: Final = AuthPolicy()
+
+
+@dataclass(frozen=True, slots=True)
+class Audit:
+    """What the audit log records for a route. The listed fields must never hold a secret."""
+
+    action: str
+    _: KW_ONLY
+    arguments: tuple[str, ...] = ()  # fields of the request body
+    result: tuple[str, ...] = ()  # fields of the response body
+    is_polled: bool = False  # clients repeat the request, so identical lines are logged once
+    poller: str = ""  # the argument that distinguishes clients that poll at the same time
+
+
+@dataclass(frozen=True, slots=True)
+class Operation(Generic[Body]):
+    """An operation whose requests are signed and logged, and whose replies are sealed."""
+
+    method: str
+    path: str
+    _: KW_ONLY
+    body: type[Body]
+    needs: Admin | None = None  # without an action, no policy opens the route
+    auth: AuthPolicy = DEFAULT_AUTH
+    audit: Audit
+
+    def decode(self, payload: bytes) -> Body:
+        """Decode and validate a body. An empty body counts as ``{}``. Raises: ValueError."""
+        try:
+            document = json.loads(payload or b"{}")
+            json.dumps(document, ensure_ascii=False).encode()  # rejects unpaired surrogates
+        except (ValueError, RecursionError):
+            document = None
+        if not isinstance(document, dict):
+            raise ValueError("the body is not a JSON object with UTF-8 strings")
+        body = self.body
+        if issubclass(body, msgspec.Struct) and body.__struct_config__.forbid_unknown_fields:
+            unknown = sorted(document.keys() - body.__struct_fields__)
+            if unknown:
+                # A newer client recognizes a node that is too old for a field by this wording.
+                raise ValueError(f"unknown: {', '.join(unknown)}")
+        try:
+            return msgspec.convert(document, self.body)
+        except msgspec.ValidationError as error:
+            raise ValueError(in_words(error)) from error
+
+
+class NoArguments(Struct, frozen=True, forbid_unknown_fields=True):
+    """A body that must be empty."""
+
+
+class Page(Struct, frozen=True):
+    """Selects a page of a listing."""
+
+    after: Annotated[
+        str, Meta(description="The last `access_key`, `number` or `name` of the previous page.")
+    ] = ""
+
+    def __post_init__(self) -> None:
+        if len(self.after.encode()) > _ID_BYTES_MAX:
+            raise ValueError("after must be the last id of the previous page")

@@ -1,0 +1,43 @@
+"""Operations that set the default encryption, and rotate the master key and the cluster key."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from sos.admin.messages import JsonObject
+from sos.admin.operations.declaration import Audit, NoArguments, Operation
+from sos.base.admin_actions import Admin
+
+
+class DefaultEncryption(Struct, frozen=True, forbid_unknown_fields=True):
+    is_enabled: Annotated[bool, Meta(description="Whether every new object is encrypted.")]
+
+
+class NewClusterKey(Struct, frozen=True, forbid_unknown_fields=True):
+    sealed_key: Annotated[str, Meta(description="The new key, sealed with the root secret key.")]
+
+
+SHOW_DEFAULT_ENCRYPTION = Operation(
+    "GET", "/encryption", body=JsonObject, needs=Admin.CLUSTER, audit=Audit("encryption.status")
+)
+SET_DEFAULT_ENCRYPTION = Operation(
+    "POST",
+    "/encryption",
+    body=DefaultEncryption,
+    needs=Admin.CLUSTER,
+    audit=Audit("encryption.set", arguments=("is_enabled",)),
+)
+ROTATE_MASTER_KEY = Operation(
+    "POST",
+    "/master-key/rotate",
+    body=NoArguments,
+    audit=Audit("master_key.rotate", result=("changed",)),
+)
+ROTATE_CLUSTER_KEY = Operation(
+    "POST",
+    "/cluster/rotate-key",
+    body=NewClusterKey,
+    audit=Audit("cluster.rotate-key", result=("state",), is_polled=True),
+)

@@ -1,0 +1,160 @@
+"""Operations that manage access keys and accounts."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from sos.admin.messages import (
+    ACCESS_LEVELS,
+    ROOT_ACCOUNT,
+)
+from sos.admin.operations.declaration import (
+    Audit,
+    AuthPolicy,
+    DirectoryAccess,
+    NoArguments,
+    Operation,
+    Page,
+)
+from sos.base.admin_actions import Admin
+
+_NAME_CHARS_MAX: Final = 64
+_LIFETIME_S_MAX: Final = 100 * 365 * 86400
+
+_BucketsOrPrefixes = Annotated[
+    tuple[Annotated[str, Meta(min_length=1, max_length=1024)], ...], Meta(max_length=100)
+]
+_ACCOUNT_NAME: Final = re.compile(r"[A-Za-z0-9._-]{1,64}")
+
+
+class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
+    name: Annotated[str, Meta(description="A label of at most 64 printable characters.")] = ""
+    account: Annotated[str, Meta(description="The account that owns the key.")] = ROOT_ACCOUNT
+    access: Annotated[
+        str | UnsetType, Meta(description="`read`, `write` or `admin` (the default).")
+    ] = UNSET
+    read_only: Annotated[
+        bool | UnsetType, Meta(description="The older form of `access`: true means `read`.")
+    ] = UNSET
+    buckets: Annotated[
+        _BucketsOrPrefixes, Meta(description="Limits the key to these buckets, at most 100.")
+    ] = ()
+    prefixes: Annotated[
+        _BucketsOrPrefixes, Meta(description="Limits the key to these prefixes, at most 100.")
+    ] = ()
+    expires_s: Annotated[
+        Annotated[int, Meta(ge=1, le=_LIFETIME_S_MAX)] | None,
+        Meta(description="The key expires after this many seconds, at most 100 years."),
+    ] = None
+    access_key: Annotated[str | None, Meta(description="The id of a pair to import.")] = None
+    sealed_secret_key: Annotated[
+        str | None, Meta(description="Its secret, encrypted with the signer's secret key.")
+    ] = None
+
+    def __post_init__(self) -> None:
+        check_name(self.name)
+        check_level(self.level)
+        if (self.access_key is None) != (self.sealed_secret_key is None):
+            raise ValueError("an import needs both access_key and sealed_secret_key")
+        if self.read_only is not UNSET and self.read_only != (self.level == "read"):
+            raise ValueError(f"read_only contradicts access {self.level}: give only access")
+
+    @property
+    def level(self) -> str:
+        if self.access is not UNSET:
+            return self.access
+        return "read" if self.read_only is True else "admin"
+
+
+class NewLimits(Struct, frozen=True, forbid_unknown_fields=True):
+    access_key: Annotated[str, Meta(max_length=128, description="The id of an existing key.")]
+    name: Annotated[str | UnsetType, Meta(description="The new label.")] = UNSET
+    access: Annotated[str | UnsetType, Meta(description="`read`, `write` or `admin`.")] = UNSET
+    buckets: Annotated[
+        _BucketsOrPrefixes | UnsetType, Meta(description="An empty list allows every bucket.")
+    ] = UNSET
+    prefixes: Annotated[
+        _BucketsOrPrefixes | UnsetType, Meta(description="An empty list allows every key.")
+    ] = UNSET
+
+
+def check_name(name: str) -> None:
+    if len(name) > _NAME_CHARS_MAX or not name.isprintable():
+        raise ValueError(f"a name has at most {_NAME_CHARS_MAX} printable characters")
+
+
+def check_level(level: str) -> None:
+    if level not in ACCESS_LEVELS:
+        raise ValueError("access must be read, write or admin")
+
+
+class ExistingKey(Struct, frozen=True):
+    access_key: Annotated[str, Meta(description="The id of an existing key.")]
+
+
+class NewAccount(Struct, frozen=True):
+    name: Annotated[
+        str, Meta(description="Required: 1 to 64 letters, digits, dots, underscores or hyphens.")
+    ] = ""
+
+    def __post_init__(self) -> None:
+        if not _ACCOUNT_NAME.fullmatch(self.name):
+            raise ValueError(
+                f"an account's name has 1 to {_NAME_CHARS_MAX} of A-Z, a-z, 0-9, . _ -"
+            )
+
+
+LIST_KEYS = Operation("GET", "/keys", body=Page, needs=Admin.IDENTITIES, audit=Audit("key.list"))
+CREATE_KEY = Operation(
+    "POST",
+    "/keys",
+    body=NewKey,
+    needs=Admin.IDENTITIES,
+    audit=Audit(
+        "key.create",
+        arguments=tuple(name for name in NewKey.__struct_fields__ if name != "sealed_secret_key"),
+        result=("access_key",),
+    ),
+)
+LIMIT_KEY = Operation(
+    "POST",
+    "/keys/limit",
+    body=NewLimits,
+    needs=Admin.IDENTITIES,
+    audit=Audit("key.limit", arguments=NewLimits.__struct_fields__),
+)
+ROTATE_KEY = Operation(
+    "POST",
+    "/keys/rotate",
+    body=ExistingKey,
+    needs=Admin.IDENTITIES,
+    audit=Audit("key.rotate", arguments=("access_key",), result=("access_key",)),
+)
+REVOKE_KEY = Operation(
+    "POST",
+    "/keys/revoke",
+    body=ExistingKey,
+    needs=Admin.IDENTITIES,
+    audit=Audit("key.revoke", arguments=("access_key",)),
+)
+ROTATE_ROOT_KEY = Operation(
+    "POST",
+    "/keys/rotate-root",
+    body=NoArguments,
+    audit=Audit("key.rotate-root", result=("access_key",)),
+    # The rotation must also work when the root secret is lost or revoked.
+    auth=AuthPolicy(accepts_cluster_key=True, directory=DirectoryAccess.ALWAYS),
+)
+LIST_ACCOUNTS = Operation(
+    "GET", "/accounts", body=Page, needs=Admin.IDENTITIES, audit=Audit("account.list")
+)
+CREATE_ACCOUNT = Operation(
+    "POST",
+    "/accounts",
+    body=NewAccount,
+    needs=Admin.IDENTITIES,
+    audit=Audit("account.create", arguments=("name",), result=("number",)),
+)

@@ -1,0 +1,41 @@
+"""Operations that start a scrub and report its progress and findings."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from sos.admin.messages import JsonObject
+from sos.admin.operations.declaration import (
+    Audit,
+    AuthPolicy,
+    Barrier,
+    Operation,
+)
+from sos.base.admin_actions import Admin
+from sos.base.validation import text_form
+
+
+class StartScrub(Struct, frozen=True):
+    request: Annotated[
+        Annotated[str, text_form("[0-9a-f]{1,64}", "1 to 64 hexadecimal digits")] | None,
+        Meta(description="The id of a running scrub, to announce it to members that missed it."),
+    ] = None
+
+
+START_SCRUB = Operation(
+    "POST",
+    "/scrub",
+    body=StartScrub,
+    needs=Admin.CLUSTER,
+    audit=Audit("scrub.start", result=("request",)),
+)
+DAMAGED_OBJECTS = Operation(
+    "GET",
+    "/damaged",
+    body=JsonObject,
+    needs=Admin.CLUSTER,
+    audit=Audit("damaged.list"),
+    auth=AuthPolicy(barrier=Barrier.BEST_EFFORT),
+)

@@ -1,0 +1,27 @@
+"""Operations that list and cancel the cluster's stepwise work."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from sos.admin.messages import JsonObject
+from sos.admin.operations.declaration import Audit, Operation
+from sos.base.admin_actions import Admin
+
+
+class TaskId(Struct, frozen=True, forbid_unknown_fields=True):
+    id: Annotated[str, Meta(max_length=100, description="The `id` of a listed task.")]
+
+
+LIST_TASKS = Operation(
+    "GET", "/tasks", body=JsonObject, needs=Admin.BUCKETS, audit=Audit("task.list", is_polled=True)
+)
+CANCEL_TASK = Operation(
+    "POST",
+    "/tasks/cancel",
+    body=TaskId,
+    needs=Admin.BUCKETS,
+    audit=Audit("task.cancel", arguments=("id",)),
+)
