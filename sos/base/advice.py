@@ -22,6 +22,10 @@ OTHER_REPLICAS_ADVICE: Final = (
     "`sos rejoin DIR`, start it, and run `sos member add`; "
     "`sos restore SRC --missing` restores them from a backup, also after --metadata-only"
 )
+OTHER_DRIVES_ADVICE: Final = (
+    "first put back any drive that was taken out or replaced, because it may still have them; "
+    "`sos restore SRC --missing` restores them from a backup"
+)
 
 # For a node that holds acknowledged writes which a majority has lost.
 KEEP_ADVICE: Final = (

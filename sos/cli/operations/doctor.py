@@ -83,7 +83,10 @@ def _show_facts(status: ClusterStatus, findings: list[Finding]) -> None:
     if any(mirror.bucket == ALL_BUCKETS for mirror in status.mirrors):
         click.echo(f"sos mirror {OTHER_ACCOUNTS_NOTE}")
     tls = status.node_tls if len(status.members) > 1 and not status.drives else None
-    if tls is not None and all(finding.what != tls.describe() for finding in findings):
+    if tls is None:
+        return
+    shown_under = Runbook.NODE_TLS if tls.key_rotation is None else Runbook.KEY_ROTATION
+    if all(finding.runbook is not shown_under for finding in findings):
         click.echo(tls.describe())
 
 

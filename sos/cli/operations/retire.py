@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Callable
 from functools import partial
@@ -23,10 +24,10 @@ from sos.cli.operations.status import fetch
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.flags import admin_option
-from sos.cluster.doctor.drives import reword
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.cluster.health.retirement import Retirement, plan_retirement
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, parse_status
+from sos.cluster.health.terms import Terms
 from sos.net.address import Address
 
 _POLL_S: Final = 0.5
@@ -143,10 +144,16 @@ def _prepare(
 
 
 def _change(admin: Address, data: str | None, change: JsonObject, drives: list[DriveStatus]) -> str:
-    secret, by_path = root_secret(data), partial(reword, drives)
+    secret = root_secret(data)
+    by_path = partial(_by_path, Terms(drives))
     with LiveLine(Console(stderr=True, highlight=False)) as line:
         _, outcome = poll_change(admin, secret, data, change, _PATIENCE_S, line, reword=by_path)
     return outcome
+
+
+def _by_path(terms: Terms, reason: str) -> str:
+    """The steps of a membership change name members. Quoted commands must keep those names."""
+    return re.sub(r"`[^`]*`|[\w/.-]+", lambda word: terms.name(word[0]), reason)
 
 
 def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterStatus:

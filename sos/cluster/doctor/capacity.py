@@ -14,6 +14,7 @@ from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.capacity import fill_levels
 from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.status_types import ClusterStatus
+from sos.cluster.health.terms import Terms
 
 _STALLED_S: Final = 300.0  # The threshold of the alert SosRepairStalled.
 # Members are out of balance if their fill levels differ by this share of their capacity.
@@ -25,7 +26,7 @@ def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
     if replication is None or status.leader is None:
         return
     yield from _check_repair(status, replication)
-    yield from _check_progress(replication)
+    yield from _check_progress(status, replication)
     yield from _check_erasure(status, replication)
     yield from _check_zones(status, replication)
     if replication.number is not None:
@@ -35,49 +36,59 @@ def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
 
 
 def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
-    blobs, progress = replication.under_replicated_blobs, replication.progress
+    terms = Terms(status.drives)
+    blobs = replication.under_replicated_blobs
+    progress = replication.progress
     if replication.uses_erasure:
-        wanted, do = "all replicas or fragments reachable", repair_advice(status, replication)
+        wanted = "all replicas or fragments reachable"
+        do = repair_advice(status, replication)
     elif replication.number is None:
         # Each member that lacks replicas has a finding, except right after a return to `all`.
         if not (replication.needs_repair and all(row.in_sync for row in status.members)):
             return
-        wanted, do = "a replica on every member", "wait for the resync"
+        wanted = f"a replica on every {terms.member}"
+        do = "wait for the resync"
     else:
-        wanted, do = f"{replication.number} reachable replicas", repair_advice(status, replication)
+        wanted = f"{replication.number} reachable replicas"
+        do = repair_advice(status, replication)
     if replication.needs_repair and blobs:
         running = "" if progress is None else f"; {progress.describe()}"
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.UNDER_REPLICATED,
             what=f"{blobs} blobs do not have {wanted}{running}",
-            do=f"{do}; stop no node meanwhile",
+            do=f"{do}; {terms.stop} no {terms.node} meanwhile",
         )
     elif blobs is None:
-        why = "the blobs are being indexed" if replication.is_indexing else "members are checked"
+        why = f"{terms.member}s are checked"
+        if replication.is_indexing:
+            why = "the blobs are being indexed"
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.CHECKS_PENDING,
             what=f"it is not known yet whether every blob has {wanted}: {why} first",
-            do="ask again later; stop no node meanwhile",
+            do=f"ask again later; {terms.stop} no {terms.node} meanwhile",
         )
 
 
 def repair_advice(status: ClusterStatus, replication: ReplicationStatus) -> str:
+    terms = Terms(status.drives)
     staying = [row for row in status.members if row.is_listed and not row.leaving]
-    able, scheme = writable_members(status), replication.scheme
+    able = writable_members(status)
+    scheme = replication.scheme
     if able < max(replication.number or 0, 0 if scheme is None else scheme.total):
         return (
-            f"only {able} members are reachable and have room: start the others, make room, "
-            "or add a node"
+            f"only {able} {terms.member}s are reachable and have room: start the others, make "
+            f"room, or add a {terms.node}"
         )
     if awaited := [row.name for row in staying if not row.reachable and not row.out]:
         after = approximate_duration(replication.repair_after_s or 0)
-        return f"start {', '.join(awaited)}, or wait: repair begins after an absence of {after}"
+        return f"start {terms.names(awaited)}, or wait: repair begins after an absence of {after}"
     return "wait for the repair, which `sos status --watch` shows"
 
 
-def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
+def _check_progress(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     progress = replication.progress
     if progress is None or progress.stalled_s < _STALLED_S:
         return
@@ -88,20 +99,22 @@ def _check_progress(replication: ReplicationStatus) -> Iterator[Finding]:
         what=f"{progress.activity} has made no progress for "
         f"{approximate_duration(progress.stalled_s)}"
         + (f": {progress.last_error}" if progress.last_error else ""),
-        do="start the members that are down, and make room on those that are full; the leader's "
-        "log names the blobs that fail",
+        do=f"start the {terms.member}s that are down, and make room on those that are full; the "
+        "leader's log names the blobs that fail",
     )
 
 
 def _check_erasure(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
-    able, scheme = writable_members(status), replication.scheme
+    terms = Terms(status.drives)
+    able = writable_members(status)
+    scheme = replication.scheme
     if scheme is not None and able < scheme.total:
         yield Finding(
             severity=Severity.NOTE,
             runbook=Runbook.ENCODING_STALLED,
             what=f"new blobs stay replicated: erasure {scheme} needs {scheme.total} reachable "
-            f"members with room, and the cluster has {able}",
-            do="start the others, make room or add a node, or change the scheme with "
+            f"{terms.member}s with room, and the cluster has {able}",
+            do=f"start the others, make room or add a {terms.node}, or change the scheme with "
             "`sos cluster set erasure`",
         )
     supported = min((row.level or 0 for row in status.members if row.is_listed), default=0)
@@ -117,16 +130,17 @@ def _check_erasure(status: ClusterStatus, replication: ReplicationStatus) -> Ite
 
 
 def _check_number(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     members = sum(row.is_listed and not row.leaving for row in status.members)
     if replication.number == 1 < members:
         blob = "small or new blob" if replication.uses_erasure else "blob"
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.TOO_FEW_REPLICAS,
-            what=f"each {blob} has one replica: while any node is down, some objects cannot be "
-            "read, and a lost disk loses them",
-            do=f"raise the number before you stop a node: `sos cluster set replicas "
-            f"{min(members, 3)}`",
+            what=f"each {blob} has one replica: while any {terms.node} is down, some objects "
+            "cannot be read, and a lost disk loses them",
+            do=f"raise the number before you {terms.stop} a {terms.node}: "
+            f"`sos cluster set replicas {min(members, 3)}`",
         )
 
 
@@ -160,14 +174,17 @@ def _check_zones(status: ClusterStatus, replication: ReplicationStatus) -> Itera
 
 
 def _check_balance(status: ClusterStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     levels = sorted((level, name) for name, level in fill_levels(status.members).items())
     if levels and levels[-1][0] - levels[0][0] > _FILL_SPREAD_MAX:
-        (low, emptiest), (high, fullest) = levels[0], levels[-1]
+        low, emptiest = levels[0]
+        high, fullest = levels[-1]
         yield Finding(
             severity=Severity.NOTE,
             runbook=Runbook.IMBALANCE,
-            what=f"the members are out of balance: replicas fill {high:.0%} of {fullest}, and "
-            f"{low:.0%} of {emptiest}",
-            do=f"add capacity to {fullest} or its zone: a node holds one replica of a blob at "
-            "most, and every zone gets an equal share, so the smallest fill first",
+            what=f"the {terms.member}s are out of balance: replicas fill {high:.0%} of "
+            f"{terms.name(fullest)}, and {low:.0%} of {terms.name(emptiest)}",
+            do=f"add capacity to {terms.name(fullest)} or its zone: a {terms.node} holds one "
+            "replica of a blob at most, and every zone gets an equal share, so the smallest fill "
+            "first",
         )

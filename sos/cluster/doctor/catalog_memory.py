@@ -11,21 +11,23 @@ from sos.base.units import format_bytes
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
+from sos.cluster.health.terms import Terms
 
 _CACHE_SHARE: Final = 0.75  # Of the memory. The processes and the kernel need the rest.
 
 
 def check_catalog_memory(status: ClusterStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     drives = []
     for row in status.members:
         if row.storage is not None and row.storage.is_drive:
             drives.append(row)
         else:
-            yield from _check_machine([row])
-    yield from _check_machine(drives)
+            yield from _check_machine([row], terms)
+    yield from _check_machine(drives, terms)
 
 
-def _check_machine(rows: list[MemberStatus]) -> Iterator[Finding]:
+def _check_machine(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
     """All catalogs of a machine share its page cache, also those on fast disks."""
     caches = {row.name: cache for row in rows if row.storage and (cache := row.storage.cache)}
     slow = [
@@ -39,7 +41,7 @@ def _check_machine(rows: list[MemberStatus]) -> Iterator[Finding]:
     size_bytes = sum(cache.catalog_live_bytes for cache in caches.values())
     if size_bytes <= _CACHE_SHARE * machine.memory_bytes:
         return
-    catalogs = f"the catalog of {slow[0]} takes"
+    catalogs = f"the catalog of {terms.name(slow[0])} takes"
     move = "move the data directory to an SSD, and keep the blobs on a --blob-dir"
     if len(rows) > 1:
         catalogs = f"the catalogs of {len(caches)} drives take"
@@ -51,6 +53,6 @@ def _check_machine(rows: list[MemberStatus]) -> Iterator[Finding]:
         runbook=Runbook.CATALOG_TOO_LARGE,
         what=f"{catalogs} {format_bytes(size_bytes)}, too much to stay cached in the {memory} of "
         f"{format_bytes(machine.memory_bytes)}, so requests wait for slow reads on "
-        f"{', '.join(slow)}",
+        f"{terms.names(slow)}",
         do=f"raise the {memory} to {needed_gib} GiB or more and restart SOS, or {move}",
     )

@@ -11,7 +11,7 @@ from sos.base.status_warnings import WarningCode
 from sos.cluster.doctor.capacity import check_capacity, repair_advice
 from sos.cluster.doctor.catalog_memory import check_catalog_memory
 from sos.cluster.doctor.disks import check_disks
-from sos.cluster.doctor.drives import for_drives
+from sos.cluster.doctor.drives import for_drives, is_effect
 from sos.cluster.doctor.encryption import check_master_keys, check_node_tls
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
@@ -24,6 +24,7 @@ from sos.cluster.health.status_types import (
     parse_status,
     warnings_of,
 )
+from sos.cluster.health.terms import Terms
 
 _CORRECT_IT: Final = "correct what the warning names; if it describes work in progress, wait"
 _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
@@ -47,7 +48,7 @@ _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
     WarningCode.WRITES_STALLED: (
         Severity.BROKEN,
         Runbook.WRITES_STALL,
-        "unless another finding names a cause, restart that node and report it with its log",
+        "unless another finding names a cause, restart it and report it with its log",
     ),
     WarningCode.BLOBS_DAMAGED: (Severity.AT_RISK, Runbook.DAMAGED_BLOBS, _CORRECT_IT),
 }
@@ -75,7 +76,9 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
     status = parse_status(document)
     if isinstance(status, ClusterStatus) and not status.is_member:
         return for_drives(status, [_not_a_member(status)])
-    removed = [one.text for one in warnings_of(status) if one.code == WarningCode.NODE_REMOVED]
+    removed = [
+        warning.text for warning in warnings_of(status) if warning.code == WarningCode.NODE_REMOVED
+    ]
     # A removed node is about to exit, and its view of the others is outdated.
     if removed and not status.drives:
         rejoin = "if the node is to come back, run the command in the warning when it has ended"
@@ -106,29 +109,31 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *check_webhooks(status.webhooks),
     ]
     if all(finding.severity is Severity.NOTE for finding in findings):
-        pending = for_drives(status, _pending_checks(status))
-        findings += [finding for finding in pending if finding not in findings]
+        pending = _pending_checks(status)
+        findings += [finding for finding in pending if not is_effect(finding, status.drives)]
     order = list(Severity)
     return sorted(findings, key=lambda finding: order.index(finding.severity))
 
 
 def _not_a_member(status: ClusterStatus) -> Finding:
     """Describe a node that waits to be added. It receives no reports, so it knows nothing else."""
+    terms = Terms(status.drives)
     name = own_name(status)
     return Finding(
         severity=Severity.AT_RISK,
         runbook=Runbook.NOT_A_MEMBER,
-        what=f"{name} is not a member yet: it waits to be admitted, and does not know the state "
-        "of the cluster",
-        do=f"ask a member (`sos doctor --admin HOST:PORT`); if {name} is not admitted "
+        what=f"{terms.name(name)} is not a {terms.member} yet: it waits to be admitted, and does "
+        "not know the state of the cluster",
+        do=f"ask a {terms.member} (`sos doctor --admin HOST:PORT`); if {name} is not admitted "
         f"automatically, run `sos member add {name}=HOST:PORT` there",
     )
 
 
 def _unformed(status: UnformedStatus) -> Finding:
+    terms = Terms(status.drives)
     waiting = "; ".join(status.waiting) or "no reason is known yet"
     if status.is_damaged:
-        what = f"{own_name(status)}: {waiting}"
+        what = f"{terms.name(own_name(status))}: {waiting}"
         return Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.DAMAGED_DIRECTORY,
@@ -139,13 +144,14 @@ def _unformed(status: UnformedStatus) -> Finding:
         severity=Severity.BROKEN,
         runbook=Runbook.NOT_FORMED,
         what=f"the cluster is not formed: {waiting}",
-        do="start the nodes named above; all nodes of a seed list need the same list and the "
-        "same cluster key",
+        do=f"start the {terms.node}s named above; all {terms.node}s of a seed list need the same "
+        "list and the same cluster key",
     )
 
 
 def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
-    full = ", ".join(row.name for row in status.members if row.disk_full)
+    terms = Terms(status.drives)
+    full = terms.names(row.name for row in status.members if row.disk_full)
     make_room = (
         f"first make room on {full}, as a full disk can cause this; otherwise: " if full else ""
     )
@@ -153,7 +159,7 @@ def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.NO_LEADER,
-            what=f"no majority is possible without: {', '.join(status.quorum_impossible)}",
+            what=f"no majority is possible without: {terms.names(status.quorum_impossible)}",
             do=_lost_quorum_advice(status.quorum_impossible, status),
         )
     elif status.leader is None:
@@ -161,16 +167,18 @@ def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
             severity=Severity.BROKEN,
             runbook=Runbook.NO_LEADER,
             what="there is no leader",
-            do=f"{make_room}an election takes about a second; if this lasts, the nodes cannot "
-            "reach each other's node ports: look at their logs for transport.dial.failed",
+            do=f"{make_room}an election takes about a second; if this lasts, the {terms.node}s "
+            "cannot reach each other's node ports: look at their logs for transport.dial.failed",
         )
     elif not status.ready:
+        meanwhile = "" if status.drives else "; clients can use another node"
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.NOT_READY,
-            what=f"{own_name(status)} does not serve requests, although the cluster has a leader",
-            do=f"{make_room}it is starting, catching up, or its gateway died: look at its log; "
-            "clients can use another node",
+            what=f"{terms.name(own_name(status))} does not serve requests, although the cluster "
+            "has a leader",
+            do=f"{make_room}it is starting, catching up, or its gateway died: look at its log"
+            f"{meanwhile}",
         )
 
 
@@ -181,23 +189,26 @@ def _lost_quorum_advice(missing: list[str], status: ClusterStatus) -> str:
     the others. An empty node may merely have an unmounted disk. That must be checked first,
     because its old directory is worthless after a forced recovery.
     """
+    terms = Terms(status.drives)
     running = {name: state for name, state in status.without_data.items() if name in missing}
     down = [name for name in missing if name not in running]
     if not running:
         return (
-            "if they run, this node is cut off and they may well be serving: see `sos doctor` "
-            "there, and restore the connections between the node ports. Otherwise start these "
-            "nodes again, with their data directories; only if their disks are lost for good: "
-            "stop the survivors (a damaged directory counts as one), run "
+            f"if they run, this {terms.node} is cut off and they may well be serving: see "
+            "`sos doctor` there, and restore the connections between the node ports. Otherwise "
+            f"start these {terms.node}s again, with their data directories; only if their disks "
+            "are lost for good: stop the survivors (a damaged directory counts as one), run "
             "`sos recover DIR --only NAME,...` with all of them on one, and the command that it "
             "prints on each of the others"
         )
-    lacking = ", ".join(f"{name} (its directory is {state})" for name, state in running.items())
+    lacking = ", ".join(
+        f"{terms.name(name)} (its directory is {state})" for name, state in running.items()
+    )
     empty = [name for name, state in running.items() if state == "empty"]
-    steps = [f"start {', '.join(down)} with their data directories"] if down else []
+    steps = [f"start {terms.names(down)} with their data directories"] if down else []
     if empty:
         steps.append(
-            f"look for what {', '.join(empty)} had: is the disk mounted, and the path right? "
+            f"look for what {terms.names(empty)} had: is the disk mounted, and the path right? "
             "Stop it, and start it with its old directory"
         )
     first_try = "; ".join([*steps, "only if that is impossible: "]) if steps else ""
@@ -206,9 +217,10 @@ def _lost_quorum_advice(missing: list[str], status: ClusterStatus) -> str:
     first = (damaged or survivors)[0]
     rest = ", and the command that it prints on each of the others" if len(survivors) > 1 else ""
     return (
-        f"no majority is left to rebuild the nodes that run without their data, {lacking}: "
+        f"no majority is left to rebuild the {terms.node}s that run without their data, {lacking}: "
         f"{first_try}stop all, then `sos recover DIR --only {','.join(survivors)}` on "
-        f"{first}{rest}; it reports what is left of a damaged directory, and what may be lost"
+        f"{terms.name(first)}{rest}; it reports what is left of a damaged directory, and what may "
+        "be lost"
     )
 
 
@@ -221,11 +233,15 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
     for warning in warnings_of(status):
         if (warning.code, warning.peer) not in covered:
             severity, runbook, do = _BY_WARNING_CODE.get(warning.code, _OTHER_WARNING)
+            if runbook is Runbook.OTHER_WARNINGS:
+                do += Terms(status.drives).legend()
             yield Finding(severity=severity, runbook=runbook, what=warning.text, do=do)
 
 
 def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
-    unreachable, at_risk = status.unreachable_blobs or 0, status.blobs_at_risk or 0
+    terms = Terms(status.drives)
+    unreachable = status.unreachable_blobs or 0
+    at_risk = status.blobs_at_risk or 0
     # Both counts include blobs that are damaged on every member. Those have a warning of their
     # own, and neither a restart nor a resync repairs them.
     are_all_reachable = all(row.reachable for row in status.members)
@@ -236,7 +252,8 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DAMAGED_BLOBS,
-            what=f"{lost} blobs have no good copy on any member, by the leader's last count",
+            what=f"{lost} blobs have no good copy on any {terms.member}, by the leader's last "
+            "count",
             do="ask again in a few seconds; `sos scrub` lists them",
         )
     if on_absent_members := unreachable - lost:
@@ -246,12 +263,12 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
             runbook=Runbook.UNREACHABLE_BLOBS,
             what=f"{on_absent_members} blobs have no reachable copy{fragments}: their objects "
             "answer 503",
-            do="start the nodes that hold them",
+            do=f"start the {terms.node}s that hold them",
         )
     if at_risk > 0:
         behind = [row for row in status.members if not row.in_sync and not row.has_no_blob_disk]
         full = [row.name for row in behind if row.is_short_of_space]
-        first = f"make room on {', '.join(full)}, then wait" if full else "wait"
+        first = f"make room on {terms.names(full)}, then wait" if full else "wait"
         is_partial = status.replica_number is not None or has_fragments
         fragments = ", or no spare fragment" if has_fragments else ""
         do = f"{first} for the {'repair' if is_partial else 'resync'}"
@@ -261,7 +278,7 @@ def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
             severity=Severity.AT_RISK,
             runbook=Runbook.UNDER_REPLICATED if is_partial else Runbook.NOT_IN_SYNC,
             what=f"{at_risk} blobs have fewer copies than a write quorum{fragments}",
-            do=f"{do}; stop no node meanwhile",
+            do=f"{do}; {terms.stop} no {terms.node} meanwhile",
         )
 
 
@@ -271,8 +288,11 @@ def _pending_checks(status: ClusterStatus) -> Iterator[Finding]:
     Members count as in sync before they have probed each other's ports, and before the leader has
     counted the blobs that no member holds.
     """
+    terms = Terms(status.drives)
     untested = [
-        f"{row.name} reaches {', '.join(row.untried)}" for row in status.members if row.untried
+        f"{terms.name(row.name)} reaches {terms.names(row.untried)}"
+        for row in status.members
+        if row.untried
     ]
     if untested:
         yield Finding(
@@ -285,8 +305,8 @@ def _pending_checks(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.CHECKS_PENDING,
-            what="every member lacks some blobs, and it is not counted yet whether any has no "
-            "good copy at all",
+            what=f"every {terms.member} lacks some blobs, and it is not counted yet whether any "
+            "has no good copy at all",
             do="ask again in a few seconds",
         )
 

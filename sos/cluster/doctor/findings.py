@@ -35,6 +35,7 @@ class Finding:
     what: str
     do: str
     runbook: Runbook
+    member: str = ""  # Set if the finding is only a symptom once this member's drive has failed.
     fails_strict: bool = False  # Whether this note fails `sos doctor --strict`.
 
     @classmethod

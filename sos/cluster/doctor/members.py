@@ -16,6 +16,7 @@ from sos.cluster.health.status_types import (
     MemberStatus,
     UnformedStatus,
 )
+from sos.cluster.health.terms import Terms
 
 
 def own_name(status: ClusterStatus | UnformedStatus) -> str:
@@ -23,21 +24,22 @@ def own_name(status: ClusterStatus | UnformedStatus) -> str:
 
 
 def check_members(status: ClusterStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     for row in status.members:
         if not row.reachable:
             state = "runs without its data" if _directory_state(row, status) else "is not reachable"
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.MEMBER_UNREACHABLE,
-                what=f"{row.name} at {row.address} {state} ({_margin(status)})",
+                what=f"{terms.name(row.name)} at {row.address} {state} ({_margin(status)})",
                 do=_unreachable_advice(row, status),
             )
         elif row.leaving and status.ready and writable_members(status) < _write_quorum(status):
             yield Finding(
                 severity=Severity.BROKEN,
                 runbook=Runbook.LEAVING,
-                what=f"{row.name} is leaving, and too few of the others accept blobs: new objects "
-                "above 16 KiB get 503",
+                what=f"{terms.name(row.name)} is leaving, and too few of the others accept blobs: "
+                "new objects above 16 KiB get 503",
                 do="repair the others, or cancel the removal and repeat it later: "
                 f"`sos member add {row.name}={row.address}`",
             )
@@ -45,16 +47,17 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.LEAVING,
-                what=f"{row.name} is leaving",
-                do=f"`sos member remove {row.name}` shows what the removal waits for; stop no "
-                "node meanwhile",
+                what=f"{terms.name(row.name)} is leaving",
+                do=f"`sos member remove {row.name}` shows what the removal waits for; "
+                f"{terms.stop} no {terms.node} meanwhile",
             )
         elif not row.in_sync and status.leader is not None:  # Only a leader knows who is in sync.
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.NOT_IN_SYNC,
-                what=f"{row.name} is not in sync: {_describe_lag(row)}",
-                do=f"{_out_of_sync_advice(row)}; stop no other node meanwhile",
+                what=f"{terms.name(row.name)} is not in sync: {_describe_lag(row)}",
+                do=f"{_out_of_sync_advice(row, terms)}; {terms.stop} no other {terms.node} "
+                "meanwhile",
             )
         yield from _check_disk_health(row, status)
         yield from _check_disk_space(row, status)
@@ -62,6 +65,7 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
 
 def _margin(status: ClusterStatus) -> str:
     """Say how many more nodes may fail before requests do, whichever nodes those are."""
+    terms = Terms(status.drives)
     voters = [row for row in status.members if row.voter]
     spare = (len(voters) - 1) // 2 - sum(not r.reachable or r.is_short_of_space for r in voters)
     blobs = None if status.tolerance is None else status.tolerance.blobs
@@ -69,13 +73,14 @@ def _margin(status: ClusterStatus) -> str:
         spare = min(spare, blobs, writable_members(status) - _write_quorum(status))
     elif status.replication is not None and status.replication.is_placed:
         spare = 0  # The other members may hold the last replicas of some blobs.
-    return "no further node may fail" if spare <= 0 else f"{spare} more may fail"
+    return f"no further {terms.node} may fail" if spare <= 0 else f"{spare} more may fail"
 
 
 def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     rows = status.members
     voters = sum(row.voter for row in rows)
-    absent = ", ".join(status.may_come_back)
+    absent = terms.names(status.may_come_back)
     restart = (
         f"start {absent} again, if it went down during a rebuild: it is admitted automatically; "
         "if it is gone for good, or `sos recover` left it out, "
@@ -86,22 +91,26 @@ def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.TOO_FEW_MEMBERS,
-            what=f"{voters} of the {len(rows)} members can vote: if a voter fails, all reads and "
-            "writes stop",
-            do=f"have three voters, by `sos member promote {storage_node}` or by adding a node",
+            what=f"{voters} of the {len(rows)} {terms.member}s can vote: if a voter fails, all "
+            "reads and writes stop",
+            do=f"have three voters, by `sos member promote {storage_node}` or by adding a "
+            f"{terms.node}",
         )
     elif is_settled and voters == 2:
+        add = "add a third one: `sos member add NAME=HOST:PORT`"
+        if status.drives:
+            add = "restart SOS with a third drive"
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.TOO_FEW_MEMBERS,
-            what="there are two members: if either fails, all reads and writes stop",
-            do=f"{restart if absent else ''}add a third one: `sos member add NAME=HOST:PORT`",
+            what=f"there are two {terms.member}s: if either fails, all reads and writes stop",
+            do=f"{restart if absent else ''}{add}",
         )
     elif absent:
         yield Finding(
             severity=Severity.NOTE,
             runbook=Runbook.TOO_FEW_MEMBERS,
-            what=f"{absent} is in no list, and there are {voters} members",
+            what=f"{absent} is in no list, and there are {voters} {terms.member}s",
             do=f"{restart}add another one: `sos member add NAME=HOST:PORT`",
         )
 
@@ -180,7 +189,7 @@ def _can_others_take_over(status: ClusterStatus) -> bool:
     )
 
 
-def _out_of_sync_advice(row: MemberStatus) -> str:
+def _out_of_sync_advice(row: MemberStatus, terms: Terms) -> str:
     if row.has_no_blob_disk:
         return "it receives no replicas before one of its blob disks is back"
     if row.is_short_of_space:
@@ -188,10 +197,11 @@ def _out_of_sync_advice(row: MemberStatus) -> str:
     if row.catalog_copy is not None and row.catalog_copy.last_error:
         return (
             "it tries again; if the download still makes no progress, fix the error shown above "
-            f"or in the log of {row.name}"
+            f"or in the log of {terms.name(row.name)}"
         )
     # A download that reaches the reserve is deleted, so a disk that is too small may never be low.
-    missing, free = row.bytes_missing, row.blob_free_bytes
+    missing = row.bytes_missing
+    free = row.blob_free_bytes
     if not missing or free is None:
         return "wait"
     room = free - DISK_RESERVE_BYTES if row.storage is None else row.storage.room_bytes
@@ -221,14 +231,15 @@ def _describe_lag(row: MemberStatus) -> str:
 
 
 def _check_disk_health(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     if row.disk_old:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_ROLLED_BACK,
-            what=f"{row.name} runs on an older state of its disk, and a member that detected "
-            "this rejects its connections",
-            do="it rebuilds as an empty member automatically once the others have a quorum "
-            "without it: stop none of them until then",
+            what=f"{terms.name(row.name)} runs on an older state of its disk, and a {terms.member} "
+            "that detected this rejects its connections",
+            do=f"it rebuilds as an empty {terms.member} automatically once the others have a "
+            "quorum without it: stop none of them until then",
         )
     if row.has_slow_disk:
         has_other_nodes = len(status.members) > 1 and not status.drives
@@ -237,7 +248,9 @@ def _check_disk_health(row: MemberStatus, status: ClusterStatus) -> Iterator[Fin
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_SLOW,
-            what=f"{row.name} has a slow disk: {row.sync_ms:.0f} ms a sync, which {effect}",
+            member=row.name,
+            what=f"{terms.name(row.name)} has a slow disk: {row.sync_ms:.0f} ms a sync, which "
+            f"{effect}",
             do=f"find out what else uses that disk, or replace it{meanwhile}",
         )
 
@@ -248,13 +261,14 @@ def _do_others_take_writes(status: ClusterStatus) -> bool:
 
 
 def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding]:
+    terms = Terms(status.drives)
     if row.has_no_blob_disk and not row.disk_full:
         yield _no_blob_disk(row, status)
     elif not row.is_listed and row.is_short_of_space:
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_LOW,
-            what=f"{row.name} is not a member yet, and its disk is nearly full",
+            what=f"{terms.name(row.name)} is not a {terms.member} yet, and its disk is nearly full",
             do="free space on that file system, or enlarge it. If its own files from before a "
             "`sos recover` use the space, deleting objects does not help: "
             "`sos help lost-majority` says when it may be emptied",
@@ -263,24 +277,29 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.DISK_FULL,
-            what=f"{row.name} has no room left: it accepts no log entries until there is space",
-            do="free space on that file system by hand, or enlarge it; the node then continues by "
-            "itself. Deletes do not reach it. If all files there are its own, see the runbook",
+            what=f"{terms.name(row.name)} has no room left: it accepts no log entries until there "
+            "is space",
+            do=f"free space on that file system by hand, or enlarge it; the {terms.node} then "
+            "continues by itself. Deletes do not reach it. If all files there are its own, see "
+            "the runbook",
         )
     elif row.disk_low and _do_others_take_writes(status):
+        add_disk = "" if status.drives else "add a disk to it, "
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.DISK_LOW,
-            what=f"{row.name} is below its disk reserve: other members take the new replicas",
-            do="delete objects, add a disk to it, or add a node",
+            what=f"{terms.name(row.name)} is below its disk reserve: other {terms.member}s take "
+            "the new replicas",
+            do=f"delete objects, {add_disk}or add a {terms.node}",
         )
     elif row.disk_low:
+        grow = "add a drive" if status.drives else "enlarge the disk"
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.DISK_LOW,
-            what=f"{row.name} is below its disk reserve: it refuses new writes, and so does every "
-            "node unless a majority has room; deletes and reads go on",
-            do="delete objects or enlarge the disk; writes resume automatically (while many "
+            what=f"{terms.name(row.name)} is below its disk reserve: it refuses new writes, and so "
+            f"does every {terms.node} unless a majority has room; deletes and reads go on",
+            do=f"delete objects or {grow}; writes resume automatically (while many "
             "objects up to 16 KiB remain, deleting some of them frees space only for objects of "
             "that size); with the root key, `sos doctor` also lists what holds the space",
         )
@@ -288,13 +307,17 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
 
 def _no_blob_disk(row: MemberStatus, status: ClusterStatus) -> Finding:
     """Such a member reports that it is low on space, but deleting objects would not help."""
+    terms = Terms(status.drives)
     paths = ", ".join(printable(disk.path) for disk in row.broken_disks)
-    severity, effect = Severity.BROKEN, "it refuses new objects above 16 KiB"
+    severity = Severity.BROKEN
+    effect = "it refuses new objects above 16 KiB"
     if _do_others_take_writes(status):
-        severity, effect = Severity.AT_RISK, "other members take the new replicas"
+        severity = Severity.AT_RISK
+        effect = f"other {terms.member}s take the new replicas"
     return Finding(
         severity=severity,
         runbook=Runbook.BLOB_DISK_FAILED,
-        what=f"every blob disk of {row.name} is missing or has failed ({paths}): {effect}",
+        what=f"every blob disk of {terms.name(row.name)} is missing or has failed ({paths}): "
+        f"{effect}",
         do="mount the disks, or correct the cause that the finding about each disk gives",
     )

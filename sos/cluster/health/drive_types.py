@@ -29,6 +29,7 @@ class DriveState(StrEnum):
 
 
 _WORKING: Final = ("ok", "starting", "waiting", "rebuilding", "retiring", "retired")
+_RELEASED_WAIT: Final = "wait, and take out no drive meanwhile"  # As 0.7.0 words it.
 
 
 class DriveStatus(Struct, frozen=True, kw_only=True):
@@ -46,6 +47,7 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     is_catching_up: bool = False  # The state is "starting", but the drive already runs.
     is_needed: bool = False  # The drive has failed, and the others may lack some of its data.
     remedy: str = ""
+    should_wait: bool | None = None  # Whether waiting is the whole remedy. 0.7.0 omits it.
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
 
     @property
@@ -55,6 +57,10 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     @property
     def is_settled(self) -> bool:
         return self.state in (DriveState.OK, DriveState.RETIRED)
+
+    @property
+    def needs_only_time(self) -> bool:
+        return self.remedy == _RELEASED_WAIT if self.should_wait is None else self.should_wait
 
     def describe(self) -> str:
         """Return the drive and its state as a sentence."""

@@ -156,7 +156,9 @@ def _rate(row: MemberStatus, left_bytes: int) -> str:
 def _with_remedy(
     drive: DriveStatus, drives: Sequence[DriveStatus], status: ClusterStatus | UnformedStatus
 ) -> DriveStatus:
-    is_needed, path = False, drive.path
+    is_needed = False
+    should_wait = False
+    path = drive.path
     if drive.state == DriveState.OK:
         remedy = ""
     elif drive.state == DriveState.RETIRED:
@@ -174,14 +176,12 @@ def _with_remedy(
         is_needed = True
         remedy = _keep(f"put back the drive that was at {path}", drives, status)
     elif any(row.name == drive.name and row.is_short_of_space for row in status.members):
-        remedy = (
-            WAIT_REMEDY
-            if drive.state == DriveState.RETIRING
-            else f"make room on {path}; {WAIT_REMEDY}"
-        )
+        should_wait = drive.state == DriveState.RETIRING
+        remedy = WAIT_REMEDY if should_wait else f"make room on {path}; {WAIT_REMEDY}"
     else:
+        should_wait = not drive.remedy
         remedy = drive.remedy or WAIT_REMEDY
-    return replace(drive, is_needed=is_needed, remedy=printable(remedy))
+    return replace(drive, is_needed=is_needed, should_wait=should_wait, remedy=printable(remedy))
 
 
 def _do_others_have_all(

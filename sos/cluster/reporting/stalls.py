@@ -8,6 +8,7 @@ from sos.base.limits import BLOB_DURABLE_S_MAX, COMMIT_S_MAX
 from sos.base.node_id import name_of
 from sos.base.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
+from sos.cluster.health.terms import Terms
 from sos.cluster.local_member import LocalMember
 
 # One failed operation counts as a stall for two commit deadlines: it waits for one, and the
@@ -32,15 +33,16 @@ def _write_stall_warnings(leader: LocalMember) -> list[str]:
     stalled_s = leader.consensus.proposer.stalled_s
     if stalled_s < _WRITE_STALL_S:
         return []
-    name = name_of(leader.node)
+    name = Terms(leader.drives()).name(name_of(leader.node))
     return [f"the leader {name} takes writes, and has completed none for {stalled_s:.0f} s"]
 
 
 def _hung_disk_warnings(leader: LocalMember) -> list[str]:
+    terms = Terms(leader.drives())
     return [
-        f"a gateway of {row.name} has waited for its disk for over {BLOB_DURABLE_S_MAX:.0f} s, "
-        "which delays bodies above 16 KiB: check dmesg and other users of the disk on that "
-        "machine; if the disk is healthy, restart that node"
+        f"a gateway of {terms.name(row.name)} has waited for its disk for over "
+        f"{BLOB_DURABLE_S_MAX:.0f} s, which delays bodies above 16 KiB: check dmesg and other "
+        f"users of the disk on that machine; if the disk is healthy, restart that {terms.node}"
         for row in leader.raft.members.members
         if (disk := leader.peers.disk(NodeId(row.node))) is not None and disk.is_hung
     ]

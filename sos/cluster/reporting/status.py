@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from sos import __version__
-from sos.base.advice import OTHER_REPLICAS_ADVICE
+from sos.base.advice import OTHER_DRIVES_ADVICE, OTHER_REPLICAS_ADVICE
 from sos.base.limits import LOST_BLOBS_LISTED_MAX
 from sos.base.node_id import name_of
 from sos.base.status_warnings import StatusWarning, WarningCode, coded
@@ -35,6 +35,7 @@ from sos.cluster.health.status_types import (
     warnings_of,
 )
 from sos.cluster.health.summary import health_of
+from sos.cluster.health.terms import Terms
 from sos.cluster.health.tolerance import (
     failure_tolerance,
     survives_disk_loss,
@@ -241,7 +242,7 @@ def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> 
     others = [
         *member.storage.snapshots.warnings(),
         *member.master_keys.warnings(),
-        *_divergence_warnings(member.consensus.digests.diverged),
+        *_divergence_warnings(member.consensus.digests.diverged, Terms(member.drives())),
         *_unreadable_replica_warnings(member),
         *_deleted_file_warnings(member),
         *_retirement_warnings(member),
@@ -340,19 +341,21 @@ def _retirement_warnings(member: LocalMember) -> list[str]:
     ]
 
 
-def _divergence_warnings(diverged: dict[NodeId, int]) -> list[str]:
+def _divergence_warnings(diverged: dict[NodeId, int], terms: Terms) -> list[str]:
     return [
-        f"the catalogs of this node and {name_of(node)} differ at log index {index}, and "
-        "may answer differently: start the members that are down; a member that differs from the "
-        "majority is then rebuilt. With only two members, or two against two, `sos member remove` "
-        "the one whose disk or memory you trust less, run `sos rejoin DIR --force` there, start "
-        "it, and `sos member add` it. Do not add or wipe a node before that: it would receive one "
-        "side's catalog and decide the vote for that side"
+        f"the catalogs of this {terms.node} and {terms.name(name_of(node))} differ at log index "
+        f"{index}, and may answer differently: start the {terms.member}s that are down; a "
+        f"{terms.member} that differs from the majority is then rebuilt. With only two "
+        f"{terms.member}s, or two against two, `sos member remove` the one whose disk or memory "
+        "you trust less, run `sos rejoin DIR --force` there, start it, and `sos member add` it. "
+        f"Do not add or wipe a {terms.node} before that: it would receive one side's catalog and "
+        "decide the vote for that side"
         for node, index in diverged.items()
     ]
 
 
 def _damaged_blob_warnings(member: LocalMember) -> list[str]:
+    terms = Terms(member.drives())
     if not (damaged_blobs := member.replication.scrubs.damaged_blobs):
         return []
     count = str(damaged_blobs)
@@ -360,19 +363,21 @@ def _damaged_blob_warnings(member: LocalMember) -> list[str]:
         # The leader's count has no limit, but includes the blobs of members that are down.
         unreachable = under_replication(member).unreachable_blobs or 0
         count = f"up to {unreachable}" if unreachable > damaged_blobs else f"at least {count}"
+    advice = OTHER_DRIVES_ADVICE if member.drives() else OTHER_REPLICAS_ADVICE
     return [
-        f"{count} blobs are damaged or missing on all members, and their objects cannot "
-        f"be read: `sos scrub` lists them; {OTHER_REPLICAS_ADVICE}; otherwise write those objects "
+        f"{count} blobs are damaged or missing on all {terms.member}s, and their objects cannot "
+        f"be read: `sos scrub` lists them; {advice}; otherwise write those objects "
         "again from your copy"
     ]
 
 
 def _unreadable_replica_warnings(member: LocalMember) -> list[str]:
     """Warn of members that count as in sync, but could not serve some of their replicas."""
+    terms = Terms(member.drives())
     return [
-        f"{row['name']} could not read {row['last_unreadable']} replicas in its last scrub: fix "
-        "the cause that `scrub.replica.unreadable` in its log gives, usually the files' owner, "
-        "then run `sos scrub --now`; stop no other node meanwhile"
+        f"{terms.name(row['name'])} could not read {row['last_unreadable']} replicas in its last "
+        "scrub: fix the cause that `scrub.replica.unreadable` in its log gives, usually the "
+        f"files' owner, then run `sos scrub --now`; {terms.stop} no other {terms.node} meanwhile"
         for row in member.scrub_states()
         if row.get("last_unreadable")
     ]
@@ -380,15 +385,16 @@ def _unreadable_replica_warnings(member: LocalMember) -> list[str]:
 
 def _deleted_file_warnings(member: LocalMember) -> list[str]:
     """Warn of deleted files. The node keeps running, as its open file may be the last copy."""
+    terms = Terms(member.drives())
     try:
         catalog = None if name_exists(member.store.file) else member.store.file
         segment = member.consensus.journal.removed_path()
     except OSError:  # Memory may be short, and then the rest of the status matters most.
         return []
     return [
-        f"{file} is gone, and this node continues with the open file. With three or more members, "
-        "restart it once all others are in sync, and they rebuild it. With two, add a third one "
-        "first. If it is the only member, copy all objects out first"
+        f"{file} is gone, and this {terms.node} continues with the open file. With three or more "
+        f"{terms.member}s, restart it once all others are in sync, and they rebuild it. With two, "
+        f"add a third one first. If it is the only {terms.member}, copy all objects out first"
         for file in (catalog, segment)
         if file is not None
     ]

@@ -8,11 +8,9 @@ from unittest.mock import Mock
 import pytest
 
 from sos.admin.stores.space_findings import space_findings
-from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.base.telemetry import Log
 from sos.cli.operations.status import show
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.drives import reword
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.drives import with_drives
@@ -23,6 +21,7 @@ from sos.cluster.health.status_types import (
     to_document,
 )
 from sos.cluster.recovery.rollback_detection import can_spare
+from sos.cluster.reporting.status import _damaged_blob_warnings
 from tests.support.samples.drive_status import DOWN, GIB, REBUILDING, drive_status
 
 FAILURES = (
@@ -186,6 +185,34 @@ def test_notes_on_space_name_a_drive_by_its_path():
 def test_advice_for_a_full_store_and_for_lost_blobs_is_about_drives():
     full = {name: {"disk_low": True} for name in ("d1", "d2", "d3", "d4")}
     assert "add a drive" in diagnose(drive_status({}, full))[0].do
-    advice = reword([], OTHER_REPLICAS_ADVICE)
+    member = Mock(drives=lambda: [DriveStatus(name="d1", path="/mnt/disk0")])
+    member.replication.scrubs.damaged_blobs = 1
+    (advice,) = _damaged_blob_warnings(member)
     assert "put back" in advice
     assert "sos member add" not in advice
+
+
+def test_quoted_error_stays_as_it_is():
+    disk = BlobDisk(path="/mnt/my node", state="failed", error="no device node for d2")
+    (finding,) = [
+        finding
+        for finding in diagnose(drive_status({}, {"d1": {"storage": StorageReport(disks=[disk])}}))
+        if "device" in finding.what
+    ]
+    assert finding.what == "the disk /mnt/my node of /mnt/disk0 has failed: no device node for d2"
+
+
+def test_warning_that_names_a_member_comes_with_its_path():
+    (finding,) = diagnose(drive_status({}, {}, warnings=["the resync of d2 has failed"]))
+    assert "d2 is /mnt/disk1" in finding.do
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_start_is_recognized_by_a_field_or_by_the_released_wording(is_released):
+    drives = [DriveStatus(name="d1", path="/d1", state="starting")]
+    status = to_document(with_drives(UnformedStatus(node="d1@1"), drives))
+    if is_released:
+        del status["drives"][0]["should_wait"]
+    else:
+        status["drives"][0]["remedy"] = "be patient"
+    assert "the store is starting" in diagnose(status)[0].what
