@@ -4,8 +4,8 @@ import itertools
 import json
 import random
 
+from sos.catalog.schema.condition_keys import context_of_client
 from sos.s3.access.decisions import decide
-from sos.s3.access.policy.keys import context_of_client
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.principal import principal_of

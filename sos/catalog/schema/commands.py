@@ -56,6 +56,7 @@ from sos.catalog.schema.bucket_tasks import (
     StartRollback,
     TaskCommand,
 )
+from sos.catalog.schema.condition_keys import policy_level
 from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
 from sos.catalog.schema.feed.changes import (
     EndFeedLease,
@@ -103,7 +104,7 @@ from sos.catalog.schema.history import (
     SetHistoryWindow,
     TrimHistory,
 )
-from sos.catalog.schema.identities import ChangeIdentities, has_level_16_keys, stored_id
+from sos.catalog.schema.identities import ChangeIdentities, stored_id
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
 from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wrapped_key_from
@@ -286,7 +287,7 @@ def _is_of_level_17(setting: BucketSetting) -> bool:
     Version(
         8,
         LEVEL_ENCODED_BODIES,
-        when=lambda c: _has_bindings(c) and has_level_16_keys(c.document.decode(errors="replace")),
+        when=lambda c: _has_bindings(c) and policy_level(c.document) >= LEVEL_ENCODED_BODIES,
     ),
     Version(9, LEVEL_ENCODED_BODIES, when=lambda c: _is_of_level_16(c.setting)),
     Version(10, LEVEL_LEADING_SLASH, when=lambda c: _is_of_level_17(c.setting)),

@@ -7,15 +7,16 @@ or have the key id "" in a cluster without one. See docs/internals/catalog.md, "
 
 from __future__ import annotations
 
-import json
 import re
 from dataclasses import field, fields
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
-from sos.base.admin_actions import ADMIN_ACTIONS, ADMINISTRATOR_POLICY
+from sos.base.admin_actions import ADMINISTRATOR_POLICY
+from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
+from sos.catalog.schema.condition_keys import policy_level
 from sos.catalog.schema.fields import SINCE_V2, Codec, account_id, items, refuse, text
 from sos.catalog.schema.layout import Computed, Layout
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
@@ -27,13 +28,6 @@ LEVEL_16_POLICIES: Final = frozenset(
 )
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _ID: Final = re.compile(r"[!-~]{1,128}")
-LEVEL_16_MARK: Final = "sos:level16"  # Among the bindings of a trust policy that needs the level.
-_LEVEL_16_KEYS: Final = re.compile(
-    rf'"(?:jwt:groups|sts:durationseconds|{LEVEL_16_MARK})"\s*:'
-    r"|(?:aws|s3):resourceaccount|s3:locationconstraint",  # These can also be variables.
-    re.IGNORECASE,
-)
-_ESCAPE: Final = re.compile(r"\\u[0-9a-fA-F]{4}")
 
 
 def _id(item: object) -> str:
@@ -284,12 +278,4 @@ class ChangeIdentities:
                 return True
             documents += [each.trust_policy, *dict(each.inline_policies).values()]
         has_space = any(" " in key.access_key for key in self.keys)
-        return has_space or any(map(has_level_16_keys, documents))
-
-
-def has_level_16_keys(policy: str) -> bool:
-    """Whether a policy has a condition key or action that nodes below level 16 cannot evaluate."""
-    unescaped = _ESCAPE.sub(lambda found: json.loads(f'"{found[0]}"'), policy)
-    if any(f'"{action}"' in unescaped.lower() for action in ADMIN_ACTIONS):
-        return True
-    return _LEVEL_16_KEYS.search(unescaped) is not None
+        return has_space or any(policy_level(text) >= LEVEL_ENCODED_BODIES for text in documents)

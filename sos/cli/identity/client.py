@@ -13,7 +13,7 @@ import click
 from sos.admin.client import AdminRefused, for_terminal
 from sos.admin.messages import JsonObject
 from sos.cli.credentials import data_option, request_as_root
-from sos.cli.options import TRIMMED, fail
+from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.replies import decode
 from sos.cli.target.flags import admin_option
 from sos.cli.text import read_text
@@ -122,6 +122,11 @@ def read_policy(path: str) -> str:
         fail(f"the policy file {path} is not valid JSON: {error}", 2)
     if len(json.dumps(text)) > _DOCUMENT_BYTES_MAX:
         fail(f"the policy file {path} is too large: split it into several policies", 2)
+    # Only the commands that read a policy pay for loading the parser.
+    from sos.s3.access.policy import ineffective, model
+
+    for mistake in ineffective.ineffective_denies(text, model.PolicyKind.IDENTITY):
+        warn(mistake)
     return text
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.condition_keys import DURATION
 from sos.catalog.schema.identities import IdentityKind
 from sos.iam.errors import MalformedPolicyDocument, ValidationError, excerpt
 from sos.iam.oidc.session_tags import token_tags
@@ -25,7 +26,6 @@ from sos.s3.access.policy.context import (
     context_of_session_tags,
     context_of_web_session,
 )
-from sos.s3.access.policy.keys import DURATION
 from sos.s3.access.policy.model import Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.text import in_minio_dialect

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.errors import NotAllowed
 from sos.base.snapshot_names import is_alias, split_alias
 from sos.catalog.schema.commands import SeenSource
+from sos.catalog.schema.condition_keys import COPY_SOURCE, SLASHLESS_SOURCE
 from sos.catalog.schema.model import (
     NOBODY,
     ROOT_ACCOUNT,
@@ -301,7 +302,9 @@ class Evaluator:
 
         Raises: NotAllowed.
         """
-        self.source_epoch, self._seen_index, self._seen_source = 0, None, None
+        self.source_epoch = 0
+        self._seen_index = None
+        self._seen_source = None
         self._copied_tags = ()
         permission = source_permission(self._operation)
         if permission is None:
@@ -314,7 +317,9 @@ class Evaluator:
                 return ()
             bucket = self.missing_bucket(permission.bucket)
         if bucket.name != permission.bucket:  # A condition on the source also covers its aliases.
-            self.override_context({"s3:x-amz-copy-source": f"{bucket.name}/{permission.key}"})
+            self.override_context({COPY_SOURCE: f"{bucket.name}/{permission.key}"})
+        if bucket.drops_leading_slash:
+            self.override_context({**self._overrides, SLASHLESS_SOURCE: "true"})
         self.source_epoch = bucket.access_epoch
         record = self._check_permission(view, bucket, permission)
         if not (target.access_epoch or self.source_epoch or self.principal.is_restricted):

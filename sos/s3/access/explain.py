@@ -10,6 +10,13 @@ from sos.base.limits import KEY_BYTES_MAX
 from sos.base.snapshot_names import is_alias
 from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.condition_keys import (
+    EXISTING_TAG_PREFIX,
+    RESOURCE_ACCOUNT_KEYS,
+    normalize_key,
+    permission_key_type,
+    trust_key_type,
+)
 from sos.catalog.schema.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.model import BucketRecord, ObjectRecord
 from sos.s3.access import stored_principals
@@ -20,13 +27,6 @@ from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.binding import unique_id_of
 from sos.s3.access.policy.conditions import check_value
 from sos.s3.access.policy.context import context_of_object, context_of_time, has_existing_tag_keys
-from sos.s3.access.policy.keys import (
-    EXISTING_TAG_PREFIX,
-    RESOURCE_ACCOUNT_KEYS,
-    normalize_key,
-    permission_key_type,
-    trust_key_type,
-)
 from sos.s3.access.policy.model import ARN_PREFIX, PolicyKind, split_arn
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import TRUST_ACTIONS

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
+from sos.catalog.schema.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
 from sos.s3.access.acl import (
     ALL_USERS,
@@ -29,7 +30,6 @@ from sos.s3.access.bucket_settings import (
     public_access_blocked,
 )
 from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision_of
-from sos.s3.access.policy.keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.policy.model import Effect, Policy, PolicyRequest, Statement
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, MethodNotAllowed

@@ -10,10 +10,10 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.schema.condition_keys import EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS
 from sos.s3.access.actions import Permission
 from sos.s3.access.decisions import Decision
 from sos.s3.access.permissions import BucketRules, decide_s3
-from sos.s3.access.policy.keys import EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, Resource, Statement
 from sos.s3.access.policy.patterns import Pattern
 

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from sos.catalog.rules.history.reads import bucket_at
 from sos.catalog.rules.history.website_pin import pinned_snapshot, website_of
+from sos.catalog.schema.condition_keys import context_of_client
 from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord
 from sos.catalog.schema.website import Website
 from sos.catalog.store.views import View
@@ -15,7 +16,6 @@ from sos.s3.access.actions import GET, LIST, Permission
 from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3, may_list_key
 from sos.s3.access.policy.context import CONNECTION_KEYS, context_of_object
-from sos.s3.access.policy.keys import context_of_client
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import NoSuchWebsiteConfiguration

@@ -235,6 +235,31 @@ def test_condition_that_arrives_later_covers_the_stored_keys(node, site, effect)
     assert user.list_objects_v2(Bucket=other.bucket, Prefix="secret/")["KeyCount"] == 0
 
 
+@pytest.mark.parametrize("holder", ["user", "destination"])
+def test_deny_of_a_copy_source_follows_the_setting_of_the_source(node, site, holder):
+    plain = Site(node)
+    site.upload("secret/a", "x")
+    site.upload("open", "x")
+    plain.upload("secret/a", "x")
+    sources = [f"{name}//secret/*" for name in (site.bucket, plain.bucket)]
+    condition = {"StringLike": {"s3:x-amz-copy-source": sources}}
+    objects = f"arn:aws:s3:::{plain.bucket}/*"
+    limit = allow("s3:PutObject", objects, Effect="Deny", Condition=condition)
+    s3 = s3_client(node)
+    if holder == "user":
+        _, key = create_user(aws_client(node, "iam"), "copier", allow("*"), limit)
+        s3 = aws_client(node, "s3", key)
+    else:
+        s3.put_bucket_policy(Bucket=plain.bucket, Policy=policy(limit | {"Principal": "*"}))
+    target = {"Bucket": plain.bucket, "Key": "copy"}
+    upload_id = s3.create_multipart_upload(**target)["UploadId"]
+    for copy in (s3.copy_object, partial(s3.upload_part_copy, UploadId=upload_id, PartNumber=1)):
+        for name in ("/secret/a", "secret/a"):
+            assert error_code(copy, CopySource=f"{site.bucket}/{name}", **target) == "AccessDenied"
+        copy(CopySource=f"{site.bucket}//open", **target)
+        copy(CopySource=f"{plain.bucket}/secret/a", **target)
+
+
 def test_upload_that_overlaps_the_change_stores_no_unreachable_key(node, raw):
     site = Site(node)
     path = f"/{site.bucket}//a"

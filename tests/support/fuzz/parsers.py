@@ -12,6 +12,8 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Final
 
+from sos.catalog.schema.condition_keys import KEYS
+from sos.catalog.schema.condition_keys import Kind as ValueKind
 from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import ObjectLock
 from sos.catalog.schema.object_lock import pack_retention, unpack_retention
@@ -23,8 +25,6 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
-from sos.s3.access.policy.keys import KEYS
-from sos.s3.access.policy.keys import Kind as ValueKind
 from sos.s3.access.policy.model import PolicyRequest
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.auth import sigv2

@@ -7,6 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from sos.admin.stores.findings import protection_findings
+from sos.cli.identity.client import read_policy
 from sos.iam.actions import ACTIONS
 from sos.minio.admin import service  # noqa: F401 - it declares the routes
 from sos.minio.admin.routes import ROUTES
@@ -44,6 +45,9 @@ MISTYPED_TRUST = {
         (deny("s3:*", f"{S3}Logs/*"), "only a-z"),
         (deny("s3:*", f"{S3}s3://logs/*"), "only a-z"),
         (deny("s3:*", f"{S3}logs--old-s3alias/*"), "sos:ReadSnapshot"),
+        (deny("s3:DeleteObject", [f"{S3}logs", f"{S3}Old_Bucket/*"]), "only a-z"),
+        (deny("s3api:DeleteObject"), "s3:deleteobject"),
+        (deny("AmazonS3:*"), "s3:*"),
         (deny("3s:Delete*"), "s3:delete*"),
         (deny("iam:DeleteUsers"), "iam:deleteuser"),
         (deny("admin:CraeteUser"), "admin:createuser"),
@@ -103,6 +107,7 @@ def test_ambiguous_time_is_refused(iam, time):
     ("action", "arguments", "statement"),
     [
         ("PutPolicy", {"PolicyName": "p"}, MISTYPED),
+        ("PutPolicy", {"PolicyName": "p"}, deny("s3api:*")),
         ("PutMinioPolicy", {"PolicyName": "p"}, MISTYPED),
         ("PutRolePolicy", {"RoleName": "r", "PolicyName": "p"}, MISTYPED),
         ("PutMinioServiceAccount", {"AccessKeyId": "key", "SecretAccessKey": "s" * 8}, MISTYPED),
@@ -140,6 +145,7 @@ def test_spelling_of_every_declared_action_is_known():
     "statement",
     [
         deny(["s3:GetObject", "s3:ListBucket"], f"{S3}logs/secret/*"),
+        deny(["s3:DeleteObject", "s3api:DeleteObject"]),
         deny(["s3:DeleteBucket", "s3:DeleteObject"], f"{S3}logs"),
     ],
 )
@@ -147,3 +153,13 @@ def test_deny_that_matches_some_of_its_actions_is_stored_and_reported(iam, state
     iam("PutPolicy", PolicyName="p", PolicyDocument=policy(statement))
     (finding,) = asyncio.run(protection_findings(iam.store.view, has_level=True))
     assert f"can never match {statement['Action'][1]!r}" in finding.what
+
+
+@pytest.mark.parametrize("action", ["PutPolicy", "PutMinioPolicy"])
+def test_working_deny_with_an_impossible_bucket_gets_a_warning(iam, action, tmp_path, capsys):
+    file = tmp_path / "policy.json"
+    file.write_text(policy(deny("s3:DeleteObject", [f"{S3}logs/*", f"{S3}Old_Bucket/*"])))
+    iam(action, PolicyName="p", PolicyDocument=read_policy(str(file)))
+    (finding,) = asyncio.run(protection_findings(iam.store.view, has_level=True))
+    for report in (finding.what, capsys.readouterr().err):
+        assert f"can never match '{S3}Old_Bucket/*'" in report

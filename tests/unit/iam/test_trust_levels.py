@@ -4,11 +4,20 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.schema.identities import ChangeIdentities, SessionEnding, has_level_16_keys
+from sos.catalog.schema.codec import command_level, encode_command
+from sos.catalog.schema.commands import PutBucketSetting
+from sos.catalog.schema.condition_keys import KEYS, LATER_KEYS, policy_level
+from sos.catalog.schema.identities import (
+    ChangeIdentities,
+    PolicyVersion,
+    SessionEnding,
+)
+from sos.catalog.schema.model import BucketSetting
+from sos.iam.scope import BUILTIN_RECORDS
 from sos.s3.access.policy.binding import bind_trust_policy, shown_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind
-from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.policy.parser import parse_policy, with_bindings
 from sos.s3.errors import MalformedPolicy
 from tests.support.cluster.identity import allow, policy, trust
 from tests.support.samples.identities import SEAL
@@ -32,7 +41,7 @@ def web_trust(claims, **more):
 def test_only_new_forms_of_trust_need_the_level(monkeypatch, text, is_new):
     monkeypatch.setattr("sos.s3.access.policy.binding.unique_id_of", lambda *_: "id")
     stored = bind_trust_policy(None, text)
-    assert has_level_16_keys(stored) is is_new
+    assert (policy_level(stored) == 16) is is_new
     assert shown_policy(None, stored) == text
 
 
@@ -40,7 +49,32 @@ def test_endings_and_new_variables_need_the_level():
     ended = replace(SEAL, endings=(SessionEnding("id", "", 1),))
     assert ChangeIdentities(access_key="k", seals=(ended,)).needs_level_16()
     assert not ChangeIdentities(access_key="k", seals=(SEAL,)).needs_level_16()
-    assert has_level_16_keys(policy(allow("s3:*", Resource="arn:aws:s3:::${aws:ResourceAccount}")))
+    assert policy_level(policy(allow("s3:*", "arn:aws:s3:::${ aws:ResourceAccount, 'a'}"))) == 16
+
+
+@pytest.mark.parametrize("key", LATER_KEYS)
+def test_commands_have_the_level_that_a_key_declares(key):
+    text = policy(allow("s3:*", Condition={"Null": {key.upper(): "true"}}))
+    text = text.replace(key.upper(), key.upper().replace(":", r"\u003a"))
+    parse_policy(text, PolicyKind.IDENTITY)
+    version = PolicyVersion(number=1, document=text, created_ms=0)
+    record = replace(BUILTIN_RECORDS["SOSAdministrator"], versions=(version,))
+    bound = with_bindings(text.encode(), {})
+    for command in (
+        ChangeIdentities(access_key="k", policies=(record,)),
+        PutBucketSetting(access_key="k", bucket="b", setting=BucketSetting.POLICY, document=bound),
+    ):
+        assert command_level(encode_command(command)) == LATER_KEYS[key].level
+
+
+def test_released_levels_gain_no_key():
+    levels = [key.level for key in LATER_KEYS.values() if key.level <= 16]
+    assert sorted(levels) == [11] * 8 + [16] * 5
+    assert len(KEYS) == 55
+
+
+def test_text_that_only_resembles_a_key_needs_no_level():
+    assert policy_level(policy(allow("s3:*", "arn:aws:s3:::b/aws:ResourceAccount"))) == 1
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,8 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import LEVEL_16_MARK, IdentityKind
+from sos.catalog.schema.condition_keys import LEVEL_16_MARK
+from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.model import CANONICAL_ID, CARRIED_POLICY_START, AccountId, account_number
 from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
 from sos.s3.access.policy.namesakes import BY_NAME, NOTE

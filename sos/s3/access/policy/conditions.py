@@ -13,9 +13,11 @@ from datetime import UTC, datetime
 from typing import Final
 
 from sos.base.leading_slash import merge_slashes, names_slash_key, without_leading_slash
-from sos.s3.access.policy.keys import (
+from sos.catalog.schema.condition_keys import (
+    COPY_SOURCE,
     GROUPS,
     SEPARATOR,
+    SLASHLESS_SOURCE,
     KeyTypes,
     Kind,
     basic_key_type,
@@ -73,6 +75,8 @@ class Condition:
 
     def holds(self, context: Mapping[str, str]) -> bool:
         """Whether the request matches any listed value or, for a negated operator, none."""
+        if self.slashless and self.key == COPY_SOURCE and SLASHLESS_SOURCE in context:
+            return self.slashless.holds(context)
         value = context.get(self.key)
         if value is None or (not value and self.key == GROUPS):
             return self.when_absent
@@ -241,7 +245,7 @@ def with_slashless_values(
     texts = []
     if condition.key == "s3:prefix":
         texts = [without_leading_slash(text) for text in condition.values if text.startswith("/")]
-    elif condition.key == "s3:x-amz-copy-source":
+    elif condition.key == COPY_SOURCE:
         texts = [merge_slashes(text) for text in condition.values if names_slash_key(text)]
     if not texts:
         return condition

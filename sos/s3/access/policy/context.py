@@ -1,4 +1,4 @@
-"""Computes the values of the policy condition keys (``policy.keys``). Pure.
+"""Computes the values of the policy condition keys (``condition_keys``). Pure.
 
 Sources: IAM User Guide, global condition context keys; AWS's "Actions, resources, and condition
 keys for Amazon S3".
@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.lifecycle import DAY_MS
-from sos.catalog.schema.model import EncryptionMode
-from sos.s3.access.policy.keys import (
+from sos.catalog.schema.condition_keys import (
     EXISTING_TAG_PREFIX,
     GROUPS,
     LOCK_KEY_PREFIX,
@@ -25,6 +23,8 @@ from sos.s3.access.policy.keys import (
     claim_key,
     context_of_client,
 )
+from sos.catalog.schema.lifecycle import DAY_MS
+from sos.catalog.schema.model import EncryptionMode
 from sos.s3.access.policy.trust import CLIENT_CLAIM
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from sos.base.snapshot_names import is_alias
 from sos.base.times import is_iso_time
+from sos.catalog.schema.condition_keys import EXISTING_TAG_PREFIX, KEYS, Kind
 from sos.s3.access.actions import BUCKET, OBJECT, Permission
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.context import has_existing_tag_keys
-from sos.s3.access.policy.keys import EXISTING_TAG_PREFIX, KEYS, Kind
 from sos.s3.access.policy.minio import DIALECT_FIELD
 from sos.s3.access.policy.model import (
     ARN_PREFIX,
@@ -36,6 +36,7 @@ from sos.s3.access.policy.spelling import (
     RESOURCE_TYPES,
     differs_by_one_keystroke,
     intended_action,
+    misnames_s3,
 )
 from sos.s3.access.policy.text import is_same_policy, statements_of
 from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION, open_to_other_customers
@@ -83,10 +84,10 @@ def refuse_mistakes(
 ) -> None:
     """Refuse an ineffective Deny, an ambiguity or a wide trust, unless ``previous`` is the same.
 
-    ``policy`` is the parsed ``text``. Many working policies list an action that does not fit the
-    resources beside one that does, so that is only reported. Raises: MalformedPolicy.
+    ``policy`` is the parsed ``text``. A working Deny may have extras, which are only reported: an
+    impossible bucket, or an action that misnames S3 or fits no resource. Raises: MalformedPolicy.
     """
-    mistakes = _describe_mistakes(policy, text, allows_extra_actions=True)
+    mistakes = _describe_mistakes(policy, text, allows_extras=True)
     mistake = next(mistakes, None) or _ambiguous_time(policy)
     if needs_unique_sids:
         mistake = mistake or _repeated_sid(text)
@@ -114,29 +115,39 @@ def _ambiguous_time(policy: Policy) -> str | None:
 
 
 def _describe_mistakes(
-    policy: Policy, text: str | bytes, *, allows_extra_actions: bool = False
+    policy: Policy, text: str | bytes, *, allows_extras: bool = False
 ) -> Iterator[str]:
     for position, row in enumerate(statements_of(json.loads(text)), 1):
         if row["Effect"] != Effect.DENY.value:
             continue
         # The parser drops a statement for other services, and splits one in MinIO's dialect.
-        parsed = [each for each in policy.statements if each.position == position]
+        parsed = [statement for statement in policy.statements if statement.position == position]
         name = row.get("Sid") or position
-        mismatches = _mismatches(row, parsed, allows_extra_actions=allows_extra_actions)
-        for written, cause in _misspelt_names(row, parsed) or mismatches:
+        mismatches = _mismatches(row, parsed, allows_extras=allows_extras)
+        is_working = allows_extras and any(map(_can_match, parsed))
+        for written, cause in _misspelt_names(row, parsed, allows_extras=is_working) or mismatches:
             yield f"The Deny in statement {name!r} can never match {written!r}: {cause}."
 
 
-def _misspelt_names(row: Row, parsed: list[Statement]) -> list[_Mistake]:
+def _can_match(statement: Statement) -> bool:
+    types = _resource_types(statement)
+    return any(statement.covers(action) for action, kind in RESOURCE_TYPES.items() if kind in types)
+
+
+def _misspelt_names(row: Row, parsed: list[Statement], *, allows_extras: bool) -> list[_Mistake]:
     """Check each action and each resource by itself."""
     mistakes = [
         (action, f"the action is spelt {intended}")
         for action in values_of(row, "Action")
         if (intended := intended_action(action.lower()))
+        if not (allows_extras and misnames_s3(action))
     ]
     if parsed and "Resource" in row:
         for arn, resource in zip(values_of(row, "Resource"), parsed[0].resources, strict=True):
-            if cause := _fault_of_resource(resource):
+            is_extra = resource.scope.matches(S3_SCOPE) and not _BUCKET_START.match(
+                resource.path.text
+            )
+            if (cause := _fault_of_resource(resource)) and not (allows_extras and is_extra):
                 mistakes.append((arn, cause))
     return mistakes
 
@@ -166,9 +177,7 @@ def _may_be_iam(scope: Pattern) -> bool:
     return _ACCOUNT.fullmatch(account) is not None and scope.matches(f"arn:aws:iam::{account}")
 
 
-def _mismatches(
-    row: Row, parsed: list[Statement], *, allows_extra_actions: bool
-) -> Iterator[_Mistake]:
+def _mismatches(row: Row, parsed: list[Statement], *, allows_extras: bool) -> Iterator[_Mistake]:
     """Check that the actions fit the resources, the principals and the conditions."""
     if not parsed:
         return
@@ -189,7 +198,7 @@ def _mismatches(
         if named and not written.startswith("*") and not any(map(has_resource, named)):
             form = _ARN_FORMS[RESOURCE_TYPES[named[0]]]
             unmatched[written] = f"it needs a resource such as {form}"
-    if not (allows_extra_actions and any(map(has_resource, actions))):
+    if not (allows_extras and any(map(has_resource, actions))):
         yield from unmatched.items()
     if actions and parsed[0].principals:
         yield from _mismatched_principals(row.get("Principal", {}), actions)
@@ -210,7 +219,7 @@ def _resource_types(statement: Statement) -> set[str]:
     for scope, path in statement.resources:
         if _may_be_iam(scope):
             types.add(IDENTITY)
-        if scope.matches(S3_SCOPE):
+        if scope.matches(S3_SCOPE) and _BUCKET_START.match(path.text):
             bucket, slash, key = path.text.partition("/")
             if not slash:
                 types.add(BUCKET)

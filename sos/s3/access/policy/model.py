@@ -14,13 +14,13 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from sos.base.admin_actions import ADMIN_ACTIONS
-from sos.s3.access.policy.conditions import Condition
-from sos.s3.access.policy.keys import (
+from sos.catalog.schema.condition_keys import (
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
     REQUEST_TAG_PREFIX,
     TAG_KEYS,
 )
+from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.patterns import Pattern, Template
 from sos.s3.routing.operations import MIRROR_BUCKET
 

@@ -18,11 +18,16 @@ from typing import Any, Final, NamedTuple
 
 from sos.base.admin_actions import ADMIN_ACTIONS
 from sos.base.leading_slash import merge_slashes, names_slash_key
-from sos.catalog.schema.identities import LEVEL_16_MARK
+from sos.catalog.schema.condition_keys import (
+    LEVEL_16_MARK,
+    KeyTypes,
+    basic_key_type,
+    permission_key_type,
+    trust_key_type,
+)
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
 from sos.s3.access.policy.conditions import Condition, parse_conditions, with_slashless_values
-from sos.s3.access.policy.keys import KeyTypes, basic_key_type, permission_key_type, trust_key_type
 from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets
 from sos.s3.access.policy.model import (
     ARN_PREFIX,

@@ -7,7 +7,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from sos.base.limits import KEY_BYTES_MAX
-from sos.s3.access.policy.keys import KeyTypes, Kind, is_multivalued, normalize_key
+from sos.catalog.schema.condition_keys import (
+    VARIABLE,
+    KeyTypes,
+    Kind,
+    is_multivalued,
+    normalize_key,
+)
 from sos.s3.errors import MalformedPolicy
 
 # Stands for a literal character (IAM User Guide, policy variables: special characters).
@@ -15,7 +21,6 @@ ESCAPE: Final = re.compile(r"\$\{([*?$])\}")
 # Escaped wildcards are held as lone surrogates, which neither a policy nor a key can contain.
 _HIDDEN: Final = {"*": "\ud800", "?": "\ud801", "$": "$"}
 # ${key} or ${key, 'default'}
-_VARIABLE: Final = re.compile(r"\$\{([^${}*?,]+)(?:, *'([^'{}]*)' *)?\}")
 
 
 def escape_pattern(text: str) -> str:
@@ -117,11 +122,11 @@ class Template:
 
     def __init__(self, text: str, key_types: KeyTypes) -> None:
         """Parse ``text``. Raises: MalformedPolicy."""
-        if "${" in _VARIABLE.sub("_", ESCAPE.sub("_", text)):
+        if "${" in VARIABLE.sub("_", ESCAPE.sub("_", text)):
             raise MalformedPolicy(message=f"Invalid policy variable in {text!r}")
         self.keys: list[str] = []
         self._defaults: list[str | None] = []
-        pieces = _VARIABLE.split(text)
+        pieces = VARIABLE.split(text)
         self._literals = [ESCAPE.sub(lambda found: _HIDDEN[found[1]], one) for one in pieces[::3]]
         for name, default in zip(pieces[1::3], pieces[2::3], strict=True):
             key = normalize_key(name.strip())

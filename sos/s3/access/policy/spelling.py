@@ -1,7 +1,7 @@
 """Recognizes a misspelt action outside S3, whose own actions the parser checks. Pure.
 
 A policy may name services and actions that SOS lacks. An unknown name therefore counts as misspelt
-only if one keystroke separates it from a name that SOS evaluates.
+only if one keystroke separates it from a name that SOS evaluates, or if it misnames S3.
 """
 
 from __future__ import annotations
@@ -47,6 +47,14 @@ RESOURCE_TYPES: Final = {
     **{f"iam:{name}": IDENTITY for name in _IAM.split()},
     **{f"admin:{name}": IDENTITY for name in _ADMIN.split()},
 }
+_OTHER_S3_SERVICES: Final = (
+    "s3-object-lambda",
+    "s3-outposts",
+    "s3express",
+    "s3files",
+    "s3tables",
+    "s3vectors",
+)
 
 
 def intended_action(action: str) -> str | None:
@@ -54,13 +62,19 @@ def intended_action(action: str) -> str | None:
     service, _, name = action.partition(":")
     if action in RESOURCE_TYPES or service in ("s3", "*"):
         return None
-    if differs_by_one_keystroke(service, "s3"):
+    if differs_by_one_keystroke(service, "s3") or misnames_s3(action):
         return f"s3:{name}"
     if service == "iam" and f"sts:{name}" in TRUST_ACTIONS:
         return f"sts:{name}"
     if "*" in name or "?" in name:
         return None
     return next((each for each in RESOURCE_TYPES if differs_by_one_keystroke(action, each)), None)
+
+
+def misnames_s3(action: str) -> bool:
+    """Whether the action's service is a longer name for S3, such as the AWS CLI's ``s3api``."""
+    service = action.lower().partition(":")[0]
+    return "s3" in service and service not in ("s3", *_OTHER_S3_SERVICES)
 
 
 def differs_by_one_keystroke(typed: str, meant: str) -> bool:

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
+from sos.catalog.schema.condition_keys import claim_key, is_claim
 from sos.s3.access.policy.conditions import Condition
-from sos.s3.access.policy.keys import claim_key, is_claim
 from sos.s3.access.policy.model import Effect, Policy, Statement
 from sos.s3.access.policy.patterns import ESCAPE
 from sos.s3.errors import MalformedPolicy

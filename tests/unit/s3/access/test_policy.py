@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from sos.base.errors import NotAllowed
+from sos.catalog.schema.condition_keys import SEPARATOR, TAG_KEYS
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
 from sos.s3.access.actions import WITH_SOS_ACTIONS, Permission, required_permissions
 from sos.s3.access.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
 from sos.s3.access.permissions import BucketRules, may, stored_acl
 from sos.s3.access.policy.conditions import parse_conditions
-from sos.s3.access.policy.keys import SEPARATOR, TAG_KEYS
 from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy
 from sos.s3.access.principal import principal_of
 from sos.s3.errors import S3Error

@@ -1,4 +1,4 @@
-"""The condition keys that each kind of policy may use. Pure.
+"""The condition keys that each kind of policy may use, and their feature levels. Pure.
 
 Sources: IAM User Guide, global condition context keys, and IAM and AWS STS condition context keys;
 AWS's "Actions, resources, and condition keys for Amazon S3".
@@ -6,10 +6,14 @@ AWS's "Actions, resources, and condition keys for Amazon S3".
 
 from __future__ import annotations
 
+import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from enum import Enum, auto
-from typing import Final
+from typing import Final, NamedTuple
+
+from sos.base.admin_actions import ADMIN_ACTIONS
+from sos.base.features import LEVEL_BASE, LEVEL_ENCODED_BODIES, LEVEL_IDENTITIES
 
 
 class Kind(Enum):
@@ -22,8 +26,13 @@ class Kind(Enum):
     ADDRESS = auto()
 
 
-# The condition keys, in lower case because their names are case-insensitive. ``policy.context``
-# computes their values for a request.
+class LaterKey(NamedTuple):
+    kind: Kind
+    level: int  # the first feature level whose nodes can evaluate the key
+
+
+# The keys that every release evaluates. A new key belongs in ``LATER_KEYS``. Names are in lower
+# case, because they are case-insensitive. ``sos.s3.access.policy.context`` computes the values.
 KEYS: Final[dict[str, Kind]] = {
     "aws:currenttime": Kind.DATE,
     "aws:epochtime": Kind.DATE,
@@ -99,11 +108,22 @@ DURATION: Final = "sts:durationseconds"
 RESOURCE_ACCOUNT_KEYS: Final = frozenset({"aws:resourceaccount", "s3:resourceaccount"})
 # In a session's context, this precedes a key whose value can take rights away, but can add none.
 RESTRICTING: Final = "restricting "
-_IDENTITY_KEYS: Final = frozenset(
-    {"iam:policyarn", "sts:externalid", "sts:rolesessionname", GROUPS}
-    | {f"jwt:{claim}" for claim in SESSION_CLAIMS}
-    | {"s3:locationconstraint", *RESOURCE_ACCOUNT_KEYS}
-)
+COPY_SOURCE: Final = "s3:x-amz-copy-source"
+# A copy's context has this entry if the bucket of its source drops leading slashes.
+SLASHLESS_SOURCE: Final = "slashless source"
+LATER_KEYS: Final = {
+    "iam:policyarn": LaterKey(Kind.TEXT, LEVEL_IDENTITIES),
+    "sts:externalid": LaterKey(Kind.TEXT, LEVEL_IDENTITIES),
+    "sts:rolesessionname": LaterKey(Kind.TEXT, LEVEL_IDENTITIES),
+    **{f"jwt:{claim}": LaterKey(Kind.TEXT, LEVEL_IDENTITIES) for claim in SESSION_CLAIMS},
+    "aws:resourceaccount": LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
+    "s3:resourceaccount": LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
+    "s3:locationconstraint": LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
+    GROUPS: LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
+    DURATION: LaterKey(Kind.NUMBER, LEVEL_ENCODED_BODIES),
+}
+LEVEL_16_MARK: Final = "sos:level16"  # Among the bindings of a trust policy that needs the level.
+VARIABLE: Final = re.compile(r"\$\{([^${}*?,]+)(?:, *'([^'{}]*)' *)?\}")  # a key and its default
 # An issuer's URL without its scheme, and a claim. A service's name has no dot, port or path.
 _CLAIM_KEY: Final = re.compile(r"(?:localhost|\[|[\w-]+(?:[./]|:\d))\S*:\S")
 
@@ -119,9 +139,9 @@ def basic_key_type(key: str) -> Kind | None:
 def permission_key_type(key: str) -> Kind | None:
     """The keys of bucket, identity and session policies."""
     is_session_claim = is_claim(key) and key.endswith((":aud", ":sub"))
-    if is_session_claim or key in _IDENTITY_KEYS or _is_tag(key, PRINCIPAL_TAG_PREFIX):
+    if is_session_claim or _is_tag(key, PRINCIPAL_TAG_PREFIX):
         return Kind.TEXT
-    return Kind.NUMBER if key == DURATION else basic_key_type(key)
+    return LATER_KEYS[key].kind if key in LATER_KEYS else basic_key_type(key)
 
 
 def trust_key_type(key: str) -> Kind | None:
@@ -129,6 +149,31 @@ def trust_key_type(key: str) -> Kind | None:
     if is_claim(key) or key == SESSION_TAG_KEYS or _is_tag(key, SESSION_TAG_PREFIX):
         return Kind.TEXT
     return permission_key_type(key) if key.startswith(("aws:", "sts:")) else None
+
+
+def policy_level(stored: str | bytes) -> int:
+    """Return the highest level among a policy's ``LATER_KEYS``, admin actions and bindings."""
+    try:
+        return max(_levels(json.loads(stored)), default=LEVEL_BASE)
+    except (ValueError, RecursionError):
+        return LEVEL_BASE  # Gateways validate policies, but a command can hold any bytes.
+
+
+def _levels(value: object) -> Iterator[int]:
+    keys: list[str] = []
+    if isinstance(value, list):
+        for item in value:
+            yield from _levels(item)
+    elif isinstance(value, dict):
+        keys = [name.lower() for name in value]
+        yield from _levels(list(value.values()))
+        if LEVEL_16_MARK in keys:
+            yield LEVEL_ENCODED_BODIES
+    elif isinstance(value, str):
+        keys = [name.strip().lower() for name, _default in VARIABLE.findall(value)]
+        if value.lower() in ADMIN_ACTIONS:
+            yield LEVEL_ENCODED_BODIES
+    yield from (LATER_KEYS[key].level for key in keys if key in LATER_KEYS)
 
 
 def is_claim(key: str) -> bool:
