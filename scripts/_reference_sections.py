@@ -152,7 +152,7 @@ def _routes() -> str:
             continue
         fields = ", ".join(f"`{field.encode_name}`" for field in _body_fields(route))
         usage = f"{name} ({fields})" if fields else name
-        line = f"- {usage}: {_summary(route.handler.__doc__, name)}"
+        line = f"- {usage}: {_summary(route.handler.__doc__, name)}{_denies(route)}"
         by_signer[_credentials(route.operation.auth, route.operation.needs)].append(line)
     blocks = ["## Public routes", "\n".join(public), "## Signed routes"]
     for signer, lines in by_signer.items():
@@ -169,13 +169,24 @@ def api_details() -> str:
         blocks += [
             f"## {method} {path}",
             _required(route.handler.__doc__, f"{method} {path}"),
-            f"Signed with {_credentials(route.operation.auth, route.operation.needs)}.",
+            f"Signed with {_credentials(route.operation.auth, route.operation.needs)}."
+            + _denies(route),
         ]
         if fields := _body_fields(route):
             blocks.append(_table(("Field", "Type", "Default", "Meaning"), map(_field, fields)))
     rows = (_iam_action(ACTIONS[name]) for name in sorted(ACTIONS))
     header = ("Action", "Parameters (required ones are bold)", "Permission on", "Effect")
     return "\n\n".join([*blocks, "## IAM actions", _table(header, rows)])
+
+
+def _denies(route: Route) -> str:
+    resource = route.operation.resource
+    if resource is None:
+        return ""
+    text = f" *Deny* on {resource.lookup.value}: `{'`, `'.join(resource.actions)}`"
+    for field, actions in (resource.if_set or {}).items():
+        text += f"; with `{field}` also `{'`, `'.join(actions)}`"
+    return f"{text}."
 
 
 def _body_fields(route: Route) -> Sequence[msgspec.inspect.Field]:

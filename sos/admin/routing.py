@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol
 from sos.admin.authentication import Caller
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.operations.declaration import Audit, AuthPolicy, Body, Operation
+from sos.admin.operations.resources import OnBuckets
 from sos.admin.signing import Challenges
 
 if TYPE_CHECKING:
@@ -95,6 +96,14 @@ class Call:
     stores: Stores
     caller: Caller
     client: str  # the address, for the audit log
+
+    async def check_denies(
+        self, resource: OnBuckets | None, body: object, buckets: list[str] | None = None
+    ) -> None:
+        """Refuse a named administrator whom a Deny on a bucket binds. Raises: Refusal."""
+        if resource is not None and self.caller.login is not None:
+            logins = await self.stores.logins()
+            await logins.bucket_denies.check(self.caller.login, resource, body, buckets)
 
 
 PublicHandler = Callable[[PublicCall], Awaitable[Response]]

@@ -149,7 +149,9 @@ async def _call_handler(route: Route[Body], call: Call, payload: bytes) -> Respo
     ):
         return error_response(403, denial)
     try:
-        return await route.handler(call, route.operation.decode(payload))
+        body = route.operation.decode(payload)
+        await call.check_denies(route.operation.resource, body)
+        return await route.handler(call, body)
     except Refusal as error:
         return error_response(error.status, str(error))
     except ValueError as error:

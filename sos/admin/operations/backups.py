@@ -8,6 +8,11 @@ from msgspec import Meta, Struct
 
 from sos.admin.messages import HOLD_LEASE_S
 from sos.admin.operations.declaration import Audit, NoArguments, Operation, Page
+from sos.admin.operations.resources import (
+    PUT_LIFECYCLE,
+    Lookup,
+    OnBuckets,
+)
 from sos.base.admin_actions import Admin
 from sos.base.validation import text_form
 
@@ -89,6 +94,7 @@ PAUSE_LIFECYCLE = Operation(
     "/lifecycle/pause",
     body=Pause,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.BUCKET_OR_ALL, PUT_LIFECYCLE),
     audit=Audit("lifecycle.pause", arguments=("bucket", "reason"), result=("changed",)),
 )
 RESUME_LIFECYCLE = Operation(
@@ -96,6 +102,7 @@ RESUME_LIFECYCLE = Operation(
     "/lifecycle/resume",
     body=Resumption,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.BUCKET_OR_ALL, PUT_LIFECYCLE),
     audit=Audit("lifecycle.resume", arguments=("bucket", "reason"), result=("changed",)),
 )
 OPEN_SESSION = Operation("POST", "/bulk/session", body=NoArguments, audit=Audit("bulk.session"))

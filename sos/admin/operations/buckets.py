@@ -8,6 +8,15 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.declaration import Audit, Operation, Page
+from sos.admin.operations.resources import (
+    DELETE_OBJECTS,
+    LIST,
+    PUT_LIFECYCLE,
+    PUT_NOTIFICATION,
+    PUT_POLICY,
+    Lookup,
+    OnBuckets,
+)
 from sos.admin.replies import DeletionPosition
 from sos.base.admin_actions import Admin
 from sos.catalog.schema.feed.changes import KEEP_MAX_S
@@ -64,6 +73,9 @@ class NewFeed(Struct, frozen=True, forbid_unknown_fields=True):
     ] = None
 
 
+_PUBLISH = (*PUT_POLICY, "s3:PutBucketPublicAccessBlock")
+_EMPTY = (*DELETE_OBJECTS, "sos:DeleteSnapshot", "s3:ForceDeleteBucket")
+
 LIST_BUCKETS = Operation(
     "GET", "/buckets", body=Page, needs=Admin.BUCKETS, audit=Audit("bucket.list", is_polled=True)
 )
@@ -72,6 +84,7 @@ DESCRIBE_BUCKET = Operation(
     "/buckets/info",
     body=ExistingBucket,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, LIST),
     audit=Audit("bucket.info", arguments=("name",)),
 )
 CREATE_BUCKET = Operation(
@@ -79,6 +92,7 @@ CREATE_BUCKET = Operation(
     "/buckets",
     body=NewBucket,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, ("s3:CreateBucket",)),
     audit=Audit("bucket.create", arguments=("name", "account")),
 )
 DELETE_BUCKET = Operation(
@@ -86,6 +100,7 @@ DELETE_BUCKET = Operation(
     "/buckets/delete",
     body=Deletion,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, ("s3:DeleteBucket",), if_set={"force": _EMPTY}),
     audit=Audit("bucket.delete", arguments=("name", "force"), result=("state",), is_polled=True),
 )
 MAKE_PUBLIC = Operation(
@@ -93,6 +108,7 @@ MAKE_PUBLIC = Operation(
     "/buckets/public",
     body=PublicPrefix,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, _PUBLISH),
     audit=Audit("bucket.public", arguments=("name", "prefix")),
 )
 MAKE_PRIVATE = Operation(
@@ -100,6 +116,7 @@ MAKE_PRIVATE = Operation(
     "/buckets/private",
     body=ExistingBucket,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, (*_PUBLISH, "s3:DeleteBucketPolicy")),
     audit=Audit("bucket.private", arguments=("name",), result=("is_public",)),
 )
 ALLOW_NAMESAKES = Operation(
@@ -107,6 +124,7 @@ ALLOW_NAMESAKES = Operation(
     "/buckets/allow-namesakes",
     body=ExistingBucket,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, PUT_POLICY),
     audit=Audit("bucket.allow_namesakes", arguments=("name",), result=("allowed",)),
 )
 SET_QUOTA = Operation(
@@ -114,6 +132,7 @@ SET_QUOTA = Operation(
     "/buckets/quota",
     body=NewQuota,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, PUT_POLICY),
     audit=Audit("bucket.quota", arguments=NewQuota.__struct_fields__),
 )
 SET_BUCKET_ERASURE = Operation(
@@ -121,6 +140,7 @@ SET_BUCKET_ERASURE = Operation(
     "/buckets/erasure",
     body=BucketErasure,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, PUT_LIFECYCLE),
     audit=Audit("bucket.erasure", arguments=BucketErasure.__struct_fields__, result=("state",)),
 )
 DESCRIBE_FEED = Operation(
@@ -128,6 +148,7 @@ DESCRIBE_FEED = Operation(
     "/buckets/changes",
     body=ExistingBucket,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, ("s3:GetBucketNotification",)),
     audit=Audit("bucket.changes.status", arguments=("name",)),
 )
 ENABLE_FEED = Operation(
@@ -135,6 +156,7 @@ ENABLE_FEED = Operation(
     "/buckets/changes/enable",
     body=NewFeed,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, PUT_NOTIFICATION),
     audit=Audit("bucket.changes.enable", arguments=NewFeed.__struct_fields__),
 )
 DISABLE_FEED = Operation(
@@ -142,5 +164,6 @@ DISABLE_FEED = Operation(
     "/buckets/changes/disable",
     body=ExistingBucket,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, PUT_NOTIFICATION),
     audit=Audit("bucket.changes.disable", arguments=("name",)),
 )

@@ -10,6 +10,7 @@ from typing import Annotated, Final, Generic, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from sos.admin.operations.resources import OnBuckets
 from sos.base.admin_actions import Admin
 from sos.base.validation import in_words
 
@@ -68,6 +69,7 @@ class Operation(Generic[Body]):
     _: KW_ONLY
     body: type[Body]
     needs: Admin | None = None  # without an action, no policy opens the route
+    resource: OnBuckets | None = None  # None for the cluster as a whole
     auth: AuthPolicy = DEFAULT_AUTH
     audit: Audit
 

@@ -8,6 +8,10 @@ from msgspec import Meta, Struct
 
 from sos.admin.messages import JsonObject
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
+from sos.admin.operations.resources import (
+    Lookup,
+    OnBuckets,
+)
 from sos.base.admin_actions import Admin
 
 
@@ -27,6 +31,7 @@ SET_DEFAULT_ENCRYPTION = Operation(
     "/encryption",
     body=DefaultEncryption,
     needs=Admin.CLUSTER,
+    resource=OnBuckets(Lookup.ALL, ("s3:PutEncryptionConfiguration",)),
     audit=Audit("encryption.set", arguments=("is_enabled",)),
 )
 ROTATE_MASTER_KEY = Operation(

@@ -7,6 +7,12 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from sos.admin.operations.declaration import Audit, Operation
+from sos.admin.operations.resources import (
+    DELETE_OBJECTS,
+    PUT_POLICY,
+    Lookup,
+    OnBuckets,
+)
 from sos.base.admin_actions import Admin
 from sos.base.bucket_names import check_bucket_name
 from sos.base.validation import text_form
@@ -61,6 +67,9 @@ def _audit(action: str, *arguments: str) -> Audit:
     return Audit(f"mirror.{action}", arguments=("bucket", *arguments))
 
 
+_MANAGE = ("s3:PutReplicationConfiguration",)
+_REPLACE = ("s3:PutObject", *DELETE_OBJECTS, *PUT_POLICY)
+
 LIST_MIRRORS = Operation(
     "GET", "/mirrors", body=Listing, needs=Admin.MIRRORS, audit=Audit("mirror.list", is_polled=True)
 )
@@ -69,6 +78,7 @@ PREVIEW_PROTECTION = Operation(
     "/mirrors/protection",
     body=Preview,
     needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.MIRRORS, ("s3:GetBucketPolicy",)),
     audit=Audit("mirror.preview", is_polled=True),
 )
 ADD_MIRROR = Operation(
@@ -76,6 +86,7 @@ ADD_MIRROR = Operation(
     "/mirrors",
     body=NewMirror,
     needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.NEW_MIRRORS, ("s3:CreateBucket", *_MANAGE, *_REPLACE)),
     audit=_audit("add", "url", "access_key", "adopt", "access"),
 )
 SET_SOURCE = Operation(
@@ -83,24 +94,46 @@ SET_SOURCE = Operation(
     "/mirrors/set",
     body=Connection,
     needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.MIRRORS, _MANAGE, if_set={"url": _REPLACE, "access": PUT_POLICY}),
     audit=_audit("set", "url", "access_key", "access"),
 )
 PAUSE_MIRROR = Operation(
-    "POST", "/mirrors/pause", body=Selection, needs=Admin.MIRRORS, audit=_audit("pause")
+    "POST",
+    "/mirrors/pause",
+    body=Selection,
+    needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.MIRRORS, _MANAGE),
+    audit=_audit("pause"),
 )
 RESUME_MIRROR = Operation(
-    "POST", "/mirrors/resume", body=Selection, needs=Admin.MIRRORS, audit=_audit("resume")
+    "POST",
+    "/mirrors/resume",
+    body=Selection,
+    needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.MIRRORS, _MANAGE),
+    audit=_audit("resume"),
 )
 SYNC_MIRROR = Operation(
-    "POST", "/mirrors/sync", body=Selection, needs=Admin.MIRRORS, audit=_audit("sync")
+    "POST",
+    "/mirrors/sync",
+    body=Selection,
+    needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.MIRRORS, _MANAGE),
+    audit=_audit("sync"),
 )
 PROMOTE_MIRROR = Operation(
     "POST",
     "/mirrors/promote",
     body=Promotion,
     needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.MIRRORS, _MANAGE + PUT_POLICY),
     audit=_audit("promote", "allow_namesakes"),
 )
 REMOVE_MIRROR = Operation(
-    "POST", "/mirrors/remove", body=Selection, needs=Admin.MIRRORS, audit=_audit("remove")
+    "POST",
+    "/mirrors/remove",
+    body=Selection,
+    needs=Admin.MIRRORS,
+    resource=OnBuckets(Lookup.MIRRORS, _MANAGE + PUT_POLICY),
+    audit=_audit("remove"),
 )

@@ -8,6 +8,10 @@ from msgspec import Meta, Struct
 
 from sos.admin.messages import JsonObject
 from sos.admin.operations.declaration import Audit, Operation
+from sos.admin.operations.resources import (
+    Lookup,
+    OnBuckets,
+)
 from sos.base.admin_actions import Admin
 
 
@@ -23,5 +27,6 @@ CANCEL_TASK = Operation(
     "/tasks/cancel",
     body=TaskId,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.TASK, ("sos:ReadSnapshot", "s3:PutObject", "s3:DeleteObject")),
     audit=Audit("task.cancel", arguments=("id",)),
 )

@@ -3,6 +3,11 @@
 from __future__ import annotations
 
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation
+from sos.admin.operations.resources import (
+    LIST,
+    Lookup,
+    OnBuckets,
+)
 from sos.base.admin_actions import Admin
 from sos.base.trace import Poll
 
@@ -16,6 +21,7 @@ POLL_TRACE = Operation(
     "/trace",
     body=StrictPoll,
     needs=Admin.CLUSTER,
+    resource=OnBuckets(Lookup.BUCKET_OR_ALL, LIST),
     audit=Audit(
         "trace",
         arguments=("trace", "bucket", "key", "prefix", "stop"),

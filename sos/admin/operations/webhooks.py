@@ -10,6 +10,11 @@ from urllib.parse import urlsplit
 from msgspec import Meta, Struct
 
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
+from sos.admin.operations.resources import (
+    PUT_NOTIFICATION,
+    Lookup,
+    OnBuckets,
+)
 from sos.base.admin_actions import Admin
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
 
@@ -130,6 +135,7 @@ ADD_WEBHOOK = Operation(
     "/webhooks",
     body=NewWebhook,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.WEBHOOK, PUT_NOTIFICATION),
     audit=Audit("webhook.add", arguments=("name", "replace"), result=("origin",)),
 )
 SEND_TEST_EVENT = Operation(
@@ -144,5 +150,6 @@ REMOVE_WEBHOOK = Operation(
     "/webhooks/remove",
     body=WebhookRemoval,
     needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.WEBHOOK, PUT_NOTIFICATION),
     audit=Audit("webhook.remove", arguments=("name", "force")),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from urllib.parse import urlsplit
 
 from msgspec import structs
@@ -59,7 +60,11 @@ async def add_mirror(call: Call, new: ops.NewMirror) -> Response:
         raise ValueError("--force needs --adopt")
     mirrors = await call.stores.mirrors()
     added = await mirrors.add(
-        new.bucket, _checked(new, call), adopts=new.adopt, is_forced=new.force
+        new.bucket,
+        _checked(new, call),
+        adopts=new.adopt,
+        is_forced=new.force,
+        authorize=partial(call.check_denies, ops.ADD_MIRROR.resource, new),
     )
     return json_response(added)
 

@@ -13,6 +13,7 @@ from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Pr
 from sos.admin.messages import JsonObject, Request
 from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
 from sos.admin.stores import keys
+from sos.admin.stores.bucket_denies import BucketDenies
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.rights import RulesIndexer, granted_buckets
 from sos.base.admin_actions import Admin
@@ -85,6 +86,7 @@ class ConsoleLogins:
         self._ids = ids
         self._master_keys = member.master_keys.wrapper
         self._indexer = indexer
+        self.bucket_denies = BucketDenies(member)
         self._callers = Callers(self._master_keys, clock)
 
     def named_by(self, request: Request) -> Login | None:

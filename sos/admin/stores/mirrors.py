@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
 from functools import partial
@@ -91,7 +91,13 @@ class Mirrors:
         return {"mirrors": rows, "mirrored_by": msgspec.to_builtins(remote)}
 
     async def add(
-        self, name: str, change: Connection, *, adopts: bool, is_forced: bool
+        self,
+        name: str,
+        change: Connection,
+        *,
+        adopts: bool,
+        is_forced: bool,
+        authorize: Callable[[list[str]], Awaitable[None]],
     ) -> JsonObject:
         source = self._changed(_NO_SOURCE, change)
         offered = await self._check(name, source)
@@ -102,6 +108,7 @@ class Mirrors:
             if adopts and not is_forced:
                 _check_direction([each for each in new if has_objects(view, each)], offered)
             existing = [each for each in new if view.bucket(each) is not None]
+        await authorize(new)
         if existing and not adopts:
             raise Conflict(
                 f"the bucket {existing[0]} exists in this cluster: --adopt replaces its objects "

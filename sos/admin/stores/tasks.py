@@ -8,12 +8,16 @@ from collections.abc import Callable
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, NotFound
 from sos.catalog.rules.task_state import find_task
-from sos.catalog.schema.bucket_tasks import CancelTask, TaskKind
+from sos.catalog.schema.bucket_tasks import BucketTask, CancelTask, TaskKind
 from sos.catalog.schema.model import ANONYMOUS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import Pending
 from sos.cluster.local_member import LocalMember
+
+
+def task_named(view: View, name: str) -> BucketTask | None:
+    return find_task(view, int(name)) if re.fullmatch(r"[1-9][0-9]{0,18}", name) else None
 
 
 class Tasks:
@@ -30,7 +34,7 @@ class Tasks:
     async def cancel(self, name: str) -> None:
         """Start to revert the task with this id. Raises: NotFound, Conflict."""
         with await self._catalog.view() as view:
-            task = find_task(view, int(name)) if re.fullmatch(r"[1-9][0-9]{0,18}", name) else None
+            task = task_named(view, name)
         if task is None:
             if any(each.id == name for each in await self.pending()):
                 raise Conflict(f"{name} ends by itself: only a rollback or fork can be cancelled")

@@ -60,7 +60,7 @@ class Webhooks:
     async def list_all(self) -> list[WebhookRow]:
         """Return every webhook, sorted by name."""
         with await self._catalog.view() as view:
-            uses = _uses_by_webhook(view)
+            uses = uses_by_webhook(view)
             records = [view.get(WEBHOOKS, name) for name in webhook_names(view)]
         statuses = {status.name: status for status in self._monitor.refresh()}
         return [
@@ -155,7 +155,7 @@ class Webhooks:
         with await self._catalog.view() as view:
             if name not in webhook_names(view):
                 raise _not_found(name)
-            buckets = sorted(_uses_by_webhook(view)[name].buckets)
+            buckets = sorted(uses_by_webhook(view)[name].buckets)
         if buckets and not even_if_used:
             named = ", ".join(buckets[:_BUCKETS_NAMED_MAX])
             if len(buckets) > _BUCKETS_NAMED_MAX:
@@ -172,7 +172,7 @@ def _not_found(name: str) -> NotFound:
     return NotFound(f"there is no webhook {name}: `sos webhook list` shows the webhooks")
 
 
-def _uses_by_webhook(view: View) -> defaultdict[str, _Uses]:
+def uses_by_webhook(view: View) -> defaultdict[str, _Uses]:
     uses: defaultdict[str, _Uses] = defaultdict(lambda: _Uses(set(), set()))
     for bucket in view.buckets():
         if bucket.configured >> BucketSetting.NOTIFICATION.value & 1:

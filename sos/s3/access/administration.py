@@ -1,11 +1,14 @@
-"""Decides which administrative actions a caller has. Pure."""
+"""Decides which administrative actions a caller has, and which Denies limit them. Pure."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from sos.base.admin_actions import Admin
+from sos.s3.access.actions import ACTIONS, OBJECT, Permission
 from sos.s3.access.decisions import decide
+from sos.s3.access.permissions import BucketRules, decide_s3
+from sos.s3.access.whole_prefix import decide_on_prefix
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -16,6 +19,21 @@ if TYPE_CHECKING:
 def admin_denials(caller: Caller, context: Mapping[str, str]) -> dict[Admin, str]:
     """Return for each action why the caller lacks it, or "" if the caller has it."""
     return {action: _denial(caller, action, context) for action in Admin}
+
+
+def bucket_denial(
+    caller: Caller, rules: BucketRules, action: str, context: Mapping[str, str]
+) -> str:
+    """Return the explicit Deny of ``action`` on the bucket or on any of its keys, or ""."""
+    if caller.is_root:
+        return ""
+    # An administrator acts for the owner. For other accounts, some actions skip the bucket policy.
+    rules = rules._replace(owner=caller.principal.account)
+    if ACTIONS.get(action) == OBJECT:
+        decision = decide_on_prefix(caller.principal, rules, action, "", context)
+    else:
+        decision = decide_s3(caller.principal, rules, Permission(action, rules.name), context)
+    return decision.reason if decision.is_explicit_deny else ""
 
 
 def _denial(caller: Caller, action: Admin, context: Mapping[str, str]) -> str:

@@ -1,0 +1,158 @@
+"""An explicit Deny on a bucket binds named administrators, but not root."""
+
+import itertools
+import json
+
+import pytest
+
+from sos.admin.operations.resources import Lookup
+from sos.base.admin_actions import Admin
+from sos.s3.access.actions import IDENTITY_ACTIONS
+from tests.integration.admin.test_administrators import SIGNED, send
+from tests.support.cluster.identity import allow, aws_client, policy
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.operator import run_json, s3_client
+from tests.support.console_client import ConsoleClient
+
+OPERATIONS = {f"{method} {path}": route.operation for method, path, route in SIGNED}
+BOUND = {name: operation for name, operation in OPERATIONS.items() if operation.resource}
+NUMBERS = itertools.count()
+
+
+def serve(directory):
+    with Cluster(directory, count=1) as cluster:
+        cluster.start()
+        yield ConsoleClient(cluster.nodes[0]).sign_in()
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    yield from serve(tmp_path_factory.mktemp("denies"))
+
+
+@pytest.fixture
+def source(tmp_path):
+    yield from serve(tmp_path)
+
+
+def url_of(site):
+    return f"http://{site.node.host}:{site.node.s3_port}"
+
+
+def deny(action, *paths, **fields):
+    return allow(action, [f"arn:aws:s3:::{path}" for path in paths], Effect="Deny", **fields)
+
+
+def administrator(root, *statements):
+    return root.new_user(f"admin-{next(NUMBERS)}", allow(list(Admin)), *statements)
+
+
+@pytest.fixture(scope="module")
+def body_of(root):
+    """Give payroll a webhook and a task. Return a function that builds requests for it."""
+    assert root.s3("PUT", "payroll").status == 200
+    arn = root.admin("POST", "/webhooks", {"name": "hook", "url": url_of(root)}).json["arn"]
+    rules = {"QueueConfigurations": [{"QueueArn": arn, "Events": ["s3:ObjectCreated:*"]}]}
+    s3_client(root.node).put_bucket_notification_configuration(
+        Bucket="payroll", NotificationConfiguration=rules, SkipDestinationValidation=True
+    )
+    task = json.loads(root.s3("POST", "payroll", query="sos-fork&target=forked").body)
+    values = {
+        **dict.fromkeys(("force", "enabled", "is_enabled"), True),
+        "bucket": "payroll",
+        "id": str(task["id"]),
+        "url": url_of(root),
+        "access": "own",
+        "trace": "0" * 16,
+    }
+
+    def build(operation):
+        name = "hook" if operation.resource.lookup is Lookup.WEBHOOK else "payroll"
+        known = values | {"name": name}
+        return {field: known[field] for field in operation.body.__struct_fields__ if field in known}
+
+    return build
+
+
+def test_every_operation_on_buckets_declares_its_resource():
+    def concerns_buckets(operation):
+        has_field = "bucket" in getattr(operation.body, "__struct_fields__", ())
+        return operation.needs in (Admin.BUCKETS, Admin.MIRRORS) or (operation.needs and has_field)
+
+    names = {name for name, operation in OPERATIONS.items() if concerns_buckets(operation)}
+    listings = {"GET /buckets", "GET /lifecycle", "GET /mirrors", "GET /tasks", "GET /webhooks"}
+    assert names - BOUND.keys() == {*listings, "POST /webhooks/test"}
+
+
+@pytest.mark.parametrize("name", BOUND)
+def test_identity_deny_of_each_declared_action_binds(root, body_of, name):
+    operation = BOUND[name]
+    resource = operation.resource
+    for action in itertools.chain(resource.actions, *(resource.if_set or {}).values()):
+        assert action.lower() in IDENTITY_ACTIONS
+        key = administrator(root, deny(action, "payroll", "payroll/2026/*"))
+        reply = send(root, key, operation.method, operation.path, body_of(operation))
+        assert reply.status == 403, reply.body
+        assert f"{action} on the bucket payroll" in reply.message
+
+
+def test_bucket_policy_binds_in_the_console_until_root_repairs_it(root, body_of):
+    console = ConsoleClient(root.node).sign_in(**administrator(root, allow("s3:*")))
+    s3 = s3_client(root.node)
+    everything = deny("s3:*", "payroll", "payroll/*", Principal="*")
+    s3.put_bucket_policy(Bucket="payroll", Policy=policy(everything))
+    for name, operation in BOUND.items():
+        reply = console.admin(operation.method, operation.path, body_of(operation))
+        assert reply.status == 403, name
+        assert "the bucket policy denies it" in reply.json["error"]
+    assert console.api("POST", "public", {"bucket": "payroll", "is_public": True}).status == 403
+    assert console.admin("POST", "/lifecycle/resume", {}).status == 403
+    quota = ("POST", "/buckets/quota", {"name": "payroll", "objects": 9})
+    assert root.admin(*quota).json["is_public"] is False
+    s3.delete_bucket_policy(Bucket="payroll")
+    assert console.admin(*quota).status == 200
+
+
+def test_policy_of_another_account_binds_an_administrator(root):
+    run_json(root.node, "account", "create", "tenant")
+    key = run_json(root.node, "key", "create", "--account", "tenant")
+    pair = {"AccessKeyId": key["access_key"], "SecretAccessKey": key["secret_key"]}
+    s3 = aws_client(root.node, "s3", pair)
+    s3.create_bucket(Bucket="theirs")
+    frozen = deny("s3:PutBucketPolicy", "theirs", Principal="*")
+    s3.put_bucket_policy(Bucket="theirs", Policy=policy(frozen))
+    request = ("POST", "/buckets/public", {"name": "theirs"})
+    assert send(root, administrator(root), *request).status == 403
+    assert root.admin(*request).json["is_public"]
+
+
+def test_deny_leaves_other_buckets_actions_and_addresses_alone(root):
+    elsewhere = {"NotIpAddress": {"aws:SourceIp": "127.0.0.0/8"}}
+    key = administrator(
+        root,
+        deny("*", "missing", "missing/*"),
+        deny("s3:DeleteObject", "scratch/*"),
+        deny("*", "scratch", Condition=elsewhere),
+    )
+    assert send(root, key, "POST", "/buckets", {"name": "missing"}).status == 403
+    for path in ("/buckets", "/buckets/public", "/buckets/delete"):
+        assert send(root, key, "POST", path, {"name": "scratch"}).status == 200
+
+
+def test_mirror_of_an_administrator_adopts_no_protected_bucket(root, source):
+    for site, text in ((root, b"ours"), (source, b"theirs")):
+        assert site.s3("PUT", "ledger").status == 200
+        assert site.s3("PUT", "ledger", "file", body=text).status == 200
+    key = administrator(root, deny("*", "ledger", "ledger/*"))
+    link = {"url": url_of(source), "access_key": ROOT_ACCESS_KEY, "secret_key": ROOT_SECRET_KEY}
+    for bucket in ("ledger", "*"):
+        reply = send(root, key, "POST", "/mirrors", {"bucket": bucket, "adopt": True, **link})
+        assert reply.status == 403
+    assert root.admin("GET", "/mirrors").json["mirrors"] == []
+    assert root.s3("GET", "ledger", "file").body == b"ours"
+
+    other = administrator(root, deny("*", "payroll", "payroll/*"))
+    reply = send(root, other, "POST", "/mirrors", {"bucket": "*", "adopt": True, **link})
+    assert reply.status == 200
+    assert send(root, key, "POST", "/mirrors/pause", {"bucket": "*"}).status == 403
+    assert send(root, other, "POST", "/mirrors/pause", {"bucket": "*"}).status == 200
