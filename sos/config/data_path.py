@@ -64,7 +64,7 @@ def check_data_path(
             "with `sos import`. MinIO's files are unchanged"
         )
     if problem := missing_mount(path):
-        findings.append(f"--data {path!r} {problem}")
+        findings.append(f"--data {path!r} {problem}: mount it")
     findings += _mistyped("--data", path)
     is_new = not os.path.isfile(os.path.join(path, "identity"))
     for directory in blob_dirs if is_new else ():

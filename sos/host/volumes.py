@@ -161,7 +161,7 @@ def unmounted_parent(path: str, fstab: str = "/etc/fstab") -> str | None:
 def missing_mount(path: str) -> str:
     """Continue a sentence about a path that awaits its mount, or return an empty string."""
     point = unmounted_parent(path)
-    return f"is not mounted, though /etc/fstab lists {printable(point)}: mount it" if point else ""
+    return f"is not mounted, though /etc/fstab lists {printable(point)}" if point else ""
 
 
 def is_mounted(path: str) -> bool:

@@ -17,7 +17,7 @@ from sos.config.drive_paths import expand_paths, store_of
 from sos.host.disk import OwnerPreservingDisk
 from sos.host.platform import require_linux
 from sos.node.drives.files import Inspector
-from sos.node.drives.layout import recorded_layout
+from sos.node.drives.layout import recorded_layout, refusal
 from sos.node.drives.returning import StoredNode, read_node
 from sos.node.drives.settings import absolute_paths
 
@@ -43,7 +43,8 @@ def stored_nodes(paths: Sequence[str]) -> dict[str, StoredNode]:
         if is_known and not is_foreign:
             own.append(path)
         else:
-            warn(f"skipping {path}, which {found.problem or 'has no data of this store'}")
+            why = refusal(found) if found.problem else "has no data of this store"
+            warn(f"skipping {path}, which {why}")
     return inspector.ask(own, read_node, StoredNode())
 
 

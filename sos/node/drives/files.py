@@ -120,7 +120,10 @@ def _find(first: Callable[[str], object], path: str) -> Finding:
         found = _inspect(path)
     except FileNotFoundError:
         found = Finding(
-            problem="does not exist: mount or create it", is_absent=True, state=DriveState.ABSENT
+            problem="does not exist",
+            remedy="mount or create it",
+            is_absent=True,
+            state=DriveState.ABSENT,
         )
         with suppress(OSError):
             found = replace(found, mount=_mount_of(volume_of(path)))
@@ -134,14 +137,16 @@ def _find(first: Callable[[str], object], path: str) -> Finding:
             state=DriveState.IO_ERRORS if number in _IO_ERRORS else DriveState.FAILED,
         )
     if not (found.content or found.is_confirmed) and (problem := missing_mount(path)):
-        found = Finding(problem=problem, state=DriveState.NOT_MOUNTED)
+        found = Finding(problem=problem, remedy="mount it", state=DriveState.NOT_MOUNTED)
     return found
 
 
 def _inspect(path: str) -> Finding:
     if is_unfinished_restore(SystemDisk(), path):
-        problem = "holds an unfinished restore: wait for `sos restore`, or run it again"
-        return Finding(problem=problem, state=DriveState.FOREIGN)
+        remedy = "wait for `sos restore`, or run it again"
+        return Finding(
+            problem="holds an unfinished restore", remedy=remedy, state=DriveState.FOREIGN
+        )
     # A converted store comes first, because it is newer than MinIO's files beside it.
     entries = sorted(Path(path).iterdir(), key=lambda entry: (entry.name != STORE_NAME, entry))
     content = next((entry.name for entry in entries if _is_data(entry)), "")

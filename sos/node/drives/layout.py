@@ -18,15 +18,28 @@ from sos.config.drive_paths import DRIVES_MAX, STORE_NAME, given_path
 from sos.host.volumes import Volume
 
 CONFIRMATION_NAME: Final = "use-this-drive"
-OTHER_STORE: Final = "is a drive of another store than the running one: check the mounts"
 
 
 class UnusableDrive(Exception):
-    """No node may start on a path now. The message continues a sentence about the path."""
+    """No node may start on a path now. ``reason`` continues a sentence about the path.
 
-    def __init__(self, message: str, state: DriveState = DriveState.FAILED) -> None:
-        super().__init__(message)
+    Only the message names the directory's ``entry``, because the status is public.
+    """
+
+    def __init__(
+        self, reason: str, state: DriveState = DriveState.FAILED, remedy: str = "", entry: str = ""
+    ) -> None:
+        cause = f"{reason} ({entry!r})" if entry else reason
+        super().__init__(f"{cause}: {remedy}" if remedy else cause)
+        self.reason = reason
         self.state = state
+        self.remedy = remedy
+
+
+class DriveOfOtherStore(UnusableDrive):
+    def __init__(self) -> None:
+        reason = "is a drive of another store than the running one"
+        super().__init__(reason, DriveState.FOREIGN, "check the mounts")
 
 
 @value()
@@ -94,6 +107,7 @@ class Finding:
     """
 
     problem: str = ""
+    remedy: str = ""
     state: DriveState = DriveState.OK  # READ_ONLY is no ``problem``: the drive can be inspected.
     is_absent: bool = False
     real_path: str = ""
@@ -138,7 +152,7 @@ def check_new_store(findings: Mapping[str, Finding]) -> None:
         return
     # Such a path may hold a store, so the message must not ask for an empty one.
     if unreadable := [
-        f"{given_path(path, findings)} {found.problem}"
+        f"{given_path(path, findings)} {refusal(found)}"
         for path, found in findings.items()
         if found.state in (DriveState.FAILED, DriveState.IO_ERRORS, DriveState.HUNG)
     ]:
@@ -150,8 +164,7 @@ def check_new_store(findings: Mapping[str, Finding]) -> None:
         else "a new store needs all its drives"
     )
     problems = [
-        f"{rule} mounted and empty, but {given_path(path, findings)} "
-        + (found.problem or _describe_content(found))
+        f"{rule} mounted and empty, but {given_path(path, findings)} {refusal(found)}"
         for path, found in findings.items()
         if found.problem or (found.content and path != first)
     ]
@@ -173,47 +186,49 @@ def _check_growth_mounts(first: str, findings: Mapping[str, Finding]) -> None:
         )
     ]
     if unmounted:
-        raise ConfigProblems([f"{path} {_describe_unmounted(path)}" for path in unmounted])
+        raise ConfigProblems([f"{path} {_unmounted(path)}" for path in unmounted])
 
 
-def _describe_unmounted(given: str) -> str:
-    return (
-        "is empty and is not mounted as expected: mount the drive, or confirm this directory "
-        f"with {_confirmation(given)}"
-    )
+def _unmounted(given: str) -> UnusableDrive:
+    remedy = f"mount the drive, or confirm this directory with {_confirmation(given)}"
+    return UnusableDrive("is empty and is not mounted as expected", DriveState.NOT_MOUNTED, remedy)
 
 
 def _confirmation(given: str) -> str:
     return f"`touch {shlex.quote(f'{given}/{CONFIRMATION_NAME}')}`"
 
 
-def _describe_content(found: Finding) -> str:
+def refusal(found: Finding) -> UnusableDrive:
+    """Explain the problem of a path, or else why its content is in the way."""
+    if found.problem:
+        return UnusableDrive(found.problem, found.state, found.remedy)
     if found.content == STORE_NAME:
-        return f"holds a converted store: use `sos minio server`, or add /{STORE_NAME} to each path"
+        remedy = f"use `sos minio server`, or add /{STORE_NAME} to each path"
+        return UnusableDrive("holds a converted store", DriveState.FOREIGN, remedy)
     if found.node_name or found.content == ".minio.sys":
-        return (
-            f"holds the data of {f'node {found.node_name}' if found.node_name else 'MinIO'}: give "
-            "an empty directory, and copy that store's objects with `sos import`"
-        )
-    return f"holds other data ({found.content!r}): move that away, or give an empty subdirectory"
+        owner = f"node {found.node_name}" if found.node_name else "MinIO"
+        remedy = "give an empty directory, and copy that store's objects with `sos import`"
+        return UnusableDrive(f"holds the data of {owner}", DriveState.FOREIGN, remedy)
+    remedy = "move that away, or give an empty subdirectory"
+    return UnusableDrive("holds other data", DriveState.FOREIGN, remedy, found.content)
 
 
 def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> int:
     """Return the index of the drive that may run at ``path``. Raises: UnusableDrive."""
     _check_not_hidden(layout, path, found)
     if found.problem:
-        raise UnusableDrive(found.problem, found.state)
+        raise refusal(found)
     if found.state is DriveState.READ_ONLY:
         raise UnusableDrive("is mounted read-only", found.state)
     if found.record is not None:
         if found.record.layout.store_id != layout.store_id:
-            raise UnusableDrive(OTHER_STORE, DriveState.FOREIGN)
+            raise DriveOfOtherStore
         return found.record.index
     index = layout.index_of(path)
     if index is not None and found.node_name == layout.name_of(index):
         return index  # Only the record is damaged. The node checks its own cluster id.
     if found.content:
-        raise UnusableDrive(_describe_content(found), DriveState.FOREIGN)
+        raise refusal(found)
     if index is None:
         if len(layout.drives) >= DRIVES_MAX:
             raise UnusableDrive(f"exceeds {DRIVES_MAX} drives: reuse the path of a retired drive")
@@ -226,7 +241,7 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
     else:
         is_mounted = bool(found.mount.point) and found.mount == layout.drives[index].mount
     if not (is_mounted or found.is_confirmed):
-        raise UnusableDrive(_describe_unmounted(layout.given(path)), DriveState.NOT_MOUNTED)
+        raise _unmounted(layout.given(path))
     return index
 
 
@@ -237,10 +252,11 @@ def _check_not_hidden(layout: Layout, path: str, found: Finding) -> None:
     if _hides(found.mount, layout.drives[index].mount):
         create = "create the directory and " if found.is_absent else ""
         raise UnusableDrive(
-            "has no data, because a new mount hides the drive's directory: stop SOS and unmount "
-            "the new file system (`sos help shared-disks` moves a drive); to rebuild the drive "
-            f"there from the others instead, {create}run {_confirmation(layout.given(path))}",
+            "has no data, because a new mount hides the drive's directory",
             DriveState.HIDDEN,
+            "stop SOS and unmount the new file system (`sos help shared-disks` moves a drive); to "
+            "rebuild the drive there from the others instead, "
+            f"{create}run {_confirmation(layout.given(path))}",
         )
 
 

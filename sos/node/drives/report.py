@@ -45,13 +45,9 @@ class DriveReport:
 
     def unusable(self, path: str, found: Finding, error: UnusableDrive) -> None:
         self._crashed.discard(path)
-        text = str(error).replace(f" ({found.content!r})", "")  # The status is public.
-        reason, _, remedy = text.partition(": ")
-        if error.state in (DriveState.FAILED, DriveState.IO_ERRORS, DriveState.READ_ONLY):
-            reason, remedy = text, ""  # The system's message follows the colon.
         # The device under a bare mount point is the system's disk, which nobody should pull.
-        self._note(path, error.state, reason, found.volume.device if found.record else "")
-        self._paths[path] = replace(self._paths[path], remedy=remedy)
+        self._note(path, error.state, error.reason, found.volume.device if found.record else "")
+        self._paths[path] = replace(self._paths[path], remedy=error.remedy)
 
     def stopped(self, path: str, exit_code: int) -> None:
         self._started_at.pop(path, None)

@@ -188,24 +188,23 @@ def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving:
     """Raise UnusableDrive unless this non-member may give up its log and catalog now."""
     rejoin = f"`sos rejoin --force {shlex.quote(path)}`"
     if stored.node in roster.retired and not roster.has_lost_blobs:
-        why = "is no longer a member: leave it out at the next start"
-        raise UnusableDrive(why, DriveState.RETIRED)
+        remedy = "leave it out at the next start"
+        raise UnusableDrive("is no longer a member", DriveState.RETIRED, remedy)
     if not is_serving:
-        why = (
-            "is not a member, and rejoins with its blobs once a majority serves: keep it mounted, "
-            "and put back the other drives, including any that replaced it. If they are lost, "
-            "stop SOS and run `sos recover` with all paths"
+        why = "is not a member, and rejoins with its blobs once a majority serves"
+        remedy = (
+            "keep it mounted, and put back the other drives, including any that replaced it. If "
+            "they are lost, stop SOS and run `sos recover` with all paths"
         )
     elif stored.node in roster.retired:
-        why = f"was retired, but may hold blobs that are missing: add it again with {rejoin}"
+        why = "was retired, but may hold blobs that are missing"
+        remedy = f"add it again with {rejoin}"
     elif stored.may_have_more_than(roster):
-        why = (
-            "was left out of a recovery, or has writes that the others lack: to give up such "
-            f"writes and use its blobs, run {rejoin}"
-        )
+        why = "was left out of a recovery, or has writes that the others lack"
+        remedy = f"to give up such writes and use its blobs, run {rejoin}"
     else:
         return
-    raise UnusableDrive(why, DriveState.WAITING)
+    raise UnusableDrive(why, DriveState.WAITING, remedy)
 
 
 def renew(path: str, *, old: str, name: str) -> None:

@@ -34,7 +34,7 @@ from sos.node.drives import returning
 from sos.node.drives.files import Inspector, update_record, write_record
 from sos.node.drives.growth import grow
 from sos.node.drives.health import TICK_S, DriveHealth
-from sos.node.drives.layout import Drive, Finding, Layout, Record, UnusableDrive
+from sos.node.drives.layout import Drive, DriveOfOtherStore, Finding, Layout, Record, UnusableDrive
 from sos.node.drives.report import DriveReport
 from sos.node.drives.returning import Placement, StoredNode
 from sos.node.drives.settings import (
@@ -140,7 +140,7 @@ class _Slot:
     due_at: float = 0.0  # When to inspect the path again, while no node runs.
     delay_s: float = _INSPECT_S
     exit_code: int = 0
-    problem: str = ""  # The last one that was logged.
+    problem: UnusableDrive | None = None  # The last one that was logged.
     retired: str = ""  # The node here, once it is known to be retired.
     situation: object = None  # What the last decision rested on, apart from the catalogs.
     review: Backoff = field(default_factory=lambda: Backoff(_INSPECT_S, _REVIEW_S_MAX))
@@ -202,7 +202,7 @@ class _Supervisor:
 
         A start has also failed if it preceded the mounts, which then bring the real store.
         """
-        foreign = sum(slot.problem == rules.OTHER_STORE for slot in self._slots.values())
+        foreign = sum(isinstance(slot.problem, DriveOfOtherStore) for slot in self._slots.values())
         if not self._running() and 2 * foreign > len(self._slots):
             return EXIT_DISK
         codes = [slot.exit_code for slot in self._slots.values() if slot.index is not None]
@@ -295,9 +295,9 @@ class _Supervisor:
             try:
                 placed = self._place(layout, path, found, nodes, starting=usable.values())
             except UnusableDrive as error:
-                if slot.problem != str(error):
+                if str(slot.problem) != str(error):
                     self._log_unusable(path, error)
-                slot.problem = str(error)
+                slot.problem = error.with_traceback(None)
                 self._report.unusable(path, found, error)
                 if error.state is DriveState.RETIRED:
                     slot.retired = found.node
@@ -358,8 +358,8 @@ class _Supervisor:
         if placed.displaces:
             if process := self._slots[placed.displaces].process:
                 process.terminate()
-            why = f"takes its name back from {layout.given(placed.displaces)}: keep both mounted"
-            raise UnusableDrive(why, DriveState.WAITING)
+            why = f"takes its name back from {layout.given(placed.displaces)}"
+            raise UnusableDrive(why, DriveState.WAITING, "keep both mounted")
         return placed
 
     def _has_majority(self) -> bool:
@@ -396,7 +396,9 @@ class _Supervisor:
                 ports.health_file,
             ),
         )
-        slot.index, slot.started_at, slot.problem = index, time.monotonic(), ""
+        slot.index = index
+        slot.started_at = time.monotonic()
+        slot.problem = None
 
     def _stop(self) -> None:
         processes = [slot.process for slot in self._slots.values() if slot.process]
