@@ -55,20 +55,19 @@ def discovered_state(
         skipped.append(("", _UNKNOWN))
     deleted = sorted({*search.excluded} - {*offered.names})
     found = encode(_Discovery(skipped=tuple(skipped), deleted=tuple(deleted)))
-    return SourceState(lineage=found, position=0, time_ms=0, revision=revision)
+    return SourceState.of_discovery(found, revision)
 
 
 def skipped_buckets(view: View, search: MirrorRecord) -> list[SkippedBucket]:
     """Return what the record ``ALL_BUCKETS`` leaves out, unless it is mirrored by name."""
-    stored = b"" if search.base is None else search.base.lineage
-    found = decode(_Discovery, stored) if stored else _Discovery()
+    found = decode(_Discovery, search.discovery) if search.discovery else _Discovery()
     skipped = [SkippedBucket(bucket=name, reason=reason) for name, reason in found.skipped]
     for name in sorted({*search.excluded} - {*found.deleted}):
         adopt = "" if view.bucket(name) is None else " --adopt"
         command = f"sos mirror create {name} --from {search.source.url}{adopt}"
         reason = f"its mirror was removed or promoted: `{command}` includes it again"
         skipped.append(SkippedBucket(bucket=name, reason=reason, is_excluded=True))
-    return [one for one in skipped if view.get(MIRRORS, one.bucket) is None]
+    return [entry for entry in skipped if view.get(MIRRORS, entry.bucket) is None]
 
 
 def refusal_of(name: str, offered: Buckets) -> str:

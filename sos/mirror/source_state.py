@@ -7,8 +7,7 @@ from typing import Final
 
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS, SETTINGS
-from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorRecord, SourceState
-from sos.catalog.schema.model import BucketSetting, Versioning
+from sos.catalog.schema.mirrors import MirrorRecord, SourceState
 from sos.catalog.schema.protection import BucketProtection
 from sos.mirror.client import MirrorError, quoted
 from sos.s3.errors import S3Error
@@ -24,32 +23,30 @@ def state_of(offer: Round, mirror: MirrorRecord, now_ms: int) -> SourceState:
     size_bytes = len(encode(replace(offer, changes=None)))
     if size_bytes > _SETTINGS_BYTES_MAX:
         raise MirrorError("the settings of the source's bucket are too large")
-    try:
-        check_time(offer.time_ms)
-        versioning, settings = _settings_of(offer, mirror)
-    except (ValueError, S3Error) as error:
-        raise MirrorError(f"the source sent an invalid round: {quoted(str(error))}") from error
-    return SourceState(
+    state = SourceState(
         lineage=offer.lineage.encode(),
         position=offer.snapshot,
         time_ms=offer.time_ms,
         seen_ms=now_ms,
-        versioning=versioning,
-        settings=tuple(settings.items()),
         revision=mirror.revision,
     )
+    try:
+        check_time(offer.time_ms)
+        return _with_settings(state, offer, mirror)
+    except (ValueError, S3Error) as error:
+        raise MirrorError(f"the source sent an invalid round: {quoted(str(error))}") from error
 
 
-def _settings_of(
-    offer: Round, mirror: MirrorRecord
-) -> tuple[Versioning, dict[BucketSetting, bytes]]:
+def _with_settings(state: SourceState, offer: Round, mirror: MirrorRecord) -> SourceState:
     name = mirror.bucket
     if not offer.revision:  # The source runs 0.6.0.
-        return offer.versioning, {one.setting: stored_form(one, name) for one in offer.settings}
+        settings = {sent.setting: stored_form(sent, name) for sent in offer.settings}
+        return replace(state, versioning=offer.versioning, settings=tuple(settings.items()))
     if offer.description is None:
         if not mirror.states:
             raise ValueError("the first round has no description")
-        return mirror.states[-1].versioning, dict(mirror.states[-1].settings)
+        previous = mirror.states[-1]
+        return replace(state, versioning=previous.versioning, settings=previous.settings)
     protection = BucketProtection.unpack(offer.description.protection)
     settings = {
         setting: stored_form(Setting(setting=setting, document=document, is_stored=True), name)
@@ -57,10 +54,10 @@ def _settings_of(
         if setting in MIRRORED_SETTINGS
     }
     numbers = {setting.value for setting in settings}
-    others = [each for each in protection.settings if each[0] not in numbers]
+    others = [(number, data) for number, data in protection.settings if number not in numbers]
     # A member of 0.6.0 cannot decode a state with a newer setting, but never reads the description.
     newer = [setting for setting in settings if SETTINGS[setting].level > LEVEL_MIRRORS]
     others += [(setting.value, settings.pop(setting)) for setting in newer]
     rest = replace(protection, bucket=name, settings=tuple(sorted(others)))
-    settings[DESCRIPTION_SLOT] = encode(replace(offer.description, protection=rest.pack()))
-    return protection.versioning, settings
+    state = replace(state, versioning=protection.versioning, settings=tuple(settings.items()))
+    return state.with_description(encode(replace(offer.description, protection=rest.pack())))

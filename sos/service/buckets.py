@@ -155,7 +155,7 @@ class BucketService:
         record = session.lookups.bucket(view, bucket)
         if record is None:
             return Rejection.NO_SUCH_BUCKET
-        if not record.configured >> setting.value & 1:
+        if not record.has(setting):
             return None
         return view.setting(record.bucket_id, setting)
 

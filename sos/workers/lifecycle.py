@@ -252,11 +252,10 @@ def _starting_point(
 
 
 def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
-    bit = 1 << BucketSetting.LIFECYCLE.value
     return [
         (bucket, lifecycle(view, bucket))
         for bucket in view.buckets()
-        if bucket.configured & bit and not _must_wait(view, bucket.name)
+        if bucket.has(BucketSetting.LIFECYCLE) and not _must_wait(view, bucket.name)
     ]
 
 

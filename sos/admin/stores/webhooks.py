@@ -175,7 +175,7 @@ def _not_found(name: str) -> NotFound:
 def uses_by_webhook(view: View) -> defaultdict[str, _Uses]:
     uses: defaultdict[str, _Uses] = defaultdict(lambda: _Uses(set(), set()))
     for bucket in view.buckets():
-        if bucket.configured >> BucketSetting.NOTIFICATION.value & 1:
+        if bucket.has(BucketSetting.NOTIFICATION):
             stored = view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION) or b""
             for rule in unpack_notifications(stored):
                 uses[rule.webhook].buckets.add(bucket.name)

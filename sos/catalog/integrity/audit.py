@@ -142,7 +142,7 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
             totals.objects_of_buckets += bucket.object_count
             totals.bytes_of_buckets += bucket.size_bytes
         totals.uploads_of_buckets += bucket.upload_count
-        totals.settings_of_buckets += bucket.configured.bit_count() - bucket.is_mirror
+        totals.settings_of_buckets += bucket.setting_count
         totals.versions_of_buckets += bucket.version_count
         if is_recording(bucket) and transaction.get(FEEDS.row_key(bucket.bucket_id)) is None:
             return "records its changes, but has no feed state"

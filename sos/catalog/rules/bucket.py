@@ -145,7 +145,7 @@ def name_refusal(view: CatalogView, name: str, owner: AccountId | None) -> Rejec
 
 def removal_writes(bucket: BucketRecord) -> list[Write]:
     """Return the writes that remove a bucket's row and its configuration documents."""
-    settings = (one for one in BucketSetting if bucket.configured >> one.value & 1)
+    settings = filter(bucket.has, BucketSetting)
     return [
         RemoveBucket(bucket.name),
         *(PutSetting(bucket.bucket_id, one, None) for one in settings),
@@ -196,7 +196,7 @@ def decide_set_versioning(
         return Decision(bucket)
     if bucket.versioning is command.versioning:
         return Decision(Done())
-    if bucket.configured >> BucketSetting.OBJECT_LOCK.value & 1:
+    if bucket.has(BucketSetting.OBJECT_LOCK):
         return Decision(Rejection.BUCKET_STATE)
     return Decision(Done(), [PutBucket(replace(bucket, versioning=command.versioning))])
 
@@ -215,7 +215,7 @@ def decide_put_bucket_setting(
     keeps_all = bucket.versioning is Versioning.ENABLED
     if setting is BucketSetting.OBJECT_LOCK and (document is None or not keeps_all):
         return Decision(Rejection.BUCKET_STATE)
-    existed = bool(bucket.configured >> setting.value & 1)
+    existed = bucket.has(setting)
     if document is None and not existed:
         return Decision(Done(existed=False))
     if refusal := slash_setting_refusal(view, bucket, setting, document):

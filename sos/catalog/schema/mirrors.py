@@ -36,7 +36,7 @@ ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task 
 STAGING_PREFIX: Final = "~/"
 # Among a state's settings, this one holds the source's encoded ``Description``. Level 14 stores it
 # and never applies it, so an upgraded cluster can prepare a failover and still be downgraded.
-DESCRIPTION_SLOT: Final = BucketSetting.CHANGES
+_DESCRIPTION: Final = BucketSetting.CHANGES
 
 
 def staging_name(bucket: str, round_id: int) -> str:
@@ -85,7 +85,20 @@ class SourceState:
 
     @property
     def documents(self) -> dict[BucketSetting, bytes]:
-        return {setting: data for setting, data in self.settings if setting is not DESCRIPTION_SLOT}
+        return {setting: data for setting, data in self.settings if setting is not _DESCRIPTION}
+
+    @property
+    def description(self) -> bytes | None:
+        """The encoded ``Description``, unless 0.6.0 has sent or stored this state."""
+        return dict(self.settings).get(_DESCRIPTION)
+
+    def with_description(self, description: bytes) -> SourceState:
+        return replace(self, settings=(*self.documents.items(), (_DESCRIPTION, description)))
+
+    @classmethod
+    def of_discovery(cls, discovery: bytes, revision: int) -> SourceState:
+        """Return the base that stores ``MirrorRecord.discovery``. It describes no snapshot."""
+        return cls(lineage=discovery, position=0, time_ms=0, revision=revision)
 
     def is_same_snapshot(self, other: SourceState) -> bool:
         return (self.lineage, self.position) == (other.lineage, other.position)
@@ -104,10 +117,7 @@ class MirrorRound:
 
 @value()
 class MirrorRecord:
-    """A mirror, or the record ``ALL_BUCKETS``.
-
-    The latter's ``base`` holds only a revision, and in ``lineage`` the buckets that it skips.
-    """
+    """A mirror, or the record ``ALL_BUCKETS``."""
 
     bucket: str
     mirror_id: int  # ``Position.number`` of its creation.
@@ -130,6 +140,11 @@ class MirrorRecord:
 
     def without_finding(self) -> MirrorRecord:
         return replace(self, finding="", detail="", is_stopped=False)
+
+    @property
+    def discovery(self) -> bytes:
+        """The encoded list of the buckets that ``ALL_BUCKETS`` skips, or b"" before it is known."""
+        return self.base.lineage if self.base and self.bucket == ALL_BUCKETS else b""
 
     @property
     def settings(self) -> dict[BucketSetting, bytes]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import re
+from dataclasses import replace
 from enum import Enum
 from typing import Final, NamedTuple, NewType
 
@@ -230,7 +231,7 @@ class BucketSetting(Enum):
 
 
 _LEADING_SLASH_BIT: Final = 1 << BucketSetting.LEADING_SLASH.value
-MIRROR_BIT: Final = 1  # In ``BucketRecord.configured``, where no setting has this bit.
+_MIRROR_BIT: Final = 1  # In ``BucketRecord.configured``, where no setting has this bit.
 
 
 @value()
@@ -298,9 +299,20 @@ class BucketRecord:
     history: History | None = None
     switch: Switch | None = None
 
+    def has(self, setting: BucketSetting) -> bool:
+        return bool(self.configured & 1 << setting.value)
+
+    @property
+    def setting_count(self) -> int:
+        return (self.configured & ~_MIRROR_BIT).bit_count()
+
+    def with_mirroring(self, *, is_mirror: bool) -> BucketRecord:
+        settings = self.configured & ~_MIRROR_BIT
+        return replace(self, configured=settings | _MIRROR_BIT if is_mirror else settings)
+
     @property
     def is_mirror(self) -> bool:
-        return bool(self.configured & MIRROR_BIT)
+        return bool(self.configured & _MIRROR_BIT)
 
     @property
     def drops_leading_slash(self) -> bool:

@@ -429,7 +429,7 @@ class SettingHandlers:
     async def _remove(self, exchange: Exchange, bucket: str, setting: BucketSetting) -> None:
         if setting in _NEWER_SETTINGS:
             record = await self._checker.find_bucket(exchange, bucket)
-            if not record.configured >> setting.value & 1:
+            if not record.has(setting):
                 return
         if setting is BucketSetting.WEBSITE:
             await delete_website(exchange, bucket)

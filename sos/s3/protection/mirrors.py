@@ -30,7 +30,7 @@ from sos.catalog.schema.bucket_aspects import (
 )
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import DESCRIPTION_SLOT, MirrorAccess, MirrorRecord, SourceState
+from sos.catalog.schema.mirrors import MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
@@ -69,7 +69,7 @@ def access_differences(
 
 def description_of(state: SourceState) -> Description | None:
     """Return None for a state of a source that runs 0.6.0, or one that 0.6.0 has stored."""
-    stored = dict(state.settings).get(DESCRIPTION_SLOT)
+    stored = state.description
     return None if stored is None else decode(Description, stored)
 
 
@@ -87,7 +87,7 @@ def keeps_own_grants(bucket: BucketRecord, mirror: MirrorRecord) -> bool:
     They do if the source has no policy, or one whose Allows may need a confirmation.
     """
     policy = mirror.settings.get(BucketSetting.POLICY)
-    has_own = any(bucket.configured >> setting.value & 1 for setting in ACCESS_SETTINGS)
+    has_own = any(bucket.has(setting) for setting in ACCESS_SETTINGS)
     is_explicit = has_own and bucket.access_epoch > mirror.mirror_id
     return is_explicit and (not policy or names_identities(policy))
 

@@ -24,7 +24,7 @@ from sos.catalog.schema.model import BucketRecord, BucketSetting
 
 def feed_setting(view: CatalogView, bucket: BucketRecord) -> FeedSetting:
     """Return the retention that the operator chose, and the listeners' lease."""
-    if not bucket.configured >> BucketSetting.CHANGES.value & 1:
+    if not bucket.has(BucketSetting.CHANGES):
         return FeedSetting()
     return FeedSetting.unpack(view.setting(bucket.bucket_id, BucketSetting.CHANGES))
 
@@ -38,7 +38,7 @@ def recording_bucket(view: CatalogView, bucket_id: int, feed: FeedRange) -> Buck
 
 def has_notifications(bucket: BucketRecord) -> bool:
     """Return whether the bucket has a notification configuration."""
-    return bool(bucket.configured >> BucketSetting.NOTIFICATION.value & 1)
+    return bucket.has(BucketSetting.NOTIFICATION)
 
 
 def retention_s(bucket: BucketRecord, setting: FeedSetting) -> int:

@@ -52,7 +52,6 @@ from sos.catalog.schema.mirrors import (
     is_staging,
 )
 from sos.catalog.schema.model import (
-    MIRROR_BIT,
     AccountId,
     BucketRecord,
     BucketSetting,
@@ -119,7 +118,7 @@ def _take_bucket(
     history, begun = begin_history(bucket)
     default = Window(HISTORY_DEFAULT_S, opened=number, floor=number, since_ms=now_ms)
     history = history._replace(window=history.window or default)
-    bucket = replace(bucket, history=history, configured=bucket.configured | MIRROR_BIT)
+    bucket = replace(bucket, history=history).with_mirroring(is_mirror=True)
     if mirror.access is MirrorAccess.SOURCE:
         bucket, mirror, set_aside = switch_access(view, bucket, mirror, position)
         writes += set_aside
@@ -164,7 +163,7 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
     if is_applying(view, mirror):
         return Decision(Rejection.BUCKET_SWITCHING)
     bucket = existing_bucket(view, mirror.bucket)
-    bucket = replace(bucket, configured=bucket.configured & ~MIRROR_BIT)
+    bucket = bucket.with_mirroring(is_mirror=False)
     handover = command.handover
     if command.promotes:
         if mirror.base is None:
