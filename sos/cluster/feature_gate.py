@@ -6,20 +6,10 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from sos.base.features import (
-    LEVEL_CHECKPOINTS,
-    LEVEL_ENCODED_BODIES,
-    LEVEL_ERASURE,
-    LEVEL_HOLDER_INDEX,
+    LEVEL,
     LEVEL_IDEMPOTENT_WRITES,
-    LEVEL_IDENTITIES,
-    LEVEL_LARGE_STORES,
-    LEVEL_LEADING_SLASH,
-    LEVEL_MIRRORS,
     LEVEL_PAGED_INLINE,
-    LEVEL_PROTECTION,
     LEVEL_QUOTAS,
-    LEVEL_SNAPSHOTS,
-    LEVEL_TRANSACTIONS,
 )
 from sos.base.node_id import name_of
 from sos.catalog.schema.model import NodeId
@@ -28,22 +18,7 @@ from sos.cluster.peer_state import PeerState
 from sos.raft.node import RaftNode
 
 # The levels that a new cluster can adopt, highest first.
-_ADOPTED_LEVELS: Final = (
-    LEVEL_LARGE_STORES,
-    LEVEL_CHECKPOINTS,
-    LEVEL_LEADING_SLASH,
-    LEVEL_ENCODED_BODIES,
-    LEVEL_PROTECTION,
-    LEVEL_MIRRORS,
-    LEVEL_ERASURE,
-    LEVEL_SNAPSHOTS,
-    LEVEL_IDENTITIES,
-    LEVEL_HOLDER_INDEX,
-    LEVEL_TRANSACTIONS,
-    LEVEL_QUOTAS,
-    LEVEL_IDEMPOTENT_WRITES,
-    LEVEL_PAGED_INLINE,
-)
+_ADOPTED_LEVELS: Final = (*range(LEVEL, LEVEL_IDEMPOTENT_WRITES - 1, -1), LEVEL_PAGED_INLINE)
 
 
 class FeatureGate:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -206,6 +206,17 @@ class LocalMember:
     def has_job_gateway(self) -> bool:
         """Whether gateway 0, which runs the background jobs, is connected."""
         return self.link.first_gateway() is not None
+
+    def start_task(self, work: Coroutine[None, None, None]) -> asyncio.Task[None]:
+        """Start a task whose failure ends the process."""
+
+        def ended(task: asyncio.Task[None]) -> None:
+            if not task.cancelled() and (error := task.exception()) is not None:
+                self.stop(error)
+
+        task = asyncio.create_task(work)
+        task.add_done_callback(ended)
+        return task
 
     def scrub_states(self) -> list[dict[str, Any]]:
         """Return each member's last scrub report, with the member's name added."""

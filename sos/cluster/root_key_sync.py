@@ -61,8 +61,7 @@ class RootKeySync:
         with suppress(MasterKeyUnavailable):  # The catalog is behind, and ``refresh`` retries.
             if self._is_file_wanted():
                 self._write(ahead or _pair_of(self.current()))
-        self._task = asyncio.create_task(self._follow())
-        self._task.add_done_callback(self._on_ended)
+        self._task = self._member.start_task(self._follow())
 
     def stop(self) -> None:
         if self._task is not None:
@@ -121,10 +120,6 @@ class RootKeySync:
                 self._is_file_ahead = False
             await self.refresh()
             await self._member.consensus.ticker.sleep(_POLL_S)
-
-    def _on_ended(self, task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._member.stop(error)
 
     def _pair_ahead_of_catalog(self) -> RootPair | None:
         """The pair in the file, if its rotation is not in the catalog, as on a wiped node."""

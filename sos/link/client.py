@@ -75,7 +75,6 @@ class CoreLink:
         self.disk_checked_at_ms: Callable[[], int | None] = lambda: None
         self._address = address
         self._hello = encode_frame(m.Hello(VERSION, gateway, token))
-        self._clock = clock
         self._operations = Operations(clock=clock, session=ids.random_bytes(8))
         self._rounds = BarrierRounds(clock=clock)
         self._unsent_catch_up: m.CatchUp | None = None

@@ -110,8 +110,6 @@ class GarbageCollector:
         self._searched = (0, 0)  # The free MiB and the blob bytes then. An idle node keeps both.
         self._abandon_wait_s = _ABANDON_DELAYS * unlink_delay_s
         self._search_at_s = clock.monotonic() + self._abandon_wait_s
-        self.unlinked = 0
-        self.swept = 0
 
     async def run(self) -> None:
         """Collect garbage until cancelled."""
@@ -219,7 +217,6 @@ class GarbageCollector:
         self._kept.append((self._clock.monotonic(), blob))
         if await self._files.drop(blob):
             self._kept.pop()
-            self.unlinked += 1
 
     async def remove_stale_partials(self) -> None:
         """Delete abandoned partial downloads, except those of blobs that no member holds."""
@@ -312,7 +309,6 @@ class GarbageCollector:
                 return
             self._orphans.popleft()
             if not await self._files.absent([blob]) and await self._files.drop(blob):
-                self.swept += 1
                 log.info("upkeep.orphan.swept", blob=blob.hex())
 
     def needs_sweep(self) -> bool:

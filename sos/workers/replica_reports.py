@@ -127,11 +127,6 @@ class ReplicaReporter:
         """Accept notices from other members on the blob port."""
         server.add_route("POST", ROUTE, self._stored)
 
-    @property
-    def sending(self) -> asyncio.Task[None] | None:
-        """The task that is sending reports, or None."""
-        return self._task
-
     async def close(self) -> None:
         """Discard unsent reports. If one is of a loss, the node needs a full comparison."""
         if self._task is not None:

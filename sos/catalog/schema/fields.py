@@ -371,7 +371,7 @@ def lock_from(value: object) -> ObjectLock:
 
 
 # --- multipart uploads ----------------------------------------------------------------------------
-_DIGEST_BYTES: Final = {
+DIGEST_BYTES: Final = {
     ChecksumAlgorithm.CRC32: 4,
     ChecksumAlgorithm.CRC32C: 4,
     ChecksumAlgorithm.CRC64NVME: 8,
@@ -398,7 +398,7 @@ def _part_number(value: object) -> int:
 def _part_checksum(value: object) -> Checksum:
     """Apply combines the checksums of parts, so each digest must have its algorithm's length."""
     checksum = checksum_from(value)
-    if len(checksum.digest) != _DIGEST_BYTES[checksum.algorithm]:
+    if len(checksum.digest) != DIGEST_BYTES[checksum.algorithm]:
         raise refuse("digest")
     return checksum
 

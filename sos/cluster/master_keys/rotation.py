@@ -49,8 +49,7 @@ class MasterKeyRotation:
             raise StartRefused(self._keys.describe_missing())
 
     def start(self) -> None:
-        self._task = asyncio.create_task(self._run())
-        self._task.add_done_callback(self._on_ended)
+        self._task = self._member.start_task(self._run())
 
     def stop(self) -> None:
         if self._task is not None:
@@ -163,7 +162,3 @@ class MasterKeyRotation:
             return False
         log.info("master_key.adopted", key_id=shared[-1])
         return True
-
-    def _on_ended(self, task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._member.stop(error)

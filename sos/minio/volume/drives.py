@@ -33,7 +33,6 @@ class ErasureSet(NamedTuple):
 
 
 class Deployment(NamedTuple):
-    id: str
     pool_count: int
     sets: tuple[ErasureSet, ...]
 
@@ -114,7 +113,7 @@ def arrange(paths: Sequence[Path], *, allows_missing: bool = False) -> Deploymen
                 f"only {complete_count} of the {size} drives of an erasure set hold their data: "
                 "check that every drive is mounted"
             )
-    return Deployment(first.id, len(pools), sets)
+    return Deployment(len(pools), sets)
 
 
 def _read_format(path: Path) -> tuple[Drive, _Format] | None:

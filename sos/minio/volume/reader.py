@@ -36,7 +36,7 @@ class Volume:
     """
 
     def __init__(self, paths: Sequence[Path], *, allows_missing: bool = False) -> None:
-        self.deployment_id, pool_count, self._sets = arrange(paths, allows_missing=allows_missing)
+        pool_count, self._sets = arrange(paths, allows_missing=allows_missing)
         self.drives = tuple(drive.path for one in self._sets for drive in one.drives)
         if len(paths) > 1:
             self._require_all_pools(pool_count)

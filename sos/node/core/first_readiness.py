@@ -54,8 +54,7 @@ class FirstReadiness:
         return not self._missing and self._unapplied is None
 
     def start(self) -> None:
-        self._task = asyncio.create_task(self._run())
-        self._task.add_done_callback(self._on_ended)
+        self._task = self._member.start_task(self._run())
 
     def stop(self) -> None:
         if self._task is not None:
@@ -101,7 +100,3 @@ class FirstReadiness:
             self._seldom.warning("core.ready.delayed", "", buckets=self._missing, why=str(error))
             return None
         return RootPair(root.access_key, root.secret_key)
-
-    def _on_ended(self, task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._member.stop(error)

@@ -33,7 +33,7 @@ from sos.base.checksum import (
     xxhash64,
     xxhash128,
 )
-from sos.base.values import value
+from sos.catalog.schema.fields import DIGEST_BYTES
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
 from sos.s3.auth.sigv4 import Payload, PayloadMode
 from sos.s3.errors import (
@@ -76,27 +76,19 @@ def _md5() -> Hasher:
     return hashlib.md5(usedforsecurity=False)  # for the ETag, not for security
 
 
-@value()
-class _Row:
-    """The digest size and the constructor of one checksum algorithm."""
-
-    digest_bytes: int
-    new: Callable[[], Hasher]
-
-
-_TABLE: Final[dict[ChecksumAlgorithm, _Row]] = {
-    ChecksumAlgorithm.CRC32: _Row(digest_bytes=4, new=lambda: _Crc(crc32, 4)),
-    ChecksumAlgorithm.CRC32C: _Row(digest_bytes=4, new=lambda: _Crc(crc32c, 4)),
-    ChecksumAlgorithm.CRC64NVME: _Row(digest_bytes=8, new=lambda: _Crc(crc64nvme, 8)),
-    ChecksumAlgorithm.SHA1: _Row(digest_bytes=20, new=lambda: hashlib.sha1(usedforsecurity=False)),
-    ChecksumAlgorithm.SHA256: _Row(digest_bytes=32, new=hashlib.sha256),
-    ChecksumAlgorithm.SHA512: _Row(digest_bytes=64, new=hashlib.sha512),
-    ChecksumAlgorithm.MD5: _Row(digest_bytes=16, new=_md5),
-    ChecksumAlgorithm.XXHASH64: _Row(digest_bytes=8, new=lambda: RunningXxHash(xxhash64)),
-    ChecksumAlgorithm.XXHASH3: _Row(digest_bytes=8, new=lambda: RunningXxHash(xxhash3)),
-    ChecksumAlgorithm.XXHASH128: _Row(digest_bytes=16, new=lambda: RunningXxHash(xxhash128)),
+_HASHERS: Final[dict[ChecksumAlgorithm, Callable[[], Hasher]]] = {
+    ChecksumAlgorithm.CRC32: lambda: _Crc(crc32, 4),
+    ChecksumAlgorithm.CRC32C: lambda: _Crc(crc32c, 4),
+    ChecksumAlgorithm.CRC64NVME: lambda: _Crc(crc64nvme, 8),
+    ChecksumAlgorithm.SHA1: lambda: hashlib.sha1(usedforsecurity=False),
+    ChecksumAlgorithm.SHA256: hashlib.sha256,
+    ChecksumAlgorithm.SHA512: hashlib.sha512,
+    ChecksumAlgorithm.MD5: _md5,
+    ChecksumAlgorithm.XXHASH64: lambda: RunningXxHash(xxhash64),
+    ChecksumAlgorithm.XXHASH3: lambda: RunningXxHash(xxhash3),
+    ChecksumAlgorithm.XXHASH128: lambda: RunningXxHash(xxhash128),
 }
-_BY_HEADER: Final = {f"{HEADER_PREFIX}{algorithm.value}": algorithm for algorithm in _TABLE}
+_BY_HEADER: Final = {f"{HEADER_PREFIX}{algorithm.value}": algorithm for algorithm in _HASHERS}
 
 
 class DigestPlan(NamedTuple):
@@ -194,7 +186,7 @@ def parse_algorithm(text: str) -> ChecksumAlgorithm:
         raise InvalidRequest(
             message="Checksum algorithm provided is unsupported. Please try again with any of the"
             " valid types:"
-            f" [{', '.join(each.name for each in _TABLE)}]"
+            f" [{', '.join(each.name for each in _HASHERS)}]"
         )
     return algorithm
 
@@ -209,7 +201,7 @@ def _parse_checksum(name: str, text: str) -> tuple[ChecksumAlgorithm, bytes]:
         raise InvalidRequest(
             message=f"The algorithm type you specified in {name} header is invalid."
         )
-    digest = _decode(text, _TABLE[algorithm].digest_bytes)
+    digest = _decode(text, DIGEST_BYTES[algorithm])
     if digest is None:
         raise InvalidRequest(message=f"Value for {name} header is invalid.")
     return algorithm, digest
@@ -255,7 +247,7 @@ def _decode(text: str, size_bytes: int) -> bytes | None:
 
 def new_hasher(algorithm: ChecksumAlgorithm) -> Hasher:
     """A running hash of ``algorithm``."""
-    return _TABLE[algorithm].new()
+    return _HASHERS[algorithm]()
 
 
 def checksum_headers(checksum: Checksum, composite_parts: int = 0) -> tuple[tuple[str, str], ...]:

@@ -88,7 +88,6 @@ class S3Client:
 
     def __init__(self, settings: S3Settings, retry: RetryPolicy | None = None) -> None:
         self.endpoint = settings.endpoint
-        self.retries = 0  # The number of attempts that were repeated.
         self._settings = settings
         self._retry = retry or RetryPolicy()
         self._regions: dict[str, str] = {}  # by bucket
@@ -334,7 +333,6 @@ class S3Client:
                 raise error
         elif isinstance(error, aiohttp.ClientSSLError) or backoff.failures >= attempts:
             raise self._unreachable(request, error) from error
-        self.retries += 1
         await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
 
     def _refusal(self, request: _Request, reply: Reply) -> S3Refused:

@@ -172,7 +172,6 @@ def test_deleted_blob_is_unlinked_after_a_delay(bed: Bed) -> None:
     bed.unlink()
 
     assert bed.files.here == set()
-    assert bed.collector.unlinked == 1
 
 
 @pytest.mark.parametrize("error", [MemoryError(), RuntimeError("can't start new thread")])
@@ -232,7 +231,6 @@ def test_many_deleted_blobs_share_one_delay(bed: Bed) -> None:
     bed.unlink()
 
     assert bed.files.here == set()
-    assert bed.collector.unlinked == 1499
 
 
 def test_startup_leaves_deletions_below_the_watermark_to_the_sweep(bed: Bed) -> None:
@@ -293,7 +291,6 @@ def test_sweep_removes_only_unreferenced_blobs_below_the_watermark(bed: Bed) -> 
     bed.sweep()
 
     assert bed.files.here == {named, young, blob(11)}
-    assert bed.collector.swept == 1
 
 
 def test_sweep_waits_for_reads_in_progress(bed: Bed) -> None:

@@ -327,7 +327,7 @@ def test_orphans_beyond_the_queue_get_another_pass(bed, monkeypatch):
             for swept in (7, 14):
                 await bed.wait(600)
                 await bed.collector.sweep()
-                assert bed.collector.swept == swept
+                assert sum(not bed.path(blob(number)).exists() for number in range(14)) == swept
 
     asyncio.run(scenario())
 

@@ -135,7 +135,7 @@ def notices(
 
 async def settled(work: ReplicaReporter) -> None:
     """Wait until all pending reports have been sent."""
-    task = work.sending
+    task = work._task
     if task is not None:
         await task
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.base.limits import LIST_KEYS_MAX, PARTS_MAX, XML_BYTES_MAX
 from sos.base.values import value
+from sos.catalog.schema.fields import FULL_ALGORITHMS
 from sos.catalog.schema.model import (
     SOURCE_ALWAYS,
     Checksum,
@@ -51,9 +52,6 @@ from sos.s3.routing.operations.common import ObjectOperation, check_readable, pa
 from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
 
 _COMPOSITE_ALGORITHMS: Final = frozenset(ChecksumAlgorithm) - {ChecksumAlgorithm.CRC64NVME}
-_FULL_ALGORITHMS: Final = frozenset(
-    {ChecksumAlgorithm.CRC32, ChecksumAlgorithm.CRC32C, ChecksumAlgorithm.CRC64NVME}
-)
 _UPLOAD_ID: Final = re.compile(r"[0-9a-f]{32}")
 _SOURCE_RANGE: Final = re.compile(r"bytes=(\d{1,18})-(\d{1,18})", re.ASCII)
 _DIGITS: Final = re.compile(r"\d{1,10}", re.ASCII)
@@ -104,7 +102,7 @@ def _is_composite(algorithm: ChecksumAlgorithm | None, kind: str | None) -> bool
             )
         return False
     composite = kind.upper() == COMPOSITE if kind else algorithm in _COMPOSITE_ALGORITHMS
-    if algorithm not in (_COMPOSITE_ALGORITHMS if composite else _FULL_ALGORITHMS):
+    if algorithm not in (_COMPOSITE_ALGORITHMS if composite else FULL_ALGORITHMS):
         raise InvalidRequest(
             message=f"The {COMPOSITE if composite else FULL_OBJECT} checksum type cannot be used"
             " with the"
