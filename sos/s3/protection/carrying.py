@@ -16,10 +16,10 @@ from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.bucket_aspects import SETTINGS
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_named
 from sos.catalog.schema.protection import BucketProtection
-from sos.s3.access.policy import namesakes as notes
 from sos.s3.access.policy.binding import find_account, unique_id_of, with_statements
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.namesakes import names_of
+from sos.s3.access.policy.notes import Notes
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings, with_bindings
 from sos.s3.access.policy.references import (
     USER_ID,
@@ -136,10 +136,11 @@ class _Mapper:
         self._source = source
         self._old = NamedPolicy(source)
         self._owner_id = owner or self._formation.owner_id
-        self._first_owner = self._old.bindings.get(notes.FIRST_OWNER, source.owner_id)
+        self._first_owner = self._old.notes.first_owner or source.owner_id
         self._owners = {number_in(source.owner_id), number_in(self._first_owner)} - {""}
         self._allows_namesakes = allows_namesakes
         self._bindings: dict[str, str] = {}
+        self._notes = Notes()
 
     def policy(self, stored: bytes, bucket: str, *, has_level: bool) -> bytes:
         old = self._old
@@ -147,16 +148,12 @@ class _Mapper:
             return closed_policy(bucket)
         mapped = [rewritten(with_name_condition(row), self._map) for row in old.rows]
         # A confirmed condition stays, because its note says where the grant is at home.
-        if f"{notes.ORIGINAL} {ANY_NAME}" not in self._bindings:
+        if f" {ANY_NAME}" not in self._notes.originals:
             mapped = [without_name_condition(row) for row in mapped]
         rows = [renamed(row, self._source.bucket, bucket) for row in mapped]
         text = with_statements(split_bindings(stored)[1], rows)
-        bindings = {
-            key: bound
-            for key, bound in self._bindings.items()
-            if has_level or not key.startswith(notes.NOTE)
-        }
-        return stored_or_closed(text, bindings, bucket)
+        notes = self._notes.as_bindings() if has_level else {}
+        return stored_or_closed(text, notes | self._bindings, bucket)
 
     def acl(self, acl: str) -> str:
         return CANONICAL_ID.sub(
@@ -166,7 +163,7 @@ class _Mapper:
     def _map(self, reference: Reference) -> list[str]:
         first = number_in(self._first_owner)
         if self._old.number(reference) and self._local_id(first) not in (None, self._owner_id):
-            self._bindings[notes.FIRST_OWNER] = self._first_owner
+            self._notes.first_owner = self._first_owner
             self._note_account(first)
         return [self._grant(reference)] if reference.is_grant else self._restrict(reference)
 
@@ -194,7 +191,7 @@ class _Mapper:
         if number in self._old.accounts:
             old_id, name = self._old.accounts[number]
             if find_account(self._rows, canonical_id or old_id) is None:
-                self._bindings[notes.ACCOUNT + (canonical_id or old_id)] = name
+                self._notes.accounts[canonical_id or old_id] = name
 
     def _is_local(self, text: str, unique_id: str) -> bool:
         """Whether the very account, user or role of a reference is in this cluster."""
@@ -210,7 +207,7 @@ class _Mapper:
         self._note_account(self._old.number(reference))
         arn = self._old.identities.get(unique_id)
         if arn is not None and not self._is_local(text, unique_id):
-            self._bindings[notes.IDENTITY + unique_id] = arn
+            self._notes.identities[unique_id] = arn
         return self._bind(reference, text, unique_id)
 
     def _bind(self, reference: Reference, text: str, unique_id: str) -> str:
@@ -225,7 +222,7 @@ class _Mapper:
     def _restrict(self, reference: Reference) -> list[str]:
         old = self._old
         number, subject = old.number(reference), old.subject(reference)
-        is_by_name = notes.BY_NAME + reference.text in old.bindings
+        is_by_name = reference.text in old.notes.names
         is_unmoved = self._source.owner_id == self._owner_id and self._is_local(
             reference.text, old.unique_id(reference)
         )
@@ -241,16 +238,16 @@ class _Mapper:
         for text in forms:
             self._bind(reference, text, "")
             if names := names_of(text):
-                self._bindings[notes.BY_NAME + text] = names[0]
+                self._notes.names[text] = names[0]
         if local_id is None and number not in self._owners:
             forms.append(self._keep(reference))
             if names := names_of(subject):  # The account is unknown, so every namesake is meant.
-                self._bindings[notes.BY_NAME + reference.text] = names[1]
+                self._notes.names[reference.text] = names[1]
         return forms
 
     def _restrict_id(self, reference: Reference, arns: list[str]) -> list[str]:
         """Map a value of aws:userid. A later namesake has no id yet, so the old value stays."""
-        self._bindings[notes.BY_NAME + reference.text] = " ".join(names_of(arn)[0] for arn in arns)
+        self._notes.names[reference.text] = " ".join(names_of(arn)[0] for arn in arns)
         old_id = self._old.unique_id(reference)
         new_ids = filter(None, (unique_id_of(self._rows, arn) for arn in arns))
         return [self._keep(reference), *(reference.text.replace(old_id, new) for new in new_ids)]
@@ -262,19 +259,19 @@ class _Mapper:
         # A condition of an Allow would grant access to each user of the account.
         if is_owner and (reference.is_in_deny or not reference.key):
             return in_account(text, self._owner_id)
-        note = f"{notes.ORIGINAL}{unique_id} {text}"
-        if original := self._old.bindings.get(note):
+        note = f"{unique_id} {text}"
+        if original := self._old.notes.originals.get(note):
             original_id, _, original_text = original.partition(" ")
             if self._is_local(original_text, original_id):
                 return self._bind(reference, UNCONFIRMED.sub("", original_text), original_id)
-            self._bindings[note] = original
+            self._notes.originals[note] = original
         if _is_bare_name(reference):
             text = f"unconfirmed:{number_in(self._source.root_id)}:{text}"
         if self._is_local(text, unique_id):
             return self._bind(reference, UNCONFIRMED.sub("", text), unique_id)
         if self._allows_namesakes and (namesake := self._namesake(reference)):
             new_text, new_id = namesake
-            self._bindings[f"{notes.ORIGINAL}{new_id} {new_text}"] = f"{unique_id} {text}"
+            self._notes.originals[f"{new_id} {new_text}"] = f"{unique_id} {text}"
             return self._bind(reference, new_text, new_id)
         return self._keep(reference._replace(text=text))
 

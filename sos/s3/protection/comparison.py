@@ -23,7 +23,6 @@ from sos.s3.access.acl import BUCKET_OWNER, grants_of
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
-from sos.s3.access.policy.namesakes import FIRST_OWNER
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
 from sos.s3.protection.named_policy import (
     ANY_NAME,
@@ -122,7 +121,7 @@ class _Side:
             # Both sides choose the same ARN for an identity that was renamed or deleted in one.
             self.policy.identities[unique_id] = max(self.policy.identities.get(unique_id, ""), arn)
         self._owners = {each.owner_name or number_in(each.owner_id) for each in (own, other)}
-        first_owners = (each.bindings.get(FIRST_OWNER, "") for each in (self.policy, others))
+        first_owners = (policy.notes.first_owner or "" for policy in (self.policy, others))
         self._owners.update(self._account_name(number_in(each)) for each in first_owners)
         self.statements: dict[str, tuple[str, Row]] = {}  # The label and the row, by meaning.
         for position, row in enumerate(self.policy.rows, 1):

@@ -30,7 +30,7 @@ from sos.s3.access.acl import accounts_in
 from sos.s3.access.actions import WITH_SOS_ACTIONS
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.policy.model import ARN_PREFIX, S3_SCOPE, Effect, PolicyKind, Resource
-from sos.s3.access.policy.namesakes import BY_NAME, names_of
+from sos.s3.access.policy.namesakes import names_of
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.patterns import Pattern
 from sos.s3.access.policy.references import Reference, number_in, references
@@ -119,7 +119,7 @@ def _arn_of(rows: RowReader, unique_id: str) -> str:
 
 def _can_match(rows: RowReader, policy: NamedPolicy, reference: Reference) -> bool:
     """Whether ``reference`` matches a caller of this cluster, now or once its name is created."""
-    if not reference.is_grant and BY_NAME + reference.text in policy.bindings:
+    if not reference.is_grant and reference.text in policy.notes.names:
         return True
     if unique_id := policy.unique_id(reference):
         return IdentityReader(rows).identity(unique_id) is not None

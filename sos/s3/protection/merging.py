@@ -6,7 +6,8 @@ import json
 
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.protection import BucketProtection
-from sos.s3.access.policy.namesakes import BY_NAME, names_of
+from sos.s3.access.policy.namesakes import names_of
+from sos.s3.access.policy.notes import Notes
 from sos.s3.access.policy.parser import WITH_VARIABLES, split_bindings
 from sos.s3.access.policy.references import Row
 from sos.s3.access.policy.text import serialize_policy
@@ -31,9 +32,11 @@ def _merged(protection: BucketProtection, other: BucketProtection) -> bytes | No
         return None
     added = [row for row in missing_statements(other, protection) if row["Effect"] == "Deny"]
     bindings = theirs.bindings | own.bindings
+    notes = Notes()
     for arn, unique_id in theirs.bindings.items():
         if bindings[arn] != unique_id and (names := names_of(arn)):  # The name had two holders.
-            bindings.setdefault(BY_NAME + arn, names[0])
+            notes.names[arn] = names[0]
+    bindings = notes.as_bindings() | bindings
     if not added and bindings == own.bindings:
         return None
     # A policy's version decides whether "${" starts a variable.

@@ -9,7 +9,7 @@ from typing import Final
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.policy.model import ARN_PREFIX
-from sos.s3.access.policy.namesakes import ACCOUNT, IDENTITY
+from sos.s3.access.policy.notes import Notes
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.patterns import Pattern
 from sos.s3.access.policy.references import (
@@ -47,14 +47,11 @@ class NamedPolicy:
             else:
                 bindings, text = split_bindings(stored)
                 self.bindings, self.rows = bindings or {}, statements_of(json.loads(text))
-        self.identities = dict(protection.identities) | self._notes(IDENTITY)
-        accounts = dict(protection.accounts) | self._notes(ACCOUNT)
+        self.notes = Notes.among(self.bindings)
+        self.identities = dict(protection.identities) | self.notes.identities
+        accounts = dict(protection.accounts) | self.notes.accounts
         # The canonical id and the name, by account number.
         self.accounts = {number_in(each): (each, name) for each, name in accounts.items()}
-
-    def _notes(self, prefix: str) -> dict[str, str]:
-        notes = self.bindings.items()
-        return {key.removeprefix(prefix): note for key, note in notes if key.startswith(prefix)}
 
     def unique_id(self, reference: Reference) -> str:
         """Return the id of the one user or role that ``reference`` is tied to, or ""."""

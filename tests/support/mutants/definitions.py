@@ -1529,8 +1529,8 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "_Mapper.policy",
-                "has_level or not key.startswith(notes.NOTE)",
-                "not key.startswith(notes.BY_NAME)",
+                "self._notes.as_bindings()",
+                "replace(self._notes, names={}).as_bindings()",
             )
         ],
         tests={"integration": ["test_move_reports_every_difference[import]"]},

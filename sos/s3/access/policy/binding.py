@@ -19,11 +19,10 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.condition_keys import LEVEL_16_MARK
 from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.model import CANONICAL_ID, CARRIED_POLICY_START, AccountId, account_number
 from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
-from sos.s3.access.policy.namesakes import BY_NAME, NOTE
+from sos.s3.access.policy.notes import Notes, level_16_note
 from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
 from sos.s3.access.policy.text import refuse_bindings, serialize_policy, statements_of
@@ -45,7 +44,7 @@ def bind_trust_policy(view: RowReader, text: str) -> str:
     refuse_bindings(data)
     policy = parse_policy(data, PolicyKind.TRUST)
     if needs_level_16(policy):
-        data = with_bindings(data, {LEVEL_16_MARK: ""})
+        data = with_bindings(data, level_16_note())
     return bind_principals(view, data, policy).decode()
 
 
@@ -77,12 +76,9 @@ def _inherited(text: bytes, previous: bytes) -> tuple[dict[str, str], dict[str, 
     bindings = split_bindings(previous)[0] or {}
     old, new = (set(references(statements_of(json.loads(each)))) for each in (previous, text))
     same = {each.text for each in old & new} - {"*"}
-    notes = {
-        key: note
-        for key, note in bindings.items()
-        if same and key.startswith(NOTE)
-        if not key.startswith(BY_NAME) or key.removeprefix(BY_NAME) in same
-    }
+    kept = Notes.among(bindings) if same else Notes()
+    kept.names = {reference: names for reference, names in kept.names.items() if reference in same}
+    notes = kept.as_bindings()
     carried = {}
     for name in same.difference(each.text for each in new - old if each.is_grant):
         if "/" not in name:
@@ -95,7 +91,9 @@ def _inherited(text: bytes, previous: bytes) -> tuple[dict[str, str], dict[str, 
 def shown_policy(view: RowReader, stored: str) -> str:
     """Return a stored policy as its author wrote it, but for principals renamed or deleted."""
     kept, text = split_bindings(stored.encode())
-    bindings, is_carried = kept or {}, stored.encode().startswith(CARRIED_POLICY_START)
+    bindings = kept or {}
+    by_name = Notes.among(bindings).names
+    is_carried = stored.encode().startswith(CARRIED_POLICY_START)
 
     def shown(reference: Reference) -> list[str]:
         arn = reference.text
@@ -105,7 +103,7 @@ def shown_policy(view: RowReader, stored: str) -> str:
         if is_carried and find_account(view, number_in(arn)) is None:
             return [arn]
         current = _current_name(view, arn, unique_id)
-        if reference.is_grant or BY_NAME + arn not in bindings:
+        if reference.is_grant or arn not in by_name:
             return [current]
         return [arn] if current == unique_id else [arn, current]
 

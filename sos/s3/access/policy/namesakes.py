@@ -1,6 +1,6 @@
 """Makes the restrictions of a policy from another cluster match users and roles by name. Pure.
 
-Such a policy has notes among its bindings. Only statements with a ``BY_NAME`` note get the
+Such a policy has ``Notes``. Only statements with a reference in ``Notes.names`` get the
 subclasses of this module, so the evaluation of other statements costs nothing more.
 """
 
@@ -10,19 +10,11 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any
 
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.model import Effect, PolicyRequest, Statement
 from sos.s3.access.policy.references import IDENTITY_ARN, USER_ID, references
-
-# The key of a note is one of these prefixes and a subject. Notes sort before the ARNs.
-NOTE: Final = "!"
-BY_NAME: Final = "!name:"  # For a reference, the ``names_of`` that it restricts, joined by spaces.
-ACCOUNT: Final = "!account:"  # For a canonical id that the cluster lacks, the account's name.
-IDENTITY: Final = "!id:"  # For a unique id that the cluster lacks, the ARN, or "" if deleted.
-ORIGINAL: Final = "!was:"  # For a confirmed grant, the reference that it replaced.
-FIRST_OWNER: Final = "!owner"  # The canonical id of the bucket's owner before that changed.
 
 
 @lru_cache(maxsize=1024)
@@ -65,12 +57,12 @@ class _ConditionByName(Condition):
         return Condition.holds(self, context)
 
 
-def with_namesakes(statement: Statement, bindings: Mapping[str, str]) -> Statement:
-    """Apply the ``BY_NAME`` notes to the references that restrict. They never widen a grant."""
+def with_namesakes(statement: Statement, by_name: Mapping[str, str]) -> Statement:
+    """Apply ``Notes.names`` to the references that restrict. They never widen a grant."""
     noted = {
-        each: frozenset(bindings[BY_NAME + each.text].split())
-        for each in references([json.loads(statement.text)])
-        if not each.is_grant and BY_NAME + each.text in bindings
+        reference: frozenset(by_name[reference.text].split())
+        for reference in references([json.loads(statement.text)])
+        if not reference.is_grant and reference.text in by_name
     }
 
     def extended(condition: Condition) -> Condition:

@@ -19,7 +19,6 @@ from typing import Any, Final, NamedTuple
 from sos.base.admin_actions import ADMIN_ACTIONS
 from sos.base.leading_slash import merge_slashes, names_slash_key
 from sos.catalog.schema.condition_keys import (
-    LEVEL_16_MARK,
     KeyTypes,
     basic_key_type,
     permission_key_type,
@@ -40,7 +39,8 @@ from sos.s3.access.policy.model import (
     Statement,
     split_arn,
 )
-from sos.s3.access.policy.namesakes import BY_NAME, with_namesakes
+from sos.s3.access.policy.namesakes import with_namesakes
+from sos.s3.access.policy.notes import Notes, predates_aws_audience
 from sos.s3.access.policy.patterns import ESCAPE, Pattern, Template, search_cost
 from sos.s3.access.policy.trust import (
     TRUST_ACTIONS,
@@ -146,8 +146,8 @@ def parse_policy(
     parsed = [_parse_statement(row, position, grammar) for position, row in enumerate(rows, 1)]
     if is_minio:
         parsed = [one for each in parsed if each for one in _from_minio(each, grammar)]
-    if any(key.startswith(BY_NAME) for key in grammar.bindings):
-        parsed = [with_namesakes(each, grammar.bindings) for each in parsed if each]
+    if by_name := Notes.among(grammar.bindings).names:
+        parsed = [with_namesakes(each, by_name) for each in parsed if each]
     return Policy(name=name, statements=tuple([each for each in parsed if each is not None]))
 
 
@@ -281,7 +281,7 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
         _check_past_is_private(statement)
     if grammar.kind is PolicyKind.TRUST:
         check_trust_statement(statement, principals or ())
-        is_older = grammar.bindings and LEVEL_16_MARK not in grammar.bindings
+        is_older = predates_aws_audience(grammar.bindings)
         statement = without_oaud(statement) if is_older else with_aws_audience(statement)
     denies_listening = effect is Effect.DENY and LISTEN in map(str.lower, actions)
     if denies_listening and statement.covers(LISTEN) and not statement.covers(LIST):

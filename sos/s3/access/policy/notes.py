@@ -1,0 +1,62 @@
+"""The notes that a stored policy keeps among the bindings of its principals. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from sos.catalog.schema.condition_keys import LEVEL_16_MARK
+
+# The key of a note is a prefix and a subject. Notes sort before the ARNs.
+_NAMES: Final = "!name:"
+_ACCOUNT: Final = "!account:"
+_IDENTITY: Final = "!id:"
+_ORIGINAL: Final = "!was:"
+_FIRST_OWNER: Final = "!owner"
+
+
+def level_16_note() -> dict[str, str]:
+    """Return the bindings that mark a trust policy as one that needs feature level 16."""
+    return {LEVEL_16_MARK: ""}
+
+
+def predates_aws_audience(bindings: Mapping[str, str]) -> bool:
+    """Return whether a stored trust policy has the meaning that it had before level 16."""
+    return bool(bindings) and LEVEL_16_MARK not in bindings
+
+
+@dataclass(slots=True, kw_only=True)
+class Notes:
+    """What a policy from another cluster knows beyond its text."""
+
+    # For a reference, the ``names_of`` that it restricts, joined by spaces.
+    names: dict[str, str] = field(default_factory=dict)
+    # For a canonical id that the cluster lacks, the account's name.
+    accounts: dict[str, str] = field(default_factory=dict)
+    # For a unique id that the cluster lacks, the ARN, or "" if it was deleted.
+    identities: dict[str, str] = field(default_factory=dict)
+    # For a confirmed grant, the one that it replaced. Each is a unique id, a space and a reference.
+    originals: dict[str, str] = field(default_factory=dict)
+    first_owner: str | None = None  # The canonical id of the bucket's owner before that changed.
+
+    @classmethod
+    def among(cls, bindings: Mapping[str, str]) -> Notes:
+        def under(prefix: str) -> dict[str, str]:
+            keys = (key for key in bindings if key.startswith(prefix))
+            return {key.removeprefix(prefix): bindings[key] for key in keys}
+
+        return cls(
+            names=under(_NAMES),
+            accounts=under(_ACCOUNT),
+            identities=under(_IDENTITY),
+            originals=under(_ORIGINAL),
+            first_owner=bindings.get(_FIRST_OWNER),
+        )
+
+    def as_bindings(self) -> dict[str, str]:
+        bindings = {} if self.first_owner is None else {_FIRST_OWNER: self.first_owner}
+        bindings |= {_NAMES + text: names for text, names in self.names.items()}
+        bindings |= {_ACCOUNT + account: name for account, name in self.accounts.items()}
+        bindings |= {_IDENTITY + unique_id: arn for unique_id, arn in self.identities.items()}
+        return bindings | {_ORIGINAL + new: old for new, old in self.originals.items()}
