@@ -145,3 +145,17 @@ def test_catalogs_are_seldom_read_for_a_waiting_drive_until_something_changes(
         DriveHealth(file.fileno()).healthy_at[1] = clock.monotonic.return_value = 700
         supervisor._tick()
     start.assert_called_once()
+
+
+def test_colon_in_a_path_does_not_start_the_remedy(failed, tmp_path):
+    report, seen = failed
+    found = Finding(problem="awaits /usb: 1", remedy="mount it", state=DriveState.NOT_MOUNTED)
+    with pytest.raises(UnusableDrive, match="awaits /usb: 1: mount it") as refusal:
+        identify(LAYOUT, "/a", found, may_grow=True)
+
+    report.unusable("/a", found, refusal.value)
+
+    assert seen()[0] == "not_mounted"
+    with (tmp_path / "shared").open("r+b") as file:
+        drive = DriveHealth(file.fileno()).published()[0]
+    assert (drive.reason, drive.remedy) == ("awaits /usb: 1", "mount it")
