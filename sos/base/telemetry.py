@@ -40,7 +40,7 @@ _KINDS_MAX: Final = 256  # Per minute, so that remote clients can fill neither t
 _EVENTS_MAX: Final = 1000  # Bounds the prefix cache, because libraries log arbitrary messages.
 
 # The time, the event and the fields of a buffered line.
-_Pending = tuple[float, str, dict[str, str | int | float]]
+_Pending = tuple[float, str, dict[str, object]]
 
 
 class Log:
@@ -93,7 +93,7 @@ class Log:
     def error(self, event: str, /, **fields: object) -> None:
         self._write("error", event, fields)
 
-    def info_soon(self, event: str, fields: dict[str, str | int | float]) -> None:
+    def info_soon(self, event: str, fields: dict[str, object]) -> None:
         """Like ``info``, for frequent events. Lines are buffered briefly and keep their order.
 
         The lines are encoded together later, so the caller must not change ``fields``. The
@@ -158,7 +158,7 @@ class Log:
         return f'{{"time": "{self._second_text}.{int(now * 1000) % 1000:03d}Z", {prefix}{rest}\n'
 
     def _encode_scalars(self, fields: object) -> str:
-        """Like ``_encode``, but several times faster, for a dictionary of strings and numbers."""
+        """Like ``_encode``, but several times faster, for values that JSON has types for."""
         try:
             data = msgspec.json.format(msgspec.json.encode(fields), indent=0)
         except UnicodeEncodeError:  # a lone surrogate

@@ -45,7 +45,7 @@ class Poll(Struct, frozen=True):
     ] = 0.0
     stop: Annotated[bool, Meta(description="Ends the trace.")] = False
 
-    def selects(self, fields: Mapping[str, str | int | float], latency_s: float) -> bool:
+    def selects(self, fields: Mapping[str, object], latency_s: float) -> bool:
         """Return whether the request with these log fields belongs to the trace."""
         signers = map(fields.get, ("access_key", "claimed_access_key", "parent_access_key"))
         return (

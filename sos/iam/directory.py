@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct, to_builtins
@@ -22,7 +21,7 @@ from sos.base.telemetry import log
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import Command
-from sos.catalog.schema.identities import ChangeIdentities
+from sos.catalog.schema.identities import ChangeIdentities, IdentityKind
 from sos.catalog.schema.model import account_number
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.views import View
@@ -38,6 +37,7 @@ T = TypeVar("T")
 # An attempt loses only to a change that committed, so this many concurrent callers all succeed.
 _ATTEMPTS_MAX: Final = 64
 _BACKOFF_STEP_S: Final = 0.005
+_NAME_CHARS_MAX: Final = 256  # short enough for a catalog lookup
 # If the caller's key is no longer valid, the next attempt raises the error that says why.
 _OUTDATED: Final = (Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY)
 _DIGESTED_ARGUMENTS: Final = (
@@ -90,9 +90,19 @@ class Directory:
         """
         outcome = "unknown"  # This stays if the proposal times out or the request is cancelled.
         plan = _Plan([], None)
+        targets: list[dict[str, str]] = [{} for _ in steps]
+
+        def plan_or_name_targets(view: View) -> _Plan:
+            try:
+                return self._plan(actor, steps, view)
+            except S3Error:
+                scope = self.scope(actor, view)
+                targets[:] = [_existing_targets(scope, step) for step in steps]
+                raise
+
         try:
             for attempt in range(_ATTEMPTS_MAX):
-                plan = await self._catalog.read(partial(self._plan, actor, steps))
+                plan = await self._catalog.read(plan_or_name_targets)
                 if plan.command is None or await self._commit(plan.command):
                     if finish is not None:
                         await finish(plan.results[-1])
@@ -106,9 +116,9 @@ class Directory:
             plan = _Plan([], None)
             raise
         finally:
-            for step in steps:
+            for step, named in zip(steps, targets, strict=True):
                 if step.action.is_write:
-                    _audit(actor, client, step, plan, outcome)
+                    _audit(actor, client, step, plan, outcome, targets=named)
 
     def scope(self, actor: Actor, view: View) -> Scope:
         return Scope(
@@ -144,7 +154,31 @@ class Directory:
         return result not in _OUTDATED
 
 
-def _audit(actor: Actor, client: str, step: Step, plan: _Plan, outcome: str) -> None:
+def _existing_targets(scope: Scope, step: Step) -> dict[str, str]:
+    """Return the arguments that name an identity, policy or key. They cannot be secrets."""
+
+    def exists(name: str) -> bool:
+        return bool(
+            any(scope.find_identity(kind, name) for kind in IdentityKind)
+            or scope.find_policy(name)
+            or scope.find_policy_named(name)
+            or scope.draft.access_key(name)
+        )
+
+    return {
+        argument: value
+        for argument, value in to_builtins(step.arguments).items()
+        if argument not in step.action.secret_arguments
+        and isinstance(value, str)
+        and value.isascii()
+        and 0 < len(value) <= _NAME_CHARS_MAX
+        and exists(value)
+    }
+
+
+def _audit(
+    actor: Actor, client: str, step: Step, plan: _Plan, outcome: str, *, targets: dict[str, str]
+) -> None:
     line: dict[str, object] = {
         "action": step.action.name,
         "outcome": outcome,
@@ -164,6 +198,8 @@ def _audit(actor: Actor, client: str, step: Step, plan: _Plan, outcome: str) -> 
             for name, value in to_builtins(step.arguments).items()
             if name not in step.action.secret_arguments
         }
+    if targets:
+        line["targets"] = targets
     if plan.command is not None and plan.command.keys:
         line["stored_keys"] = [key.access_key for key in plan.command.keys]
     log.info("iam.action", **line)

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
+from sos.base.limits import KEY_BYTES_MAX
 from sos.s3.errors import S3Error
 from sos.service.ingest.messages import (
     CHANGES_MAX,
     WHOLE_BYTES_MAX,
+    ImportedVersion,
+    NewVersion,
     Outcome,
+    Revision,
     Status,
     decode,
     encode,
@@ -23,7 +27,7 @@ from sos.service.server_side_copy import one_piece
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall
 
-_Message = TypeVar("_Message")
+_Message = TypeVar("_Message", bound=NewVersion | Revision | ImportedVersion)
 
 # The changes of one request that run at once. With ``WHOLE_BYTES_MAX``, they hold at most 16 MiB.
 _CONCURRENT_MAX: Final = 64
@@ -32,7 +36,9 @@ _CONCURRENT_MAX: Final = 64
 class Changes:
     """Runs the changes of one request concurrently, except that those of a key run in order."""
 
-    def __init__(self, call: BulkCall, concurrent_max: int) -> None:
+    def __init__(self, call: BulkCall, bucket: str | None, concurrent_max: int) -> None:
+        """Without a ``bucket``, the keys are the ids of blobs."""
+        self._bucket = bucket
         self._call = call
         self._concurrent_max = concurrent_max
         self._outcomes: list[Outcome | asyncio.Task[Outcome]] = []
@@ -47,11 +53,14 @@ class Changes:
     ) -> _Message | None:
         """Decode and check the next change. If it is invalid, record that and return None."""
         self._check_count()
+        key = ""
         try:
             change = decode(kind, data)
+            key = _key_of(change)
             check(change)
         except (ValueError, S3Error) as error:
             self._outcomes.append(invalid(error))
+            self._call.audit(Status.INVALID.name.lower(), self._subject(key))
             return None
         return change
 
@@ -64,7 +73,8 @@ class Changes:
             )
             for task in done:
                 task.result()
-        task = asyncio.create_task(_after(self._last_of_key.get(key), run))
+        change = partial(run_audited, self._call, self._subject(key), run)
+        task = asyncio.create_task(_after(self._last_of_key.get(key), change))
         self._last_of_key[key] = task
         self._running.add(task)
         self._outcomes.append(task)
@@ -87,6 +97,11 @@ class Changes:
         else:
             raise ValueError("a large body must be sent as a stream")
 
+    def _subject(self, key: str) -> dict[str, str]:
+        if self._bucket is None:
+            return {"blob": key}
+        return {"bucket": self._bucket, "key": key[:KEY_BYTES_MAX]}
+
     def _check_count(self) -> None:
         if len(self._outcomes) >= CHANGES_MAX:
             raise ValueError(f"a request holds at most {CHANGES_MAX} changes")
@@ -105,15 +120,32 @@ class Changes:
 
 @asynccontextmanager
 async def changes_of(
-    call: BulkCall, concurrent_max: int = _CONCURRENT_MAX
+    call: BulkCall, bucket: str | None, concurrent_max: int = _CONCURRENT_MAX
 ) -> AsyncIterator[Changes]:
     """Respond with the outcomes of the changes that the block starts."""
-    changes = Changes(call, concurrent_max)
+    changes = Changes(call, bucket, concurrent_max)
     try:
         yield changes
         await call.send_message([encode(outcome) for outcome in await changes.outcomes()])
     finally:
         await changes.cancel()
+
+
+async def run_audited(
+    call: BulkCall, subject: Mapping[str, object], run: Callable[[], Awaitable[Outcome]]
+) -> Outcome:
+    """Run a change, and log it even if the client never learns its outcome."""
+    logged = "unknown"
+    try:
+        outcome = await run()
+        logged = outcome.status.name.lower()
+        return outcome
+    finally:
+        call.audit(logged, subject)
+
+
+def _key_of(change: NewVersion | Revision | ImportedVersion) -> str:
+    return change.target.key if isinstance(change, Revision) else change.key
 
 
 async def _after(

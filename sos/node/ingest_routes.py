@@ -17,7 +17,7 @@ from sos.catalog.schema.fields import bucket_name
 from sos.catalog.schema.model import AccessKeyId, VersionNumber
 from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.results import VersionPosition
-from sos.node.bulk_changes import BodyStream, changes_of, invalid
+from sos.node.bulk_changes import BodyStream, changes_of, invalid, run_audited
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
 from sos.s3.protection.carrying import carry
@@ -84,7 +84,7 @@ class IngestRoutes:
         (data,) = call.arguments
         new = decode(NewBucket, data)
         creating = self._buckets.create(self._session(bucket_name(new.name)), new)
-        await call.send_message([encode(await _or_invalid(creating))])
+        await _change_bucket(call, creating, bucket=new.name)
 
     async def _put_setting(self, call: BulkCall, *, is_carried: bool) -> None:
         name, data, replaces = call.arguments
@@ -92,7 +92,7 @@ class IngestRoutes:
         storing = self._buckets.put_setting(
             session, name, setting, replaces=replaces is True, is_carried=is_carried
         )
-        await call.send_message([encode(await _or_invalid(storing))])
+        await _change_bucket(call, storing, bucket=name, setting=setting.setting.name.lower())
 
     async def _protection(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
@@ -160,7 +160,7 @@ class IngestRoutes:
 
     async def _store(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
-        async with changes_of(call) as changes:
+        async with changes_of(call, bucket.name) as changes:
             while (message := await call.receive()) is not None:
                 data, body = message
                 if (version := changes.validate(NewVersion, data, check_version)) is not None:
@@ -171,7 +171,7 @@ class IngestRoutes:
 
     async def _revise(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
-        async with changes_of(call) as changes:
+        async with changes_of(call, bucket.name) as changes:
             while (message := await call.receive()) is not None:
                 (data,) = message
                 if (revision := changes.validate(Revision, data, check_revision)) is not None:
@@ -180,7 +180,7 @@ class IngestRoutes:
 
     async def _delete(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
-        async with changes_of(call) as changes:
+        async with changes_of(call, bucket.name) as changes:
             while (message := await call.receive()) is not None:
                 (data,) = message
                 if (target := changes.validate(ImportedVersion, data, check_target)) is not None:
@@ -194,6 +194,11 @@ async def _with_final_errors(handler: BulkHandler, call: BulkCall) -> None:
         await handler(call)
     except (FeatureNotEnabled, StorageFull) as error:
         raise Conflict(f"cannot import: {error}") from error
+
+
+async def _change_bucket(call: BulkCall, change: Awaitable[Outcome], **subject: str) -> None:
+    outcome = await run_audited(call, subject, partial(_or_invalid, change))
+    await call.send_message([encode(outcome)])
 
 
 async def _or_invalid(change: Awaitable[Outcome]) -> Outcome:

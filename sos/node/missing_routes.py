@@ -96,7 +96,7 @@ class MissingRoutes:
     async def _store(self, call: BulkCall) -> None:
         (room_bytes,) = msgspec.convert(call.arguments, tuple[dict[NodeId, int]])
         restore = self._new_restore(room_bytes=room_bytes)
-        async with changes_of(call, _WRITES_MAX) as changes:
+        async with changes_of(call, bucket=None, concurrent_max=_WRITES_MAX) as changes:
             while (message := await call.receive()) is not None:
                 blob, body = msgspec.convert(message, tuple[_Id, bytes | None])
                 await changes.start_with_body(

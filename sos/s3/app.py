@@ -16,6 +16,7 @@ from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Un
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.telemetry import REQUEST_ID, log
 from sos.catalog.schema.model import ANONYMOUS
+from sos.s3.audit import ChangeAudit
 from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
 from sos.s3.console_redirect import console_redirect
 from sos.s3.error_map import unavailable_error
@@ -185,6 +186,8 @@ class S3App:
             if record.cors or self._shows_index:
                 response = self._with_extra_headers(response, wire, record)
             status = response.status
+            if record.audit is not None and not record.error_code:
+                record.audit.note_response(response.headers)
             closes = connection.response_closes()
             head = self._render(response, request_id, closes=closes)
             body_start = connection.written_bytes + len(head)
@@ -231,6 +234,9 @@ class S3App:
                 received_bytes=body.received_bytes,
                 sent_bytes=0 if body_start is None else connection.written_bytes - body_start,
             )
+            if record.audit is not None:
+                for line in record.key_lines(fields):
+                    log.info_soon("s3.key.done", line)
             log.info_soon("s3.request.done", fields)
             if self._tracer.recordings:
                 self._tracer.record(fields, seconds - waited_s)
@@ -315,7 +321,11 @@ class S3App:
         if self._dispatch is None and (head.method, head.path) == ("POST", "/"):
             raise _starting()  # An STS client would not retry S3's answer, which is 405.
         target = parse_target(head, self._settings)
-        record.operation, record.bucket, record.key = target.label, target.bucket, target.key
+        record.operation = target.label
+        record.bucket = target.bucket
+        record.key = target.key
+        if head.method not in ("GET", "HEAD") and target.declaration is not None:
+            record.audit = ChangeAudit(target.declaration, head.headers)
         if self._authenticator is None or self._dispatch is None:
             raise _starting()
         body.is_throttled = True  # until its TLS memory is reserved

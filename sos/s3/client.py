@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     import asyncio
 
+    from sos.s3.audit import ChangeAudit
     from sos.s3.auth.caller import Caller
     from sos.service.session import CatalogSession
 
@@ -18,6 +19,7 @@ class Client(Protocol):
     """
 
     key: str  # the object key for the request log; the PostObject handler sets it
+    audit: ChangeAudit | None  # set for every operation that is not a GET or a HEAD
     session: CatalogSession | None  # set by the authorizer, for the ``x-sos-index`` header
 
     @property

@@ -166,6 +166,8 @@ class Handlers:
         self, exchange: Exchange, operation: ops.Operation, auth_type: str
     ) -> Coroutine[Any, Any, Response]:
         """Begin the authorization of ``operation`` and call its handler."""
+        if exchange.client.audit is not None:
+            exchange.client.audit.note_operation(operation)
         self.authorizer.begin(exchange, operation, auth_type)
         return self._handlers[type(operation)](exchange, operation)
 

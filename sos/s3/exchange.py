@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyId
     from sos.s3.access.account import AccountAuthorization
     from sos.s3.access.authorize import RequestAuthorization
+    from sos.s3.audit import ChangeAudit
     from sos.s3.auth.caller import Caller
     from sos.s3.auth.sigv4 import Verified
     from sos.s3.client import Client
@@ -72,6 +73,11 @@ class Exchange:
     session: CatalogSession = field(init=False, repr=False)
     authorization: RequestAuthorization = field(init=False, repr=False)
     account_authorization: AccountAuthorization = field(init=False, repr=False)
+
+    @property
+    def audit(self) -> ChangeAudit:
+        assert self.client.audit is not None, "a GET or HEAD has no audit fields"
+        return self.client.audit
 
 
 class Response(NamedTuple):

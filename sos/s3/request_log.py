@@ -1,7 +1,7 @@
 """The record of one request, and its fields for the ``s3.request.done`` log line and for traces.
 
-Every value is a JSON string or number of bounded length. The query string and the
-``Authorization`` header are never logged, because they hold signatures. Nor is a session token.
+Every value has a bounded length. The query string and the ``Authorization`` header are never
+logged, because they hold signatures. Nor is a session token.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Sequence
 
+    from sos.s3.audit import ChangeAudit, Fields
     from sos.s3.auth.caller import Caller
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Response
@@ -30,6 +31,7 @@ _CLAIM_PREFIX_CHARS: Final = 4
 _V4_CREDENTIAL: Final = re.compile(r"Credential=([^,\s]*)")
 _V2_CREDENTIAL: Final = re.compile(r"AWS +([^:\s]+):")
 _SCOPE_PARTS: Final = 4  # date, region, service, "aws4_request"
+_FIELDS_OF_EACH_KEY: Final = ("request_id", "access_key", "client", "bucket")
 
 
 class RequestRecord:
@@ -44,6 +46,7 @@ class RequestRecord:
         "_claimed_access_key",
         "_connection",
         "address",
+        "audit",
         "bucket",
         "cors",
         "error_code",
@@ -73,6 +76,7 @@ class RequestRecord:
         self.head: RequestHead | None = None
         self.cors: Sequence[tuple[str, str]] = ()
         self.session: CatalogSession | None = None
+        self.audit: ChangeAudit | None = None
         self.is_probe = False
         # Set if the request is for another API than S3.
         self.render_error: Callable[[S3Error, RequestRecord], Response] | None = None
@@ -96,9 +100,9 @@ class RequestRecord:
 
     def log_fields(
         self, wire: WireHead, *, status: int, seconds: float, received_bytes: int, sent_bytes: int
-    ) -> dict[str, str | int | float]:
+    ) -> Fields:
         """Return the fields. Only a key whose signature was verified appears as ``access_key``."""
-        fields: dict[str, str | int | float] = {
+        fields: Fields = {
             "request_id": self.request_id,
             "operation": self.operation,
             "method": wire.method[:_PATH_CHARS_MAX],
@@ -120,7 +124,18 @@ class RequestRecord:
             fields["claimed_access_key"] = claim
         if self.address != self._connection.address:
             fields["proxy"] = self._connection.address or "console"
+        if self.audit is not None:
+            fields |= self.audit.request_fields()
         return fields
+
+    def key_lines(self, request_fields: Fields) -> list[Fields]:
+        """Return the fields of ``s3.key.done`` for each key of a request that has several."""
+        if self.audit is None or not (keys := self.audit.key_fields(self.error_code)):
+            return []
+        shared = {name: request_fields[name] for name in _FIELDS_OF_EACH_KEY}
+        if self._caller is not None:
+            shared |= self._caller.log_fields
+        return [shared | key for key in keys]
 
     def _claim(self) -> str:
         """The unverified access key, shortened if it may be a secret key in the wrong place."""

@@ -48,7 +48,7 @@ class Tracer:
         self._leases: Leases[_Recording] = Leases(count_max=TRACES_MAX, lease_s=lease_s)
         self.recordings: Final = self._leases.active
 
-    def record(self, fields: Mapping[str, str | int | float], latency_s: float) -> None:
+    def record(self, fields: Mapping[str, object], latency_s: float) -> None:
         """Add a request to each trace that selects it. A full buffer only counts the request."""
         line = ""
         for recording in self.recordings.values():
@@ -60,7 +60,7 @@ class Tracer:
                 recording.lines.append(line)
                 recording.size_bytes += len(line)
 
-    def _line(self, fields: Mapping[str, str | int | float]) -> str:
+    def _line(self, fields: Mapping[str, object]) -> str:
         shown = {"time_ms": self._clock.wall_ms(), **fields}
         # Only this error shows that the key exists. Any other claim may be a misplaced password.
         if "claimed_access_key" in fields and fields["error_code"] != SignatureDoesNotMatch.code:

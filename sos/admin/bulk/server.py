@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -45,7 +45,14 @@ class BulkCall:
     """A call, as its handler sees it. Every method raises ConnectionError if the client is gone."""
 
     def __init__(
-        self, stream: FrameStream, arguments: Message, access_key: str, check: Callable[[], None]
+        self,
+        stream: FrameStream,
+        route: str,
+        arguments: Message,
+        *,
+        access_key: str,
+        client: str,
+        check: Callable[[], None],
     ) -> None:
         """``check`` raises if the session may not continue."""
         self.arguments = arguments
@@ -53,6 +60,11 @@ class BulkCall:
         self._stream = stream
         self._check = check
         self._is_received = False
+        self._log_fields = {"action": route, "access_key": access_key, "client": client}
+
+    def audit(self, outcome: str, subject: Mapping[str, object]) -> None:
+        """Log one change that this call has made or refused."""
+        log.info_soon("bulk.change", {**self._log_fields, **subject, "outcome": outcome})
 
     async def receive(self) -> Message | bytes | None:
         """Return the next item of the request, or None after its authenticated end."""
@@ -149,7 +161,7 @@ class BulkServer:
             stream = FrameStream(reader, writer, proof, is_client=False, timeout_s=STALL_S_MAX)
             await stream.send(Kind.HEARTBEAT)
             while True:
-                await self._serve_call(stream, root)
+                await self._serve_call(stream, root, client)
         except InvalidFrame as error:
             log.warning("bulk.frame.invalid", client=client, why=str(error))
         except (OSError, asyncio.IncompleteReadError, Unavailable):
@@ -157,11 +169,18 @@ class BulkServer:
         finally:
             writer.transport.abort()
 
-    async def _serve_call(self, stream: FrameStream, root: AccessKeyRecord) -> None:
+    async def _serve_call(self, stream: FrameStream, root: AccessKeyRecord, client: str) -> None:
         kind, payload = await stream.receive()
         match (kind, decode_message(payload)):
             case (Kind.CALL, [str(route), list(arguments)]):
-                call = BulkCall(stream, arguments, root.access_key, lambda: self._check_root(root))
+                call = BulkCall(
+                    stream,
+                    route,
+                    arguments,
+                    access_key=root.access_key,
+                    client=client,
+                    check=lambda: self._check_root(root),
+                )
             case _:
                 raise InvalidFrame("expected a call")
         heartbeats = asyncio.create_task(_send_heartbeats(stream))

@@ -72,6 +72,7 @@ class AclHandlers:
         await self._checker.find_bucket(exchange, bucket)
         owner_id = exchange.authorization.owner_id()
         acl = _requested_acl(operation, data, owner_id, owner_id)
+        exchange.audit.note_arguments(acl=acl)
         exchange.authorization.require_acl(acl)
         stored = None if acl in OWNER_ONLY_ACLS else acl.encode()
         result: Any = await self._buckets.put_setting(
@@ -136,6 +137,7 @@ class AclHandlers:
             authorization = exchange.authorization
             owner_id = authorization.owner_id(found.record)
             acl = _requested_acl(operation, data, owner_id, authorization.owner_id())
+            exchange.audit.note_arguments(acl=acl)
             check_object_acl(exchange.caller.key, acl)
             authorization.require_acl(acl)
             result = await self._objects.put_acl(exchange.session, target, acl, found.record)

@@ -193,6 +193,7 @@ class BucketHandlers:
         """PutBucketVersioning (S3 API). It affects every request that starts after the response."""
         await self._find(exchange, operation)
         state = parse_versioning(await read_document(exchange, operation.body))
+        exchange.audit.note_arguments(versioning=state.name.title())
         bucket = operation.bucket
         result = await self._buckets.set_versioning(
             exchange.session, exchange.access_key, bucket, state

@@ -6,6 +6,7 @@ and not the bytes that the client sent.
 
 from __future__ import annotations
 
+import hashlib
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 
@@ -301,6 +302,7 @@ async def _keeping_limit(exchange: Exchange, bucket: str, data: bytes) -> bytes:
 async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> bytes:
     """Check a bucket policy for mistakes, and bind its principals. Raises: MalformedPolicy."""
     policy = parse_bucket_policy(document, bucket)
+    exchange.audit.note_arguments(is_public=policy.is_public)
 
     def query(view: View) -> bytes:
         if not exchange.session.lookups.is_valid_key(view, exchange.access_key):
@@ -390,6 +392,8 @@ class SettingHandlers:
         await self._checker.check_access(exchange, operation)
         bucket = operation.bucket
         data = await read_document(exchange, operation.body)
+        # A policy's condition can hold a secret, such as a Referer, so no document is logged.
+        exchange.audit.note_arguments(document=f"sha256:{hashlib.sha256(data).hexdigest()}")
         if operation.setting is BucketSetting.WEBSITE:
             await put_website(exchange, bucket, data)
             return Response(status=kind.put_status)

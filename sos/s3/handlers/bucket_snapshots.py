@@ -103,7 +103,9 @@ class SnapshotHandlers:
             pauses_lifecycle=may_pause, keeps_encryption=operation.keeps_encryption
         )
         result = await self._service.rollback(call, name, operation.prefix, options)
-        return _task_response(exchange, _accepted(result, exchange, operation.bucket, name))
+        task = _accepted(result, exchange, operation.bucket, name)
+        exchange.audit.note_result(task_id=task.task_id, undo_snapshot=task.undo_snapshot)
+        return _task_response(exchange, task)
 
     @handles(ops.ForkBucket)
     async def fork(self, exchange: Exchange, operation: ops.ForkBucket) -> Response:
@@ -114,6 +116,7 @@ class SnapshotHandlers:
         if result in (Rejection.BUCKET_ALREADY_EXISTS, Rejection.BUCKET_ALREADY_OWNED_BY_YOU):
             raise rejected(result, exchange, target)
         task = _accepted(result, exchange, operation.bucket, operation.snapshot)
+        exchange.audit.note_result(task_id=task.task_id)
         if not operation.is_tigris:
             return _task_response(exchange, task)
         if error := documents.task_error(await self._service.wait_for(task)):

@@ -76,6 +76,7 @@ class LockHandlers:
             lock = ObjectLock(legal_hold=parse_legal_hold(document))
         else:
             lock = ObjectLock(*parse_retention(document))
+        exchange.audit.note_arguments(lock=lock)
         exchange.authorization.add_document_context(context_of_lock(lock, self._clock.wall_ms()))
         request = LockRequest(
             target=target,

@@ -12,6 +12,7 @@ from sos.base.limits import DELETE_KEYS_MAX
 from sos.catalog.schema.model import ALWAYS, Stored
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
 from sos.s3.access.policy.context import context_of_tags
+from sos.s3.audit import DONE, ChangeAudit
 from sos.s3.documents.lifecycle import expiration_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
 from sos.s3.error_map import Subject, s3_error_for, unavailable_error
@@ -219,6 +220,8 @@ class ObjectWriteHandlers:
     ) -> Response:
         bucket = operation.bucket
         request = await resolve_deletes(exchange.session, bucket, request)
+        for entry in request.entries:
+            exchange.audit.note_key("DeleteObject", entry.key, version_id=entry.version_id)
         # A key may be denied only by a view taken after a read barrier.
         await self._checker.find_bucket(exchange, bucket)
         is_conditional = any(entry.etag is not None for entry in request.entries)
@@ -247,7 +250,9 @@ class ObjectWriteHandlers:
             except (Unavailable, NotAllowed, S3Error) as error:
                 if all(isinstance(outcome, Rejection | S3Error) for outcome in outcomes):
                     raise
-                return [*outcomes, *[_error_for_key(error)] * len(remaining)]
+                refusal = _error_for_key(error)
+                exchange.audit.settle_remaining_keys(refusal.code)
+                return [*outcomes, *[refusal] * len(remaining)]
             is_slow = self._clock.monotonic() - began_s > TARGET_S / 2
             if is_slow and len(outcomes) < len(request.entries):
                 with suppress(Unavailable):  # Let this node's catalog and its readers catch up.
@@ -285,10 +290,24 @@ class ObjectWriteHandlers:
         if entries and invocation is None:
             self._batch_size(bucket).note(len(entries), began_s)
         decided = iter(result.outcomes)
-        return [
+        outcomes: list[_Outcome] = [
             _refusal(asked) if entry is None else next(decided)
             for asked, entry in zip(request.entries, allowed, strict=True)
         ]
+        for outcome in outcomes:
+            self._settle_key(exchange.audit, outcome)
+        return outcomes
+
+    def _settle_key(self, audit: ChangeAudit, outcome: _Outcome) -> None:
+        if isinstance(outcome, Rejection):
+            outcome = s3_error_for(outcome, Subject())
+        if isinstance(outcome, S3Error):
+            audit.settle_key(outcome.code)
+        elif outcome is not None and outcome.is_marker:
+            version_id = self._cluster.version_id(outcome.version)
+            audit.settle_key(DONE, version_id=version_id, delete_marker=True)
+        else:
+            audit.settle_key(DONE)
 
     async def _authorize_entries(
         self, exchange: Exchange, request: DeleteRequest

@@ -126,6 +126,8 @@ class PostHandlers:
         encryption = parse_encryption(fields, is_secure=is_secure)
         policy_head = _head_for_policies(head, fields)
         operation = PostObject(bucket=bucket, key=name, acl=acl, tags=tags, lock=lock)
+        assert client.audit is not None
+        client.audit.note_operation(operation)
         session = self._authorizer.begin_form(
             caller, operation, policy_head, client, "" if policy is None else FORM
         )

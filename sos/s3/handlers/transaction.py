@@ -13,6 +13,7 @@ from sos.base.limits import KIB
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
 from sos.s3.access.transactions import TransactionAuthorizer
+from sos.s3.audit import DONE, ChangeAudit
 from sos.s3.documents.transaction import (
     about_condition,
     about_step,
@@ -98,6 +99,8 @@ class TransactionHandlers:
         if not isinstance(result, Transacted):
             raise _refusal(exchange, operation, request, result)
         version_id = None if result.version is None else self._cluster.version_id(result.version)
+        exchange.audit.settle_remaining_keys(DONE)
+        exchange.audit.note_result(version_id=version_id)
         body = render_results(request.steps, list(_etags(request.steps, result)), version_id)
         return Response(headers=_JSON, body=body)
 
@@ -123,6 +126,7 @@ class TransactionHandlers:
             raise PreconditionFailed(header)
         if not isinstance(result, Transacted):
             raise _refusal(exchange, operation, request, result)
+        exchange.audit.settle_remaining_keys(DONE)
         headers = [("ETag", f'"{result.copied_etags[0]}"')]
         return Response(headers=headers + self._cluster.written_version_headers(result.version))
 
@@ -149,7 +153,10 @@ class TransactionHandlers:
         document_bytes: int,
     ) -> Result:
         """Authorize and propose the request until apply decides on it, or the deadline passes."""
-        service, session, access_key = self._transactions, exchange.session, exchange.access_key
+        service = self._transactions
+        session = exchange.session
+        access_key = exchange.access_key
+        _note_keys(exchange.audit, request.steps)
         for _ in conflict_attempts():
             try:
                 allowed = await self._authorize(exchange, operation, request)
@@ -233,6 +240,18 @@ class TransactionHandlers:
                 raise (name_part(error, index, parts[index]) if name_part else error) from denial
             await slicer.yield_if_due()
         return answers
+
+
+def _note_keys(audit: ChangeAudit, steps: Sequence[Step]) -> None:
+    for step in steps:
+        if isinstance(step, PutData):
+            audit.note_key("PutObject", step.key)
+        elif isinstance(step, CopyKey):
+            audit.note_key("CopyObject", step.key, source=step.source)
+            if step.is_move:
+                audit.note_key("DeleteObject", step.source, moved_to=step.key)
+        else:
+            audit.note_key("DeleteObject", step.key)
 
 
 def _etags(steps: Sequence[Step], result: Transacted) -> Iterator[str | None]:

@@ -38,6 +38,9 @@ async def put_website(exchange: Exchange, bucket: str, data: bytes) -> None:
         keeps_fallback="FallbackDocument" not in stated,
         is_snapshot_missing=stated.get("SnapshotMissing") == "true",
     )
+    exchange.audit.note_arguments(
+        snapshot=stated.get("Snapshot"), unpins=stated.get("Snapshot") == ""
+    )
     await _propose(exchange, command)
 
 

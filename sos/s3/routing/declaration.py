@@ -103,11 +103,17 @@ class Declaration(Generic[_Operation]):
     key_scope: KeyScope
     admin_task: str = "delete or configure a bucket"  # completes "this key may not ..."
 
+    # The audit log, for every method but GET and HEAD.
+    api_name: str = ""  # ``action``: the name in the S3 API reference; the class name by default
+    audit: tuple[str, ...] = ()  # ``arguments``: fields of the operation that never hold a secret
+
     def __post_init__(self) -> None:
         if not self.actions and self.key_scope not in _SCOPES_WITHOUT_ACTIONS:
             raise ValueError(f"{self.operation.__name__} must declare the actions that it requires")
         if not self.label:
             object.__setattr__(self, "label", self.operation.__name__)
+        if not self.api_name:
+            object.__setattr__(self, "api_name", self.operation.__name__)
 
 
 # Filled while ``routing.operations`` is imported. Read it through ``routing.registry``.

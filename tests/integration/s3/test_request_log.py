@@ -74,6 +74,9 @@ def test_line_names_the_key_the_client_and_the_object(client, line_of):
         "bytes_sent": 0,
         "error_code": "",
         "user_agent": "app/1",
+        "action": "PutObject",
+        "arguments": {},
+        "result": {},
     }
     line = line_of(response)
     assert line.keys() - expected.keys() == {"time", "level", "event", "request_id", "ms"}

@@ -169,7 +169,7 @@ def test_audit_log_has_each_outcome_and_no_secret(iam, monkeypatch):
     key = iam("CreateAccessKey", ann)["AccessKey"]
     iam("IssueAccessKey", UserName="ann", SecretAccessKey="hidden-1")
     iam("EnableSignIn", OpenIDConnectProviderArn="id.example", ClientID="c", ClientSecret="hidden")
-    iam.error("DeleteAccessKey", ann, AccessKeyId="hidden-2")
+    iam.error("DeleteAccessKey", ann, UserName="ann", AccessKeyId="hidden-2")
     iam("ListUsers")
 
     async def time_out(command):
@@ -181,6 +181,7 @@ def test_audit_log_has_each_outcome_and_no_secret(iam, monkeypatch):
     assert [line["outcome"] for line in lines] == [*["done"] * 3, "AccessDenied", "unknown"]
     assert lines[0]["principal"] == f"{ARN}user/ann"
     assert lines[0]["stored_keys"] == [key["AccessKeyId"]]
+    assert lines[3]["targets"] == {"UserName": "ann"}
     assert lines[-1]["arguments"] == {"UserName": "ann"}
     assert "hidden" not in json.dumps(lines)
     assert key["SecretAccessKey"] not in json.dumps(lines)

@@ -75,6 +75,7 @@ declare(
         actions=("s3:putbucketacl",),
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.BUCKET,
+        audit=("acl",),
     )
 )
 
@@ -133,6 +134,7 @@ declare(
         version_actions=("s3:putobjectversionacl",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("version_id", "acl"),
     )
 )
 

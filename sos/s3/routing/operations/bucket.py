@@ -55,6 +55,7 @@ declare(
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.NEW_BUCKET,
         invalid_name_error=InvalidBucketName,
+        audit=("acl", "ownership", "has_lock"),
     )
 )
 

@@ -14,6 +14,27 @@ from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import BucketOperation, plan_configuration
 
+# The names in the S3 API after "Put" and "Delete", unless they are "Bucket" and the selector.
+_API_NOUNS: Final = {
+    "accelerate": "BucketAccelerateConfiguration",
+    "analytics": "BucketAnalyticsConfiguration",
+    "intelligent-tiering": "BucketIntelligentTieringConfiguration",
+    "inventory": "BucketInventoryConfiguration",
+    "lifecycle": "BucketLifecycleConfiguration",
+    "metrics": "BucketMetricsConfiguration",
+    "notification": "BucketNotificationConfiguration",
+    "object-lock": "ObjectLockConfiguration",
+    "publicAccessBlock": "PublicAccessBlock",
+    "sos-leading-slash": "BucketLeadingSlash",
+}
+
+
+def _api_name(verb: str, selector: str) -> str:
+    if (verb, selector) == ("Delete", "lifecycle"):
+        return "DeleteBucketLifecycle"
+    return verb + _API_NOUNS.get(selector, f"Bucket{selector[0].upper()}{selector[1:]}")
+
+
 # --- settings -------------------------------------------------------------------------------------
 # For each selector: the setting, and the name of its actions after "s3:get" and "s3:put".
 _SETTINGS: Final = {
@@ -109,6 +130,7 @@ for _selector, (_setting, _name) in _SETTINGS.items():
     declare(
         Declaration(
             operation=PutBucketSetting,
+            api_name=_api_name("Put", _selector),
             label=_setting_label("Put", _setting),
             method="PUT",
             resource=Resource.BUCKET,
@@ -126,6 +148,7 @@ for _selector, (_setting, _name) in _SETTINGS.items():
     declare(
         Declaration(
             operation=DeleteBucketSetting,
+            api_name=_api_name("Delete", _selector),
             label=_setting_label("Delete", _setting),
             method="DELETE",
             resource=Resource.BUCKET,
@@ -218,6 +241,7 @@ for _selector, _name in SUBRESOURCES.items():
     declare(
         Declaration(
             operation=DeleteSubresource,
+            api_name=_api_name("Delete", _selector),
             method="DELETE",
             resource=Resource.BUCKET,
             selector=_selector,
@@ -232,6 +256,7 @@ for _selector, _name in SUBRESOURCES.items():
         declare(
             Declaration(
                 operation=PutSubresource,
+                api_name=_api_name("Put", _selector),
                 method="PUT",
                 resource=Resource.BUCKET,
                 selector=_selector,

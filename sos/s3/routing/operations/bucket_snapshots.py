@@ -211,6 +211,7 @@ def declare_route(
             key_level=KeyLevel.ADMIN,
             key_scope=KeyScope.BUCKET,
             admin_task=task,
+            audit=tuple(arguments[name][0] for name in parameters),
         )
     )
 

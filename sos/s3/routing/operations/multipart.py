@@ -122,6 +122,7 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("acl", "lock"),
     )
 )
 
@@ -188,6 +189,7 @@ declare(
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
         streams=True,
+        audit=("upload", "number"),
     )
 )
 
@@ -259,6 +261,7 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("upload", "number", "source"),
     )
 )
 
@@ -390,6 +393,7 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("upload",),
     )
 )
 
@@ -418,5 +422,6 @@ declare(
         actions=("s3:abortmultipartupload",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("upload",),
     )
 )

@@ -268,6 +268,7 @@ declare(
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
         streams=True,
+        audit=("acl", "lock"),
     )
 )
 
@@ -299,6 +300,7 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("acl", "lock"),
     )
 )
 
@@ -390,6 +392,7 @@ declare(
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("source", "acl", "lock"),
     )
 )
 
@@ -439,6 +442,7 @@ declare(
         version_actions=("s3:deleteobjectversion",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("version_id", "bypasses"),
     )
 )
 
@@ -480,5 +484,6 @@ declare(
         actions=(),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.EACH_KEY,
+        audit=("bypasses",),
     )
 )

@@ -88,8 +88,10 @@ declare(
         headers=frozenset({BYPASS_HEADER}),
         parse=_parse_put,
         actions=("s3:putobjectretention",),
+        api_name="PutObjectRetention",
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("version_id", "bypasses"),
     )
 )
 declare(
@@ -102,8 +104,10 @@ declare(
         headers=frozenset({BYPASS_HEADER}),
         parse=_parse_put,
         actions=("s3:putobjectlegalhold",),
+        api_name="PutObjectLegalHold",
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.OBJECT,
         admin_task="change a legal hold",
+        audit=("version_id", "bypasses"),
     )
 )

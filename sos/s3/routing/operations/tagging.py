@@ -56,6 +56,7 @@ declare(
         version_actions=("s3:putobjectversiontagging",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("version_id",),
     )
 )
 
@@ -77,5 +78,6 @@ declare(
         version_actions=("s3:deleteobjectversiontagging",),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.OBJECT,
+        audit=("version_id",),
     )
 )

@@ -95,9 +95,10 @@ def _declare(
         body = plan_configuration(request) if has_body(request.headers) else None
         return replace(parsed, expected_owner=request.expected_owner, body=body)
 
+    native = next(declaration for declaration in DECLARED if declaration.operation is operation)
     declare(
         replace(
-            next(each for each in DECLARED if each.operation is operation),
+            native,
             method=method,
             resource=Resource.SERVICE if operation is ListSnapshots else Resource.BUCKET,
             selector="",
@@ -105,6 +106,8 @@ def _declare(
             parameters=(),
             headers=frozenset(headers),
             parse=parse,
+            # The path of a fork names its target, so the log needs the source too.
+            audit=(*native.audit, "bucket") if operation is ForkBucket else native.audit,
         )
     )
 

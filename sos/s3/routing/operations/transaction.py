@@ -79,6 +79,7 @@ declare(
         actions=(),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.EACH_KEY,
+        audit=("acl",),
     )
 )
 
@@ -160,5 +161,6 @@ declare(
         actions=(),
         key_level=KeyLevel.WRITE,
         key_scope=KeyScope.EACH_KEY,
+        audit=("source", "acl"),
     )
 )
