@@ -12,7 +12,7 @@ from sos.base.durations import approximate_duration
 from sos.base.snapshot_names import history_note
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.options import TRIMMED, fail
+from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.progress import TransferProgress
 from sos.cli.quantities import SIZE_LIMIT
 from sos.cli.target.flags import admins_option
@@ -72,7 +72,7 @@ def create(
     async def back_up() -> BackupResult:
         async with open_destination(location, endpoint=endpoint) as destination:
             with TransferProgress() as meter:
-                return await create_backup(destination, request, meter, _warn)
+                return await create_backup(destination, request, meter, warn)
 
     started = time.monotonic()
     result = run_tool(back_up(), interrupted="interrupted: run the backup again to resume it")
@@ -98,10 +98,6 @@ def _choose_passphrase(path: str | None, no_encryption: bool) -> str | None:
             2,
         )
     return passphrase
-
-
-def _warn(text: str) -> None:
-    click.echo(f"sos: warning: {text}", err=True)
 
 
 def _as_json(result: BackupResult, elapsed_s: float) -> str:

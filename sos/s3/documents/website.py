@@ -14,7 +14,7 @@ from sos.s3.errors import InvalidArgument, InvalidRequest
 from sos.s3.protocol.xml import child_named, child_texts, document, element, parse_document
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection
 
     from sos.s3.protocol.xml import XmlNode
 
@@ -115,8 +115,7 @@ def _status(fields: dict[str, str], name: str, valid: Collection[int], expected:
     return status
 
 
-def render_website(site: Website, *, removes: Iterable[str] = (), is_off: bool = False) -> bytes:
-    """Render a configuration. In a PUT, the extensions in ``removes`` are removed, not kept."""
+def render_website(site: Website, *, is_off: bool = False) -> bytes:
     rules = "".join(map(_render_rule, site.rules))
     return document(
         ROOT,
@@ -127,7 +126,6 @@ def render_website(site: Website, *, removes: Iterable[str] = (), is_off: bool =
         _group("FallbackDocument", Key=site.fallback_key or None),
         element("Snapshot", site.pin.name) if site.pin else "",
         element("SnapshotMissing", "true") if is_off else "",
-        *(f"<{name}/>" for name in removes),
     )
 
 
