@@ -8,10 +8,14 @@ from typing import Final
 from sos.admin.authentication import Caller, NotAuthenticated
 from sos.admin.messages import JsonObject, Request, Response
 from sos.admin.operations.declaration import Audit
+from sos.admin.operations.resources import Lookup, OnBuckets
+from sos.base.bucket_names import is_bucket_name
 from sos.base.clock import Clock
 from sos.base.telemetry import RateLimitedLog, log
+from sos.catalog.schema.mirrors import ALL_BUCKETS
 
 _POLL_GAP_S_MAX: Final = 10.0
+_UNSIGNED_BODY_BYTES_MAX: Final = 4096  # The core parses no more for an unauthenticated client.
 
 
 class AuditLog:
@@ -22,7 +26,14 @@ class AuditLog:
         self._throttled_log = RateLimitedLog(clock)
         self._last_polls: dict[str, tuple[JsonObject, float]] = {}  # line and time, by poller
 
-    def action(self, audit: Audit, request: Request, caller: Caller, response: Response) -> None:
+    def action(
+        self,
+        audit: Audit,
+        request: Request,
+        caller: Caller,
+        response: Response,
+        resource: OnBuckets | None,
+    ) -> None:
         """Log an authenticated request. ``response`` must not be sealed yet."""
         line: JsonObject = {
             "action": audit.action,
@@ -31,6 +42,7 @@ class AuditLog:
             **caller.log_fields,
             "client": request.client,
             "status": response.status,
+            **_named_bucket(resource, request.body),
         }
         # The arguments of a failed request may hold a secret that was pasted in place of an id.
         if response.status == 200:
@@ -39,7 +51,13 @@ class AuditLog:
         if not (audit.is_polled and self._is_repeated_poll(audit, line)):
             log.info("admin.action", **line)
 
-    def refusal(self, audit: Audit, request: Request, error: NotAuthenticated) -> None:
+    def refusal(
+        self,
+        audit: Audit,
+        request: Request,
+        error: NotAuthenticated,
+        resource: OnBuckets | None = None,
+    ) -> None:
         """Log a failed authentication, at most once a minute per client, action and cause."""
         self._throttled_log.warning(
             "admin.refused",
@@ -49,6 +67,7 @@ class AuditLog:
             client=request.client,
             status=error.status,
             why=str(error),
+            **_named_bucket(resource, request.body[:_UNSIGNED_BODY_BYTES_MAX]),
         )
 
     def _is_repeated_poll(self, audit: Audit, line: JsonObject) -> bool:
@@ -60,7 +79,20 @@ class AuditLog:
             if now_s - at_s < _POLL_GAP_S_MAX
         }
         self._last_polls = {**recent, poller: (line, now_s)}
-        return poller in recent and recent[poller][0] == line
+        is_final = line.get("result", {}).get("state") in audit.final_states
+        return not is_final and poller in recent and recent[poller][0] == line
+
+
+def _named_bucket(resource: OnBuckets | None, body: bytes) -> JsonObject:
+    """Return the field ``bucket`` if the body, which may be invalid, has a valid name for it."""
+    if resource is None:
+        return {}
+    try:
+        name = json.loads(body)["name" if resource.lookup is Lookup.NAME else "bucket"]
+    except (ValueError, RecursionError, KeyError, TypeError):
+        return {}
+    is_name = isinstance(name, str) and (name == ALL_BUCKETS or is_bucket_name(name))
+    return {"bucket": name} if is_name else {}
 
 
 def _fields(body: bytes, names: tuple[str, ...]) -> JsonObject:

@@ -106,11 +106,13 @@ class AdminServer:
                 request, route.operation.auth, stores.keys, logins
             )
         except NotAuthenticated as error:
-            self._audit.refusal(route.operation.audit, request, error)
+            self._audit.refusal(route.operation.audit, request, error, route.operation.resource)
             return error_response(error.status, str(error))
         call = Call(stores=stores, caller=caller, client=request.client)
         response = await self._map_errors(request, _call_handler(route, call, request.body))
-        self._audit.action(route.operation.audit, request, caller, response)
+        self._audit.action(
+            route.operation.audit, request, caller, response, route.operation.resource
+        )
         return _sealed(response, caller)
 
     async def _logins(self, request: Request) -> ConsoleLogins | None:

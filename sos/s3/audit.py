@@ -117,8 +117,8 @@ def _logged(values: Mapping[str, object]) -> Fields:
         match value:
             case str():
                 fields[name] = value[:KEY_BYTES_MAX]
-            case int():
-                fields[name] = value
+            case int():  # A task's id is text, as in the API, because a double would round it.
+                fields[name] = str(value) if field == "task_id" else value
             case bytes():
                 fields[name] = value.hex()
             case CopySource(bucket, key, version_id):

@@ -101,7 +101,13 @@ DELETE_BUCKET = Operation(
     body=Deletion,
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, ("s3:DeleteBucket",), if_set={"force": _EMPTY}),
-    audit=Audit("bucket.delete", arguments=("name", "force"), result=("state",), is_polled=True),
+    audit=Audit(
+        "bucket.delete",
+        arguments=("name", "force"),
+        result=("state",),
+        is_polled=True,
+        final_states=("deleted",),
+    ),
 )
 MAKE_PUBLIC = Operation(
     "POST",

@@ -58,6 +58,7 @@ class Audit:
     result: tuple[str, ...] = ()  # fields of the response body
     is_polled: bool = False  # clients repeat the request, so identical lines are logged once
     poller: str = ""  # the argument that distinguishes clients that poll at the same time
+    final_states: tuple[str, ...] = ()  # A result with such a ``state`` is logged every time.
 
 
 @dataclass(frozen=True, slots=True)

@@ -87,7 +87,7 @@ ADD_MIRROR = Operation(
     body=NewMirror,
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.NEW_MIRRORS, ("s3:CreateBucket", *_MANAGE, *_REPLACE)),
-    audit=_audit("add", "url", "access_key", "adopt", "access"),
+    audit=_audit("add", "url", "access_key", "adopt", "access", "force", "bandwidth_bytes_per_s"),
 )
 SET_SOURCE = Operation(
     "POST",
@@ -95,7 +95,7 @@ SET_SOURCE = Operation(
     body=Connection,
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE, if_set={"url": _REPLACE, "access": PUT_POLICY}),
-    audit=_audit("set", "url", "access_key", "access"),
+    audit=_audit("set", "url", "access_key", "access", "bandwidth_bytes_per_s"),
 )
 PAUSE_MIRROR = Operation(
     "POST",

@@ -6,14 +6,21 @@ import itertools
 import json
 import re
 from string import Template
+from types import SimpleNamespace
 from urllib.parse import parse_qsl
 
 import pytest
 
+from sos.admin.audit import AuditLog
+from sos.admin.authentication import Caller, Credential
+from sos.admin.routes import ROUTES
+from sos.admin.routing import Route
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.routing.registry import DECLARATIONS
 from sos.service.ingest.messages import NewVersion, Revision
+from tests.integration.admin.test_administrators import send as send_admin
 from tests.integration.transfer.test_ingest import Bucket
+from tests.support.cluster.audit_cases import ADMIN_CASES, UNLOGGED_FIELDS
 from tests.support.cluster.identity import allow
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
@@ -24,6 +31,11 @@ from tests.support.s3.raw_client import Credentials, RawClient
 
 ROOT = {"access_key": ROOT_ACCESS_KEY, "secret_key": ROOT_SECRET_KEY}
 BUCKETS = (f"audited-{number}" for number in itertools.count())
+ADMIN_OPERATIONS = {
+    route.operation.audit.action: route.operation
+    for method, _, route in ROUTES.declared()
+    if isinstance(route, Route) and method != "GET"
+}
 
 
 @pytest.fixture(scope="module")
@@ -123,8 +135,7 @@ def finished_task(node, bucket):
 
 
 def filled(document, values):
-    text = json.dumps(document).replace('"$task"', "$task")
-    return json.loads(Template(text).substitute(values))
+    return json.loads(Template(json.dumps(document)).substitute(values))
 
 
 def form(node, key, bucket):
@@ -238,6 +249,89 @@ def test_mc_rm_names_its_file(node, ann, bucket, logged, tmp_path):
 
 
 # --- the admin port -------------------------------------------------------------------------------
+def test_every_changing_admin_operation_has_a_case_and_logs_its_fields():
+    assert ADMIN_CASES.keys() == ADMIN_OPERATIONS.keys()
+    for action, operation in ADMIN_OPERATIONS.items():
+        fields = set(getattr(operation.body, "__struct_fields__", ()))
+        unlogged = fields - set(operation.audit.arguments)
+        assert unlogged == set(UNLOGGED_FIELDS.get(action, "").split()), action
+
+
+def prepare_admin(root, bucket, case):
+    values = {"bucket": bucket}
+    if "$hold" in str(case.body):
+        values |= root.admin("POST", "/backup/begin").json
+    if "$access_key" in str(case.body):
+        values |= root.new_key()
+    return values
+
+
+def line_after_success(operation, body, monkeypatch):
+    """Return what the audit log writes if the operation succeeds, without running it."""
+    lines = []
+    recorder = SimpleNamespace(info=lambda _, **line: lines.append(line))
+    monkeypatch.setattr("sos.admin.audit.log", recorder)
+    request = SimpleNamespace(body=json.dumps(body).encode(), client="127.0.0.1")
+    caller = Caller(
+        credential=Credential("root-key"), proof=None, secret=HIDDEN, access_key=ROOT_ACCESS_KEY
+    )
+    response = SimpleNamespace(status=200, body=json.dumps({"secret_key": HIDDEN}))
+    audit_log = AuditLog(SimpleNamespace(monotonic=lambda: 0.0))
+    audit_log.action(operation.audit, request, caller, response, operation.resource)
+    assert HIDDEN not in str(lines)
+    return lines[0]
+
+
+@pytest.mark.parametrize("action", ADMIN_OPERATIONS)
+def test_admin_change_is_logged_when_refused_and_when_allowed(
+    root, nobody, bucket, logged, monkeypatch, action
+):
+    operation = ADMIN_OPERATIONS[action]
+    case = ADMIN_CASES[action]
+    values = prepare_admin(root, bucket, case)
+    body = filled(case.body, values)
+    if "index" in body:
+        body["index"] = values["index"]
+    operation.decode(json.dumps(body).encode())
+
+    send_admin(root, nobody, operation.method, operation.path, body)
+    (refused,) = logged("admin.action", action=action, user="nobody", status=403)
+    if case.runs:
+        reply = root.admin(operation.method, operation.path, body)
+        assert reply.status == 200, reply.body
+        (allowed,) = logged("admin.action", action=action, status=200)
+        assert allowed["result"] == {name: reply.json[name] for name in operation.audit.result}
+    else:
+        allowed = line_after_success(operation, body, monkeypatch)
+
+    named = next((body[name] for name in body if "$bucket" in str(case.body[name])), None)
+    unlogged = UNLOGGED_FIELDS.get(action, "").split()
+    assert columns([refused, allowed], "bucket", "client") == [(named, "127.0.0.1")] * 2
+    assert "arguments" not in refused
+    assert allowed["access_key"] == ROOT_ACCESS_KEY
+    assert allowed["arguments"] == {name: body[name] for name in body if name not in unlogged}
+
+
+def test_rejected_credential_is_logged_with_its_bucket(root, nobody, logged):
+    send_admin(
+        root, nobody | {"secret_key": HIDDEN}, "POST", "/buckets/delete", {"name": "payroll"}
+    )
+    assert logged("admin.refused", action="bucket.delete")[0]["bucket"] == "payroll"
+
+
+@pytest.mark.parametrize("body", [[], {}, {"name": 5}, {"name": f"Secret/{HIDDEN}"}])
+def test_refusal_logs_only_a_valid_bucket_name(root, nobody, logged, body):
+    assert send_admin(root, nobody, "POST", "/buckets/public", body).status == 403
+    assert "bucket" not in logged("admin.action", action="bucket.public")[0]
+
+
+def test_second_deletion_of_a_name_is_not_taken_for_a_poll(root, logged):
+    for _ in range(2):
+        root.s3("PUT", "twice")
+        root.admin("POST", "/buckets/delete", {"name": "twice"})
+    assert len(logged("admin.action", 2, bucket="twice", result={"state": "deleted"})) == 2
+
+
 def test_import_logs_each_change(node, logged):
     def empty(key, etag="d41d8cd98f00b204e9800998ecf8427e"):
         fields = {"origin": bytes(16), "follows": None, "modified_ms": 1, "is_null": True}

@@ -242,4 +242,5 @@ FULL: Final = QUICK + _names(
     *(feature.fault for feature in FEATURES.values()),
     _RELEASES_FULL,
     "unit mutants/test_definitions.py",
+    "integration/admin/test_audit_log.py",
 )
