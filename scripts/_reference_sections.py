@@ -19,6 +19,7 @@ from _reference_levels import actions_by_level
 from _reference_moves import MOVE_COLUMNS, move_rows
 from _reference_source import declared_exit_codes, declared_metrics
 
+from sos.admin.operations.codes import COMMON_CODES
 from sos.admin.operations.declaration import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
@@ -162,7 +163,7 @@ def _routes() -> str:
 
 def api_details() -> str:
     """Describe every signed route with its fields, and every IAM action with its parameters."""
-    blocks = []
+    blocks = [f"Every route can give these error codes: {', '.join(COMMON_CODES)}."]
     for method, path, route in ROUTES.declared():
         if not isinstance(route, Route):
             continue
@@ -174,6 +175,10 @@ def api_details() -> str:
         ]
         if fields := _body_fields(route):
             blocks.append(_table(("Field", "Type", "Default", "Meaning"), map(_field, fields)))
+        if fields := getattr(msgspec.inspect.type_info(route.operation.reply), "fields", ()):
+            blocks.append(f"Reply: {', '.join(f'`{field.name}`' for field in fields)}.")
+        if route.operation.errors:
+            blocks.append(f"Error codes: {', '.join(route.operation.errors)}.")
     rows = (_iam_action(ACTIONS[name]) for name in sorted(ACTIONS))
     header = ("Action", "Parameters (required ones are bold)", "Permission on", "Effect")
     return "\n\n".join([*blocks, "## IAM actions", _table(header, rows)])

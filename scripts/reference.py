@@ -5,7 +5,8 @@
     python3 scripts/reference.py --api     print every admin route and IAM action in full
 
 Only the text between the two markers of a page is generated. Edit the rest of the page by hand.
-The script also derives the console's runbooks from docs/operating/runbooks.md.
+The script also derives the console's admin operations, and its runbooks from
+docs/operating/runbooks.md.
 """
 
 from __future__ import annotations
@@ -23,7 +24,9 @@ END = "<!-- End of the generated section. -->"
 
 def _current_texts() -> Iterator[tuple[str, str]]:
     """Yield the path of each generated file, and the text that it must have."""
-    from _reference_sections import SECTIONS  # Imports SOS, so it needs the environment.
+    # These import SOS, so they need the environment.
+    import _console_operations
+    from _reference_sections import SECTIONS
 
     for name, generate in SECTIONS.items():
         page = f"docs/{name}"
@@ -32,6 +35,7 @@ def _current_texts() -> Iterator[tuple[str, str]]:
         if not end:
             fail(f"{page} needs the line {BEGIN} and, after it, the line {END}")
         yield page, f"{before}{BEGIN}\n\n{generate()}\n\n{END}{after}"
+    yield _console_operations.TARGET, _console_operations.operations_js()
     yield _runbooks.TARGET, _runbooks.runbooks_json(ROOT / _runbooks.PAGE)
 
 

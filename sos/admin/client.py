@@ -1,4 +1,4 @@
-"""The blocking client of the admin port, which the command line uses."""
+"""The blocking client of the admin port, for commands, tools and ``sos.testing``."""
 
 from __future__ import annotations
 
@@ -7,11 +7,16 @@ import secrets
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Generic, NamedTuple
+
+import msgspec
 
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.fallback_server import HTTPS_FIELD, WAITING_FIELD
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
+from sos.admin.older_nodes import error_fields
+from sos.admin.operations.codes import Code
+from sos.admin.operations.declaration import Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError
 from sos.host.imports import preload
@@ -44,10 +49,15 @@ class WaitingForDiskSpace(AdminUnreachable):
 class AdminRefused(SosError):
     """The response was an error, or did not come from a node of this cluster."""
 
-    @property
-    def cause(self) -> str:
-        """The message without the status and the address that ``describe_refusal`` appends."""
-        return str(self).rsplit(" (HTTP ", 1)[0]
+    def __init__(self, message: str, response: AdminResponse | None = None) -> None:
+        super().__init__(message)
+        self.cause = response.message if response else message  # without status and address
+        self.code = response.code if response else ""
+        self.fields: list[str] = (response.field("fields") or []) if response else []
+
+
+class UnknownRoute(AdminRefused):
+    """The node runs an older release, which lacks the route or the IAM action."""
 
 
 class AdminUnavailable(AdminRefused):
@@ -83,9 +93,60 @@ class AdminResponse:
         text = str(self.field("error") or self.body)
         return for_terminal(" ".join(text[:_MESSAGE_CHARS_MAX].split()))
 
+    @property
+    def code(self) -> str:
+        """The error's ``Code``, or an empty text."""
+        return str(self.field("code") or "")
+
     def field(self, name: str) -> Any:  # noqa: ANN401 - JSON
         """Return a field of the JSON object, or None if there is no such field."""
         return self.body.get(name) if isinstance(self.body, dict) else None
+
+
+class Answer(NamedTuple, Generic[Reply]):
+    """A reply, and its JSON. Only the JSON has the fields that a newer release adds."""
+
+    reply: Reply
+    document: JsonObject
+
+
+def perform(
+    address: Address, secret: str, operation: Operation[Any, Reply], body: JsonObject
+) -> Answer[Reply]:
+    """Run an operation. Raises: AdminUnreachable, AdminRefused.
+
+    ``body`` has only the fields that are needed, because an older node refuses unknown ones.
+    """
+    document = request_json(
+        address, operation.method, operation.path, body=body, root_secret_key=secret
+    )
+    return Answer(decode(document, operation.reply), document)
+
+
+def attempt(
+    address: Address,
+    secret: str,
+    operation: Operation[Any, Any],
+    body: JsonObject,
+    timeout_s: float = RESPONSE_S_MAX,
+) -> AdminResponse:
+    """Like ``perform``, for a caller that handles error replies itself."""
+    payload = json.dumps(body).encode()
+    source = fixed_secret(secret)
+    return send_signed(
+        address, operation.method, operation.path, payload, source, timeout_s=timeout_s
+    )
+
+
+def decode(document: object, kind: type[Reply]) -> Reply:
+    """Ignore unknown fields, and use the defaults for those that an older node omits."""
+    try:
+        return msgspec.convert(document, kind)
+    except msgspec.ValidationError as error:
+        raise AdminRefused(
+            f"cannot read the node's reply ({for_terminal(str(error))}): use the `sos` of the "
+            "node's release"
+        ) from error
 
 
 def for_terminal(text: str) -> str:
@@ -199,9 +260,14 @@ def request_json(
         address, method, path, body=body, root_secret_key=root_secret_key, timeout_s=timeout_s
     )
     check_own_key(response, address, root_secret_key)
+    if root_secret_key and response.code in (Code.UNKNOWN_OPERATION, Code.UNKNOWN_ACTION):
+        raise UnknownRoute(
+            f"the node at {address} runs an older release without this command: "
+            "ask an upgraded node"
+        )
     if response.status != 200:
         kind = AdminUnavailable if response.status == 503 else AdminRefused
-        raise kind(response.describe(address))
+        raise kind(response.describe(address), response)
     if not isinstance(response.body, dict) or (has is not None and has not in response.body):
         raise not_a_node(address)
     return response.body
@@ -254,8 +320,7 @@ class _Connection:
 def check_own_key(response: AdminResponse, address: Address, secret: str | None) -> None:
     """Raise OwnKeyRefused if ``secret`` is not root's, and may not use the route."""
     is_own = secret in AdminEndpoint.of(address).signers
-    # "AccessDenied" comes from IAM, after the route has accepted the key.
-    if response.status == 403 and is_own and not response.message.startswith("AccessDenied:"):
+    if is_own and response.code == Code.FORBIDDEN:
         raise OwnKeyRefused(
             "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY were refused: "
             f"{response.describe(address)}. For the root key, give --data DIR of a node, or "
@@ -277,7 +342,7 @@ def challenge_of(response: AdminResponse, address: Address) -> str:
         return challenge
     # The client never falls back to the older signature without a challenge. Any server could
     # obtain such a signature by claiming to be old, and then replay it.
-    if response.field("error") == "no such route":
+    if response.code == Code.UNKNOWN_OPERATION:
         raise AdminRefused(
             f"the node at {address} runs an older release: ask an upgraded node, or use "
             "the `sos` of that release"
@@ -291,6 +356,9 @@ def not_a_node(address: Address) -> AdminRefused:
 
 def decode_response(status: int, body: bytes) -> AdminResponse:
     try:
-        return AdminResponse(status=status, body=json.loads(body))
+        document = json.loads(body)
     except (ValueError, RecursionError):
         return AdminResponse(status=status, body=body.decode(errors="replace"))
+    if status != 200 and isinstance(document, dict) and "code" not in document:
+        document |= error_fields(status, str(document.get("error")))
+    return AdminResponse(status=status, body=document)

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from sos.admin.console_messages import Person, Questions
-from sos.admin.messages import JsonObject, Request, Response, json_response
+from sos.admin.messages import JsonObject, Request, Response, error_response, json_response
 from sos.admin.routing import AdminBackend, NotInCluster, Stores
 from sos.base.errors import Refusal
 
@@ -38,7 +38,7 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
     try:
         return json_response(await _CALLS[request.path](stores, **json.loads(request.body)))
     except Refusal as error:
-        return json_response({"error": str(error)}, error.status)
+        return error_response(error.status, str(error))
 
 
 async def _is_root(stores: Stores, access_key: str, secret_key: str) -> JsonObject:

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from sos.admin.operations.codes import Code
 from sos.net.tcp import defer_accept
 
 WAITING_FIELD: Final = "waits_for_room"
@@ -24,8 +25,8 @@ _REQUEST_S_MAX: Final = 10.0  # including the TLS handshake
 _DEFER_ACCEPT_S: Final = 5  # how long the kernel holds back a connection that has sent nothing
 
 
-def _fixed_response(status: str, message: str, field: str) -> bytes:
-    body = json.dumps({"error": message, field: True})
+def _fixed_response(status: str, code: Code, message: str, field: str) -> bytes:
+    body = json.dumps({"error": message, "code": code, field: True})
     return (
         f"HTTP/1.1 {status}\r\nContent-Type: application/json\r\n"
         f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n{body}"
@@ -34,13 +35,18 @@ def _fixed_response(status: str, message: str, field: str) -> bytes:
 
 # The response to a plain request on a port with TLS.
 USE_HTTPS: Final = _fixed_response(
-    "400 Bad Request", "this port uses HTTPS: start the address with https://", HTTPS_FIELD
+    "400 Bad Request",
+    Code.INVALID_REQUEST,
+    "this port uses HTTPS: start the address with https://",
+    HTTPS_FIELD,
 )
 
 
 def waiting_for_space(message: str) -> Callable[[bytes], bytes]:
     """Return a responder that answers every request with 503 and ``message``."""
-    return lambda _: _fixed_response("503 Service Unavailable", message, WAITING_FIELD)
+    return lambda _: _fixed_response(
+        "503 Service Unavailable", Code.UNAVAILABLE, message, WAITING_FIELD
+    )
 
 
 class FallbackServer:

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
+from sos.admin.operations.codes import default_code
+
 # A JSON object that is passed on or printed as it is. Other releases may add or omit fields.
 JsonObject = dict[str, Any]
 
@@ -47,5 +49,14 @@ def json_response(document: JsonObject, status: int = 200) -> Response:
     return Response(status=status, body=body, content_type="application/json")
 
 
-def error_response(status: int, message: str) -> Response:
-    return json_response({"error": message}, status)
+def error_response(status: int, message: str, code: str = "", **details: object) -> Response:
+    document = {"error": message, "code": code or default_code(status), **details}
+    return json_response(document, status)
+
+
+class OperationFailed(ValueError):
+    """Ends an operation with this error reply."""
+
+    def __init__(self, status: int, message: str, code: str = "", **details: object) -> None:
+        super().__init__(message)
+        self.response = error_response(status, message, code, **details)

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol
 
 from sos.admin.authentication import Caller
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
-from sos.admin.operations.declaration import Audit, AuthPolicy, Body, Operation
+from sos.admin.operations.codes import Code
+from sos.admin.operations.declaration import Audit, AuthPolicy, Body, Empty, Operation, Reply
 from sos.admin.operations.resources import OnBuckets
 from sos.admin.signing import Challenges
 
@@ -107,7 +108,8 @@ class Call:
 
 
 PublicHandler = Callable[[PublicCall], Awaitable[Response]]
-Handler = Callable[[Call, Body], Awaitable[Response]]
+# A handler returns a ``Response`` if another component has already built the JSON of the reply.
+Handler = Callable[[Call, Body], Awaitable[Reply | Response]]
 
 
 class Scheduling(enum.Enum):
@@ -128,25 +130,30 @@ class PublicRoute:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Route(Generic[Body]):
+class Route(Generic[Body, Reply]):
     """An operation and its handler."""
 
-    operation: Operation[Body]
-    handler: Handler[Body]
+    operation: Operation[Body, Reply]
+    handler: Handler[Body, Reply]
 
 
 async def _not_found(*_: object) -> Response:
-    return error_response(404, "no such route")
+    return error_response(404, "no such route", Code.UNKNOWN_OPERATION)
 
 
 async def _method_not_allowed(_: PublicCall) -> Response:
-    return error_response(405, "only GET")
+    return error_response(405, "only GET", Code.UNKNOWN_OPERATION)
 
 
 _UNKNOWN_PROTECTED: Final = Route(
     handler=_not_found,
     operation=Operation(
-        "", "", body=JsonObject, audit=Audit("unknown"), auth=AuthPolicy(accepts_any_key=True)
+        "",
+        "",
+        body=JsonObject,
+        reply=Empty,
+        audit=Audit("unknown"),
+        auth=AuthPolicy(accepts_any_key=True),
     ),
 )
 
@@ -155,13 +162,15 @@ class RouteTable:
     """The routes of the admin port. Its decorators declare them."""
 
     def __init__(self) -> None:
-        self._routes: dict[tuple[str, str], Route[Any]] = {}
+        self._routes: dict[tuple[str, str], Route[Any, Any]] = {}
         self._public: dict[str, PublicRoute] = {}
 
-    def serves(self, operation: Operation[Body]) -> Callable[[Handler[Body]], Handler[Body]]:
+    def serves(
+        self, operation: Operation[Body, Reply]
+    ) -> Callable[[Handler[Body, Reply]], Handler[Body, Reply]]:
         """Give an operation its handler. A ValueError from the handler becomes a 400."""
 
-        def declare(handler: Handler[Body]) -> Handler[Body]:
+        def declare(handler: Handler[Body, Reply]) -> Handler[Body, Reply]:
             key = (operation.method, operation.path)
             assert key not in self._routes
             self._routes[key] = Route(operation=operation, handler=handler)
@@ -187,7 +196,7 @@ class RouteTable:
 
         return declare
 
-    def declared(self) -> list[tuple[str, str, Route[Any] | PublicRoute]]:
+    def declared(self) -> list[tuple[str, str, Route[Any, Any] | PublicRoute]]:
         """Return the method, path and declaration of every route. Public routes come first."""
         return [
             *(("GET", path, route) for path, route in self._public.items()),
@@ -201,7 +210,7 @@ class RouteTable:
         """The public paths that ``--admin-auth all`` protects."""
         return {path for path, route in self._public.items() if route.reveals_state}
 
-    def find(self, method: str, path: str) -> Route[Any] | PublicRoute:
+    def find(self, method: str, path: str) -> Route[Any, Any] | PublicRoute:
         """Return the route of a request. For an unknown request, the route answers 404 or 405."""
         if route := self._routes.get((method, path)):
             return route

@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from sos.admin.audit import AuditLog
 from sos.admin.authentication import (
     AdminAuthenticator,
@@ -18,12 +20,14 @@ from sos.admin.console_calls import answer_console
 from sos.admin.messages import (
     CREDENTIAL_FIELD,
     READ_METHODS,
+    OperationFailed,
     Request,
     Response,
     error_response,
     json_response,
 )
-from sos.admin.operations.declaration import Audit, Body
+from sos.admin.operations.codes import Code
+from sos.admin.operations.declaration import Audit, Body, Reply
 from sos.admin.routes import ROUTES
 from sos.admin.routing import AdminBackend, Call, NotInCluster, PublicCall, PublicRoute, Route
 from sos.admin.signing import ACCESS_KEY_HEADER, SIGNATURE_HEADER, Challenges
@@ -92,10 +96,10 @@ class AdminServer:
                 self._audit.refusal(
                     _STATE_READ, request, Unauthorized(str(error), error.access_key)
                 )
-            return json_response({"error": str(error), CREDENTIAL_FIELD: True}, Unauthorized.status)
+            return error_response(401, str(error), Code.UNAUTHORIZED, **{CREDENTIAL_FIELD: True})
         return _sealed(await route.handler(call), caller)
 
-    async def _handle_authenticated(self, route: Route[Body], request: Request) -> Response:
+    async def _handle_authenticated(self, route: Route[Body, Reply], request: Request) -> Response:
         stores = self._backend.stores()
         if stores is None:
             # A starting node does not know the root key yet. A 403 would make the client give up.
@@ -127,7 +131,7 @@ class AdminServer:
         except FatalStop as error:
             self._backend.stop_now(error)
         except NotInCluster:
-            return json_response({"error": _NOT_IN_CLUSTER, "needs_person": True}, 503)
+            return error_response(503, _NOT_IN_CLUSTER, needs_person=True)
         except Unavailable as error:
             return error_response(503, str(error))
         except OutcomeUnknown as error:
@@ -145,7 +149,7 @@ def _sealed(response: Response, caller: Caller) -> Response:
     return Response(status=200, body=caller.proof.seal(response.body), content_type=_SEALED_TYPE)
 
 
-async def _call_handler(route: Route[Body], call: Call, payload: bytes) -> Response:
+async def _call_handler(route: Route[Body, Reply], call: Call, payload: bytes) -> Response:
     if not route.operation.auth.accepts_any_key and (
         denial := call.caller.denial(route.operation.needs)
     ):
@@ -153,8 +157,11 @@ async def _call_handler(route: Route[Body], call: Call, payload: bytes) -> Respo
     try:
         body = route.operation.decode(payload)
         await call.check_denies(route.operation.resource, body)
-        return await route.handler(call, body)
+        reply = await route.handler(call, body)
+    except OperationFailed as error:
+        return error.response
     except Refusal as error:
         return error_response(error.status, str(error))
     except ValueError as error:
         return error_response(400, str(error))
+    return reply if isinstance(reply, Response) else json_response(msgspec.to_builtins(reply))

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import click
 
-from sos.admin.client import AdminRefused, request_json
+from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
 from sos.base.errors import ConfigProblems
@@ -174,32 +174,8 @@ def seal_for_node(data: str | None, secret: str) -> str:
     return seal_secret(signing_secret(data), secret, salt=secrets.token_bytes(RANDOM_BYTES))
 
 
-class UnknownRoute(AdminRefused):
-    """The node runs an older release, which lacks the route or the IAM action."""
-
-
 def request_as_root(
     admin: Address, data: str | None, method: str, path: str, body: JsonObject
 ) -> JsonObject:
-    """Send a signed request and return its JSON result. Any failure ends the command."""
-    try:
-        return request_json(admin, method, path, body=body, root_secret_key=signing_secret(data))
-    except AdminRefused as error:
-        lacks_action = error.cause.startswith("InvalidAction: this node has no action")
-        if not lacks_action and error.cause not in ("no such route", "only GET"):
-            raise
-        raise UnknownRoute(
-            f"the node at {admin} runs an older release without this command: ask an upgraded node"
-        ) from error
-
-
-def list_as_root(admin: Address, data: str | None, resource: str, *, by: str) -> list[JsonObject]:
-    """Fetch every page of a listing. ``by`` is the field that orders its rows."""
-    rows: list[JsonObject] = []
-    after = ""
-    while page := request_as_root(admin, data, "GET", f"/{resource}", {"after": after})[resource]:
-        if page[-1][by] == after:  # an older node ignores ``after`` and returns every row
-            break
-        rows += page
-        after = page[-1][by]
-    return rows
+    """Send a signed request for the Helm chart's jobs, which also run in older images."""
+    return request_json(admin, method, path, body=body, root_secret_key=signing_secret(data))

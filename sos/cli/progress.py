@@ -12,6 +12,7 @@ from rich.markup import escape
 from rich.status import Status
 
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace, send_request
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
 from sos.base.node_id import name_of
 from sos.net.address import Address
@@ -145,7 +146,7 @@ def node_state(admin: Address, ended: Callable[[], str | None]) -> str:
     if why is not None:
         return why
     try:
-        answer = send_request(admin, "GET", "/status", timeout_s=_ANSWER_S_MAX)
+        answer = send_request(admin, "GET", STATUS_PATH, timeout_s=_ANSWER_S_MAX)
     except WaitingForDiskSpace:
         return "waiting for room on the disk"
     except AdminUnreachable:

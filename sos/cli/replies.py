@@ -1,4 +1,4 @@
-"""Checks a node's JSON against the declared type of the reply.
+"""Runs admin operations for commands, and prints their replies.
 
 Another release may add fields, so ``--json`` prints the document and never the decoded value.
 """
@@ -6,28 +6,17 @@ Another release may add fields, so ``--json`` prints the document and never the 
 from __future__ import annotations
 
 import json
-from typing import TypeVar, cast
+from typing import Any, TypeVar, cast
 
 import click
-import msgspec
 
-from sos.admin.client import AdminRefused, for_terminal
+from sos.admin.client import Answer, decode, perform
 from sos.admin.messages import JsonObject
-from sos.cli.credentials import request_as_root
+from sos.admin.operations.declaration import Operation, Page
+from sos.cli.credentials import signing_secret
 from sos.net.address import Address
 
 _T = TypeVar("_T")
-
-
-def decode(document: object, kind: type[_T]) -> _T:
-    """Ignore unknown fields, and use the defaults for those that an older node omits."""
-    try:
-        return msgspec.convert(document, kind)
-    except msgspec.ValidationError as error:
-        raise AdminRefused(
-            f"cannot read the node's reply ({for_terminal(str(error))}): use the `sos` of the "
-            "node's release"
-        ) from error
 
 
 def checked(document: object, kind: type[_T]) -> _T:
@@ -37,13 +26,25 @@ def checked(document: object, kind: type[_T]) -> _T:
 
 
 def ask(
-    kind: type[_T], admin: Address, data: str | None, route: str, body: JsonObject, field: str = ""
-) -> tuple[_T, object]:
-    """Call a route such as "GET /tasks". Return the reply or its ``field``, decoded and as JSON."""
-    method, path = route.split()
-    reply = request_as_root(admin, data, method, path, body)
-    document = reply.get(field) if field else reply
-    return decode(document, kind), document
+    admin: Address, data: str | None, operation: Operation[Any, _T], body: JsonObject
+) -> Answer[_T]:
+    """Run an operation with the command's credential. Any failure ends the command."""
+    return perform(admin, signing_secret(data), operation, body)
+
+
+def list_all(
+    admin: Address, data: str | None, operation: Operation[Page, Any], *, by: str
+) -> list[JsonObject]:
+    """Fetch every page of a listing. ``by`` is the field that orders its rows."""
+    [field] = operation.reply.__struct_fields__
+    rows: list[JsonObject] = []
+    after = ""
+    while page := ask(admin, data, operation, {"after": after}).document[field]:
+        if page[-1][by] == after:  # an older node ignores ``after`` and returns every row
+            break
+        rows += page
+        after = page[-1][by]
+    return rows
 
 
 def print_reply(document: object, as_json: bool, *lines: str) -> None:

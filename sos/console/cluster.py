@@ -15,13 +15,15 @@ from aiohttp import web
 
 from sos.admin.console_messages import CLUSTER_ACTION
 from sos.admin.messages import JsonObject
+from sos.admin.operations.monitoring import LIST_FINDINGS
+from sos.admin.operations.public import METRICS_PATH, SCRUB_PATH, STATUS_PATH
 from sos.admin.routes import ROUTES
 from sos.base.admin_actions import Admin
 from sos.base.clock import Clock
 from sos.base.errors import Unavailable
 from sos.base.validation import text_form
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding, FindingRow
+from sos.cluster.doctor.findings import Finding
 from sos.config.model import Config
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, read_json
@@ -67,7 +69,7 @@ class ClusterRoutes:
         """Return the cluster's status, findings and scrub progress, and this node's traffic."""
         await self._require_cluster_access(call)
         status, scrub, _ = await asyncio.gather(
-            self._document("/status"), self._document("/scrub"), self._sample_traffic()
+            self._document(STATUS_PATH), self._document(SCRUB_PATH), self._sample_traffic()
         )
         traffic = [asdict(point) for point in self._traffic.points]
         return respond_json(
@@ -83,7 +85,7 @@ class ClusterRoutes:
     async def doctor(self, call: Call) -> web.StreamResponse:
         """Return the findings of `sos doctor`."""
         await self._require_cluster_access(call)
-        status = await self._document("/status")
+        status = await self._document(STATUS_PATH)
         return respond_json({"findings": await self._findings(call, status)})
 
     async def admin(self, call: Call) -> web.StreamResponse:
@@ -130,10 +132,9 @@ class ClusterRoutes:
     async def _protection_findings(self, call: Call) -> list[Finding]:
         if (now_s := self._clock.monotonic()) >= self._protection_due_s:
             self._protection_due_s = now_s + _PROTECTION_INTERVAL_S
-            reply = await self._admin.send(call.caller, "GET", "/findings", {})
-            if reply.status == 200:
-                rows = msgspec.convert(json.loads(reply.body)["findings"], list[FindingRow])
-                self._protection = [*map(Finding.from_row, rows)]
+            with suppress(ConsoleError):
+                reply = await self._admin.perform(call.caller, LIST_FINDINGS, {})
+                self._protection = [*map(Finding.from_row, reply.findings)]
         return self._protection
 
     async def _document(self, path: str) -> JsonObject:
@@ -146,7 +147,7 @@ class ClusterRoutes:
             return
         async with self._scraping:
             with suppress(ConsoleError):  # The status is worth showing without a new point.
-                scrape = await self._admin.read_state("/metrics")
+                scrape = await self._admin.read_state(METRICS_PATH)
                 self._traffic.add_scrape(
                     scrape.body.decode(),
                     now_s=self._clock.monotonic(),

@@ -8,6 +8,7 @@ import ssl
 from contextlib import closing
 from typing import Final
 
+from sos.admin.operations.public import DRIVE_METRICS_PATH
 from sos.base.errors import Unavailable
 from sos.config.model import Config
 from sos.net.address import reachable_address
@@ -38,7 +39,7 @@ class PublicMetrics:
             connection = http.client.HTTPSConnection(address, timeout=_TIMEOUT_S, context=tls)
         try:
             with closing(connection):
-                connection.request("GET", "/metrics/drives")
+                connection.request("GET", DRIVE_METRICS_PATH)
                 reply = connection.getresponse()
                 kind = reply.getheader("Content-Type", "text/plain")
                 return Response(reply.status, [("Content-Type", kind)], reply.read())

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import secrets
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 # Otherwise the client would load it with ``preload``, which hides the system's CAs from aiohttp.
 import sos.admin.http_client  # noqa: F401
-from sos.admin.client import send_request
+from sos.admin.client import attempt
 from sos.admin.messages import JsonObject
+from sos.admin.operations.declaration import Operation
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.errors import SosError
 from sos.net.address import Address
 from sos.testing._node import ClusterError, Node
 
 
-def post(node: Node, root_secret: str, what: str, path: str, body: JsonObject) -> JsonObject | None:
+def post(
+    node: Node, root_secret: str, what: str, operation: Operation[Any, Any], body: JsonObject
+) -> JsonObject | None:
     """Return the response, or None if the node is unavailable and has changed nothing.
 
     A ``secret_key`` in the body is sent sealed. Raises: ValueError, ClusterError.
@@ -27,9 +31,7 @@ def post(node: Node, root_secret: str, what: str, path: str, body: JsonObject) -
     address = Address(host=node.host, port=node.admin_port)
     # The client runs an event loop, which the thread of an async test cannot do.
     with ThreadPoolExecutor(1) as thread:
-        sent = thread.submit(
-            send_request, address, "POST", path, body=body, root_secret_key=root_secret
-        )
+        sent = thread.submit(attempt, address, root_secret, operation, body)
     try:
         response = sent.result()
     except SosError as error:

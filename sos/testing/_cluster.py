@@ -15,6 +15,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
 from weakref import WeakSet
 
+from sos.admin.operations.buckets import DELETE_BUCKET, DISABLE_FEED, ENABLE_FEED
+from sos.admin.operations.declaration import Operation
+from sos.admin.operations.keys import CREATE_KEY, REVOKE_KEY
 from sos.host.platform import can_supervise, needs_linux
 from sos.testing import _clients
 from sos.testing._keeper import Keeper, KeptProcess, borrow_keeper
@@ -191,31 +194,35 @@ class Cluster:
         if isinstance(buckets, str) or isinstance(prefixes, str):
             raise TypeError('buckets and prefixes must be lists, as in buckets=["photos"]')
         limits = {"access": access, "buckets": list(buckets), "prefixes": list(prefixes)}
-        pair = self._post("create a key", "/keys", limits)
+        pair = self._post("create a key", CREATE_KEY, limits)
         key = AccessKey(pair["access_key"], pair["secret_key"])
         self._keys[key] = limits
         return key
 
     def revoke_key(self, key: AccessKey) -> None:
         """Make every node refuse ``key``."""
-        self._post("revoke the key", "/keys/revoke", {"access_key": _checked(key).access_key})
+        self._post("revoke the key", REVOKE_KEY, {"access_key": _checked(key).access_key})
         self._keys.pop(key, None)
 
     def enable_changes(self, bucket: str, *, keep_s: int | None = None) -> None:
         """Turn on the change feed of an existing bucket. Raises: ValueError."""
         body = {"name": bucket, "keep_s": keep_s}
-        self._post("enable the change feed", "/buckets/changes/enable", body)
+        self._post("enable the change feed", ENABLE_FEED, body)
 
     def disable_changes(self, bucket: str) -> None:
         """Turn off the change feed of a bucket. Raises: ValueError."""
-        self._post("disable the change feed", "/buckets/changes/disable", {"name": bucket})
+        self._post("disable the change feed", DISABLE_FEED, {"name": bucket})
 
-    def _post(self, what: str, path: str, body: dict[str, Any]) -> dict[str, Any]:
+    def _post(
+        self, what: str, operation: Operation[Any, Any], body: dict[str, Any]
+    ) -> dict[str, Any]:
         """Send an admin request to a node of the majority, and outlast an election."""
         from sos.testing._admin import post  # It imports aiohttp, which is slow.
 
         node = self._nodes[self._require_majority()[0]]
-        return self._wait(lambda: post(node, self.secret_key, what, path, body), what, _READY_S)
+        return self._wait(
+            lambda: post(node, self.secret_key, what, operation, body), what, _READY_S
+        )
 
     # --- faults -----------------------------------------------------------------------------------
     def kill(self, node: int) -> None:
@@ -341,7 +348,7 @@ class Cluster:
         shutil.rmtree(node.data)
         self.start(0)
         for key, limits in self._keys.items():
-            self._post("restore a key", "/keys", {**limits, **asdict(key)})
+            self._post("restore a key", CREATE_KEY, {**limits, **asdict(key)})
 
     def _end_faults_of_single_node(self) -> None:
         if self._paused:
@@ -354,7 +361,7 @@ class Cluster:
         progress: dict[str, Any] = {}
         while progress.get("state") != "deleted":
             body = {"name": name, "force": True, "position": progress.get("position")}
-            progress = self._post(f"delete the bucket {name}", "/buckets/delete", body)
+            progress = self._post(f"delete the bucket {name}", DELETE_BUCKET, body)
 
     def _wait(self, condition: Callable[[], Found | None], what: str, timeout_s: float) -> Found:
         """Poll ``condition`` and return its first true value.

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol
 
+from sos.admin.operations.public import LIVENESS_PATH, STATUS_PATH
 from sos.host.platform import can_supervise
 from sos.host.process.running import child_pids, is_alive, signal_tree
 
@@ -61,7 +62,7 @@ class Node:
 
     def answers_admin(self, *, timeout_s: float = 1.0) -> bool:
         """Return whether the admin port responds within the timeout."""
-        return self.admin("/healthz", timeout_s=timeout_s)[0] != 0
+        return self.admin(LIVENESS_PATH, timeout_s=timeout_s)[0] != 0
 
     def serves_s3(self) -> bool:
         """Return whether a gateway responds and a majority confirms the leader."""
@@ -69,7 +70,7 @@ class Node:
 
     def status(self) -> dict[str, Any] | None:
         """Return the JSON of /status, or None if the request fails."""
-        code, body = self.admin("/status")
+        code, body = self.admin(STATUS_PATH)
         if code != 200:
             return None
         document: dict[str, Any] = json.loads(body)

@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
 from sos.base.progress_deadline import STALL_S_MAX, ProgressDeadline
 from sos.cluster.health.status_types import ClusterStatus, parse_status, work_position
@@ -60,7 +61,7 @@ class PrivateStore:
         while not deadline.has_expired(time.monotonic(), (self.work, position)):
             self.check_running()
             with suppress(AdminUnreachable, AdminRefused):
-                document = await asyncio.to_thread(request_json, self.admin, "GET", "/status")
+                document = await asyncio.to_thread(request_json, self.admin, "GET", STATUS_PATH)
                 status = parse_status(document)
                 if isinstance(status, ClusterStatus):
                     self.work = remaining(status)

@@ -7,7 +7,8 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from sos.admin.messages import HOLD_LEASE_S
-from sos.admin.operations.declaration import Audit, NoArguments, Operation, Page
+from sos.admin.operations.codes import Code
+from sos.admin.operations.declaration import Audit, Changed, Empty, NoArguments, Operation, Page
 from sos.admin.operations.resources import (
     PUT_LIFECYCLE,
     Lookup,
@@ -15,6 +16,7 @@ from sos.admin.operations.resources import (
 )
 from sos.base.admin_actions import Admin
 from sos.base.validation import text_form
+from sos.base.values import value
 
 _HoldId = Annotated[
     str, text_form("[0-9a-f]{32}", "32 hexadecimal digits", description="The id of the hold.")
@@ -58,34 +60,76 @@ class Resumption(Struct, frozen=True, forbid_unknown_fields=True):
     reason: Annotated[_Reason | None, Meta(description="End only a pause with this reason.")] = None
 
 
+@value()
+class PauseRow:
+    """A pause of lifecycle rules. ``name`` is the bucket, or empty for the whole cluster."""
+
+    name: str
+    reason: str
+    since: str
+
+
+@value()
+class HoldRow:
+    """A hold on garbage collection."""
+
+    hold: str
+    index: int
+    lease_s: int
+
+
+class Pauses(Struct, frozen=True):
+    cluster: PauseRow | None
+    buckets: list[PauseRow]
+
+
+class Session(Struct, frozen=True):
+    protocol: str
+
+
 BEGIN_HOLD = Operation(
-    "POST", "/backup/begin", body=NewHold, audit=Audit("backup.begin", result=("hold", "index"))
+    "POST",
+    "/backup/begin",
+    body=NewHold,
+    reply=HoldRow,
+    errors=(Code.CONFLICT,),
+    audit=Audit("backup.begin", result=("hold", "index")),
 )
 RENEW_HOLD = Operation(
     "POST",
     "/backup/renew",
     body=ExistingHold,
+    reply=Empty,
+    errors=(Code.NOT_FOUND,),
     audit=Audit("backup.renew", arguments=("hold",), is_polled=True),
 )
 NARROW_HOLD = Operation(
     "POST",
     "/backup/narrow",
     body=HeldSnapshot,
+    reply=Empty,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     audit=Audit("backup.narrow", arguments=HeldSnapshot.__struct_fields__),
 )
 RELEASE_HOLD = Operation(
-    "POST", "/backup/abort", body=ExistingHold, audit=Audit("backup.abort", arguments=("hold",))
+    "POST",
+    "/backup/abort",
+    body=ExistingHold,
+    reply=Empty,
+    audit=Audit("backup.abort", arguments=("hold",)),
 )
 COMPLETE_BACKUP = Operation(
     "POST",
     "/backup/end",
     body=FinishedBackup,
+    reply=Empty,
     audit=Audit("backup.end", arguments=FinishedBackup.__struct_fields__),
 )
 LIST_PAUSES = Operation(
     "GET",
     "/lifecycle",
     body=Page,
+    reply=Pauses,
     needs=Admin.BUCKETS,
     audit=Audit("lifecycle.status", is_polled=True),
 )
@@ -93,6 +137,8 @@ PAUSE_LIFECYCLE = Operation(
     "POST",
     "/lifecycle/pause",
     body=Pause,
+    reply=Changed,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.BUCKET_OR_ALL, PUT_LIFECYCLE),
     audit=Audit("lifecycle.pause", arguments=("bucket", "reason"), result=("changed",)),
@@ -101,8 +147,12 @@ RESUME_LIFECYCLE = Operation(
     "POST",
     "/lifecycle/resume",
     body=Resumption,
+    reply=Changed,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.BUCKET_OR_ALL, PUT_LIFECYCLE),
     audit=Audit("lifecycle.resume", arguments=("bucket", "reason"), result=("changed",)),
 )
-OPEN_SESSION = Operation("POST", "/bulk/session", body=NoArguments, audit=Audit("bulk.session"))
+OPEN_SESSION = Operation(
+    "POST", "/bulk/session", body=NoArguments, reply=Session, audit=Audit("bulk.session")
+)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from dataclasses import dataclass
+from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from sos.admin.messages import ROOT_ACCOUNT
+from sos.admin.messages import ROOT_ACCOUNT, JsonObject
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, Operation, Page
 from sos.admin.operations.resources import (
     DELETE_OBJECTS,
@@ -17,8 +19,9 @@ from sos.admin.operations.resources import (
     Lookup,
     OnBuckets,
 )
-from sos.admin.replies import DeletionPosition
 from sos.base.admin_actions import Admin
+from sos.base.validation import text_form
+from sos.base.values import value
 from sos.catalog.schema.feed.changes import KEEP_MAX_S
 
 _Name = Annotated[str, Meta(min_length=1, max_length=63, description="The name of the bucket.")]
@@ -32,6 +35,24 @@ class ExistingBucket(Struct, frozen=True, forbid_unknown_fields=True):
 class NewBucket(Struct, frozen=True, forbid_unknown_fields=True):
     name: _Name
     account: Annotated[str, Meta(description="The account that owns the bucket.")] = ROOT_ACCOUNT
+
+
+# JavaScript clients would round a 63-bit number.
+_Digits = Annotated[str, text_form("[0-9]{1,19}", "1 to 19 digits")]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeletionPosition:
+    """How far the deletion of a bucket has come. The client returns it with its next request."""
+
+    bucket_id: _Digits
+    checked: int = 0  # the number of versions that were found to be unlocked
+    deleted: int = 0
+    is_checked: bool = False  # the search for locked versions is over
+    # The last version that was checked.
+    key: Annotated[str, Meta(max_length=1024)] = ""
+    version: _Digits = "0"
+    order: _Digits = "0"
 
 
 class Deletion(Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,16 +94,108 @@ class NewFeed(Struct, frozen=True, forbid_unknown_fields=True):
     ] = None
 
 
+@value()
+class QuotaRow:
+    """The limits of a bucket. None means no limit."""
+
+    bytes: int | None
+    objects: int | None
+
+
+@value()
+class FeedRow:
+    """Why a bucket records its changes, and the times of the events that it keeps."""
+
+    is_enabled: bool = False
+    has_notifications: bool = False
+    has_listeners: bool = False
+    keep_s: int | None = None  # None while the bucket does not record.
+    oldest_event: str | None = None
+    newest_event: str | None = None
+
+
+@value()
+class BucketRow:
+    """A bucket with its usage. docs/guides/buckets.md describes the fields."""
+
+    name: str
+    account: str
+    created: str
+    objects: int
+    bytes: int
+    versions: int
+    uploads: int
+    upload_bytes: int
+    is_counting: bool
+    quota: QuotaRow
+    versioning: str
+    has_object_lock: bool
+    is_public: bool
+    public_grants: tuple[str, ...]
+    public_prefixes: tuple[str, ...]
+    allows_public_acls: bool
+    lifecycle_paused: Literal["bucket", "cluster"] | None = None
+    default_encryption: Literal["bucket", "cluster"] | None = None
+    changes: FeedRow = FeedRow()
+    snapshots: int = 0
+    retained_bytes: int = 0
+    history_keep_s: int | None = None
+    allows_erasure: bool = True
+    drops_leading_slash: bool = False
+    is_mirror: bool = False
+    mirrored_by: tuple[JsonObject, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeletionProgress:
+    """The state of a bucket's deletion. ``left`` counts versions and delete markers."""
+
+    state: Literal["checking", "deleting", "deleted"]
+    position: DeletionPosition
+    left: int
+
+
+@value()
+class NamedFeed(FeedRow):
+    name: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NamedDeletion(DeletionProgress):
+    name: str
+
+
+class BucketPage(Struct, frozen=True):
+    buckets: list[BucketRow]
+
+
+class Namesakes(Struct, frozen=True):
+    allowed: list[str]
+    missing: list[str]
+
+
+class ErasureProgress(Struct, frozen=True):
+    name: str
+    state: str
+
+
 _PUBLISH = (*PUT_POLICY, "s3:PutBucketPublicAccessBlock")
 _EMPTY = (*DELETE_OBJECTS, "sos:DeleteSnapshot", "s3:ForceDeleteBucket")
 
 LIST_BUCKETS = Operation(
-    "GET", "/buckets", body=Page, needs=Admin.BUCKETS, audit=Audit("bucket.list", is_polled=True)
+    "GET",
+    "/buckets",
+    body=Page,
+    reply=BucketPage,
+    needs=Admin.BUCKETS,
+    audit=Audit("bucket.list", is_polled=True),
 )
 DESCRIBE_BUCKET = Operation(
     "GET",
     "/buckets/info",
     body=ExistingBucket,
+    reply=BucketRow,
+    errors=(Code.NOT_FOUND,),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, LIST),
     audit=Audit("bucket.info", arguments=("name",)),
@@ -91,6 +204,8 @@ CREATE_BUCKET = Operation(
     "POST",
     "/buckets",
     body=NewBucket,
+    reply=BucketRow,
+    errors=(Code.CONFLICT,),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, ("s3:CreateBucket",)),
     audit=Audit("bucket.create", arguments=("name", "account")),
@@ -99,6 +214,8 @@ DELETE_BUCKET = Operation(
     "POST",
     "/buckets/delete",
     body=Deletion,
+    reply=NamedDeletion,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, ("s3:DeleteBucket",), if_set={"force": _EMPTY}),
     audit=Audit(
@@ -113,6 +230,8 @@ MAKE_PUBLIC = Operation(
     "POST",
     "/buckets/public",
     body=PublicPrefix,
+    reply=BucketRow,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, _PUBLISH),
     audit=Audit("bucket.public", arguments=("name", "prefix")),
@@ -121,6 +240,8 @@ MAKE_PRIVATE = Operation(
     "POST",
     "/buckets/private",
     body=ExistingBucket,
+    reply=BucketRow,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, (*_PUBLISH, "s3:DeleteBucketPolicy")),
     audit=Audit("bucket.private", arguments=("name",), result=("is_public",)),
@@ -129,6 +250,8 @@ ALLOW_NAMESAKES = Operation(
     "POST",
     "/buckets/allow-namesakes",
     body=ExistingBucket,
+    reply=Namesakes,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, PUT_POLICY),
     audit=Audit("bucket.allow_namesakes", arguments=("name",), result=("allowed",)),
@@ -137,6 +260,8 @@ SET_QUOTA = Operation(
     "POST",
     "/buckets/quota",
     body=NewQuota,
+    reply=BucketRow,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, PUT_POLICY),
     audit=Audit("bucket.quota", arguments=NewQuota.__struct_fields__),
@@ -145,6 +270,8 @@ SET_BUCKET_ERASURE = Operation(
     "POST",
     "/buckets/erasure",
     body=BucketErasure,
+    reply=ErasureProgress,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, PUT_LIFECYCLE),
     audit=Audit("bucket.erasure", arguments=BucketErasure.__struct_fields__, result=("state",)),
@@ -153,6 +280,8 @@ DESCRIBE_FEED = Operation(
     "GET",
     "/buckets/changes",
     body=ExistingBucket,
+    reply=NamedFeed,
+    errors=(Code.NOT_FOUND,),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, ("s3:GetBucketNotification",)),
     audit=Audit("bucket.changes.status", arguments=("name",)),
@@ -161,6 +290,8 @@ ENABLE_FEED = Operation(
     "POST",
     "/buckets/changes/enable",
     body=NewFeed,
+    reply=NamedFeed,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, PUT_NOTIFICATION),
     audit=Audit("bucket.changes.enable", arguments=NewFeed.__struct_fields__),
@@ -169,6 +300,8 @@ DISABLE_FEED = Operation(
     "POST",
     "/buckets/changes/disable",
     body=ExistingBucket,
+    reply=NamedFeed,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, PUT_NOTIFICATION),
     audit=Audit("bucket.changes.disable", arguments=("name",)),

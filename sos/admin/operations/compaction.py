@@ -7,9 +7,11 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from sos.admin.messages import JsonObject
-from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation
+from sos.admin.operations.codes import Code
+from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation, Started
 from sos.base.admin_actions import Admin
 from sos.base.validation import text_form
+from sos.base.values import value
 
 # A compacting node applies no entries, so it may be unable to pass a read barrier.
 _WHILE_COMPACTING: Final = AuthPolicy(barrier=Barrier.BEST_EFFORT)
@@ -34,10 +36,29 @@ class StartCompaction(Struct, frozen=True, forbid_unknown_fields=True):
     ]
 
 
+@value()
+class CompactionRow:
+    """A member's compaction. The last three fields describe the last one that ended."""
+
+    name: str
+    obstacle: str | None  # Why the member cannot be asked to compact.
+    phase: str
+    requests: tuple[str, ...]
+    copied_bytes: int
+    before_bytes: int | None
+    after_bytes: int | None
+    error: str | None
+
+
+class CompactionList(Struct, frozen=True):
+    nodes: list[CompactionRow]
+
+
 COMPACTION_PROGRESS = Operation(
     "GET",
     "/compaction",
     body=JsonObject,
+    reply=CompactionList,
     needs=Admin.CLUSTER,
     audit=Audit("compaction.status", is_polled=True),
     auth=_WHILE_COMPACTING,
@@ -46,6 +67,8 @@ START_COMPACTION = Operation(
     "POST",
     "/compaction",
     body=StartCompaction,
+    reply=Started,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.CLUSTER,
     audit=Audit("compaction.start", arguments=("name", "request")),
 )

@@ -1,4 +1,4 @@
-"""What an admin operation declares, and the bodies that several topics share."""
+"""What an admin operation declares, and the types that several topics share."""
 
 from __future__ import annotations
 
@@ -10,11 +10,14 @@ from typing import Annotated, Final, Generic, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from sos.admin.messages import OperationFailed
+from sos.admin.operations.codes import Code
 from sos.admin.operations.resources import OnBuckets
 from sos.base.admin_actions import Admin
 from sos.base.validation import in_words
 
 Body = TypeVar("Body")
+Reply = TypeVar("Reply")
 
 _ID_BYTES_MAX: Final = 256  # short enough for a catalog lookup
 
@@ -62,13 +65,15 @@ class Audit:
 
 
 @dataclass(frozen=True, slots=True)
-class Operation(Generic[Body]):
+class Operation(Generic[Body, Reply]):
     """An operation whose requests are signed and logged, and whose replies are sealed."""
 
     method: str
     path: str
     _: KW_ONLY
     body: type[Body]
+    reply: type[Reply]  # A field that an older node omits needs a default.
+    errors: tuple[Code, ...] = ()  # besides ``COMMON_CODES``
     needs: Admin | None = None  # without an action, no policy opens the route
     resource: OnBuckets | None = None  # None for the cluster as a whole
     auth: AuthPolicy = DEFAULT_AUTH
@@ -87,8 +92,9 @@ class Operation(Generic[Body]):
         if issubclass(body, msgspec.Struct) and body.__struct_config__.forbid_unknown_fields:
             unknown = sorted(document.keys() - body.__struct_fields__)
             if unknown:
-                # A newer client recognizes a node that is too old for a field by this wording.
-                raise ValueError(f"unknown: {', '.join(unknown)}")
+                # Clients up to 0.7.0 read this wording.
+                message = f"unknown: {', '.join(unknown)}"
+                raise OperationFailed(400, message, Code.UNKNOWN_FIELD, fields=unknown)
         try:
             return msgspec.convert(document, self.body)
         except msgspec.ValidationError as error:
@@ -109,3 +115,15 @@ class Page(Struct, frozen=True):
     def __post_init__(self) -> None:
         if len(self.after.encode()) > _ID_BYTES_MAX:
             raise ValueError("after must be the last id of the previous page")
+
+
+class Empty(Struct, frozen=True):
+    """A reply without fields."""
+
+
+class Changed(Struct, frozen=True):
+    changed: bool
+
+
+class Started(Struct, frozen=True):
+    request: str

@@ -7,8 +7,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, NoArguments, Operation
 from sos.base.admin_actions import Admin
+from sos.cluster.health.capacity_types import DiskRow
 
 # The list helps to diagnose a cluster that has no leader.
 _LOCAL = AuthPolicy(barrier=Barrier.BEST_EFFORT)
@@ -42,10 +44,19 @@ class Retiring(Struct, frozen=True, forbid_unknown_fields=True):
     is_retiring: Annotated[bool, Meta(description="False cancels the record.")]
 
 
+class DiskList(Struct, frozen=True):
+    disks: list[DiskRow]
+
+
+class Recorded(Struct, frozen=True):
+    recorded: bool
+
+
 LIST_DISKS = Operation(
     "GET",
     "/disks",
     body=NoArguments,
+    reply=DiskList,
     needs=Admin.CLUSTER,
     audit=Audit("disk.list", is_polled=True),
     auth=_LOCAL,
@@ -54,17 +65,31 @@ ADD_DISK = Operation(
     "POST",
     "/disks/add",
     body=NewDisk,
+    reply=DiskRow,
+    errors=(Code.CONFLICT,),
     audit=Audit("disk.add", arguments=("path", "replace", "take_back")),
 )
 DRAIN_DISK = Operation(
-    "POST", "/disks/drain", body=NamedDisk, audit=Audit("disk.drain", arguments=("path",))
+    "POST",
+    "/disks/drain",
+    body=NamedDisk,
+    reply=DiskRow,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
+    audit=Audit("disk.drain", arguments=("path",)),
 )
 REMOVE_DISK = Operation(
-    "POST", "/disks/remove", body=NamedDisk, audit=Audit("disk.remove", arguments=("path",))
+    "POST",
+    "/disks/remove",
+    body=NamedDisk,
+    reply=DiskRow,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
+    audit=Audit("disk.remove", arguments=("path",)),
 )
 SET_RETIRING = Operation(
     "POST",
     "/disks/retiring",
     body=Retiring,
+    reply=Recorded,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     audit=Audit("disk.retiring", arguments=("name", "is_retiring")),
 )

@@ -6,8 +6,9 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
-from sos.admin.console_messages import RIGHTS_NAMES_MAX
+from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
 from sos.admin.messages import ROOT_ACCOUNT, JsonObject
+from sos.admin.operations.codes import IAM_CODES, Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Operation
 from sos.base.admin_actions import Admin
 
@@ -74,10 +75,43 @@ class IssuerQuestion(Struct, frozen=True, forbid_unknown_fields=True):
     account: _Account = ROOT_ACCOUNT
 
 
+class AccessDecision(Struct, frozen=True):
+    is_allowed: bool
+    reason: str
+    statement: str
+    notes: tuple[str, ...]
+
+
+class ActionResults(Struct, frozen=True):
+    results: list[JsonObject]
+
+
+class OwnResults(Struct, frozen=True):
+    results: list[JsonObject]
+    rights: dict[str, Rights]
+    denials: dict[str, str]
+
+
+class RightsByName(Struct, frozen=True):
+    rights: dict[str, Rights]
+
+
+class IssuerStep(Struct, frozen=True):
+    step: str
+    result: str
+    detail: str
+
+
+class IssuerSteps(Struct, frozen=True):
+    steps: list[IssuerStep]
+
+
 RUN_ACTIONS = Operation(
     "POST",
     "/iam",
     body=Actions,
+    reply=ActionResults,
+    errors=(Code.CONFLICT, Code.UNKNOWN_ACTION, *IAM_CODES),
     needs=Admin.IDENTITIES,
     audit=Audit("iam.run", arguments=("account",)),
 )
@@ -85,16 +119,25 @@ MANAGE_OWN_KEYS = Operation(
     "POST",
     "/iam/own",
     body=OwnAction,
+    reply=OwnResults,
+    errors=(Code.CONFLICT, Code.UNKNOWN_ACTION, *IAM_CODES),
     auth=AuthPolicy(accepts_any_key=True),
     audit=Audit("iam.own"),
 )
 SHOW_RIGHTS = Operation(
-    "POST", "/iam/rights", body=Subjects, needs=Admin.IDENTITIES, audit=Audit("iam.rights")
+    "POST",
+    "/iam/rights",
+    body=Subjects,
+    reply=RightsByName,
+    needs=Admin.IDENTITIES,
+    audit=Audit("iam.rights"),
 )
 EXPLAIN_ACCESS = Operation(
     "POST",
     "/iam/explain",
     body=Question,
+    reply=AccessDecision,
+    errors=(Code.NOT_FOUND,),
     needs=Admin.IDENTITIES,
     audit=Audit("policy.explain", arguments=("account", "name", "action")),
 )
@@ -102,6 +145,7 @@ CHECK_ISSUER = Operation(
     "POST",
     "/iam/check-issuer",
     body=IssuerQuestion,
+    reply=IssuerSteps,
     audit=Audit("issuer.check", arguments=("account", "url")),
     needs=Admin.IDENTITIES,
 )

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, Final
+from typing import Annotated, Final, TypedDict
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from sos.admin.messages import (
     ACCESS_LEVELS,
     ROOT_ACCOUNT,
+    JsonObject,
 )
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import (
     Audit,
     AuthPolicy,
@@ -20,6 +22,7 @@ from sos.admin.operations.declaration import (
     Page,
 )
 from sos.base.admin_actions import Admin
+from sos.base.values import value
 
 _NAME_CHARS_MAX: Final = 64
 _LIFETIME_S_MAX: Final = 100 * 365 * 86400
@@ -107,11 +110,53 @@ class NewAccount(Struct, frozen=True):
             )
 
 
-LIST_KEYS = Operation("GET", "/keys", body=Page, needs=Admin.IDENTITIES, audit=Audit("key.list"))
+@value()
+class AccountRow:
+    """An account with the three identifiers that clients may use for it."""
+
+    name: str
+    canonical_id: str
+    number: str
+
+
+class KeyReply(TypedDict, total=False):
+    """An access key. Each route returns some of the fields, and a command may add ``rights``."""
+
+    access_key: str
+    secret_key: str
+    name: str
+    account: str
+    user: str
+    access: str
+    expires: str
+    root: bool
+    enabled: bool
+    active: bool
+    is_expired: bool
+    read_only: bool
+    has_policy: bool
+    buckets: list[str]
+    prefixes: list[str]
+    rights: JsonObject
+
+
+class KeyPage(Struct, frozen=True):
+    keys: list[KeyReply]
+
+
+class AccountPage(Struct, frozen=True):
+    accounts: list[AccountRow]
+
+
+LIST_KEYS = Operation(
+    "GET", "/keys", body=Page, reply=KeyPage, needs=Admin.IDENTITIES, audit=Audit("key.list")
+)
 CREATE_KEY = Operation(
     "POST",
     "/keys",
     body=NewKey,
+    reply=KeyReply,
+    errors=(Code.CONFLICT,),
     needs=Admin.IDENTITIES,
     audit=Audit(
         "key.create",
@@ -123,6 +168,8 @@ LIMIT_KEY = Operation(
     "POST",
     "/keys/limit",
     body=NewLimits,
+    reply=KeyReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.IDENTITIES,
     audit=Audit("key.limit", arguments=NewLimits.__struct_fields__),
 )
@@ -130,6 +177,8 @@ ROTATE_KEY = Operation(
     "POST",
     "/keys/rotate",
     body=ExistingKey,
+    reply=KeyReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.IDENTITIES,
     audit=Audit("key.rotate", arguments=("access_key",), result=("access_key",)),
 )
@@ -137,6 +186,8 @@ REVOKE_KEY = Operation(
     "POST",
     "/keys/revoke",
     body=ExistingKey,
+    reply=KeyReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.IDENTITIES,
     audit=Audit("key.revoke", arguments=("access_key",)),
 )
@@ -144,17 +195,26 @@ ROTATE_ROOT_KEY = Operation(
     "POST",
     "/keys/rotate-root",
     body=NoArguments,
+    reply=KeyReply,
+    errors=(Code.CONFLICT,),
     audit=Audit("key.rotate-root", result=("access_key",)),
     # The rotation must also work when the root secret is lost or revoked.
     auth=AuthPolicy(accepts_cluster_key=True, directory=DirectoryAccess.ALWAYS),
 )
 LIST_ACCOUNTS = Operation(
-    "GET", "/accounts", body=Page, needs=Admin.IDENTITIES, audit=Audit("account.list")
+    "GET",
+    "/accounts",
+    body=Page,
+    reply=AccountPage,
+    needs=Admin.IDENTITIES,
+    audit=Audit("account.list"),
 )
 CREATE_ACCOUNT = Operation(
     "POST",
     "/accounts",
     body=NewAccount,
+    reply=AccountRow,
+    errors=(Code.CONFLICT,),
     needs=Admin.IDENTITIES,
     audit=Audit("account.create", arguments=("name",), result=("number",)),
 )

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from sos.admin.messages import JsonObject
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import (
     Audit,
     AuthPolicy,
@@ -16,7 +17,8 @@ from sos.admin.operations.declaration import (
     Operation,
 )
 from sos.base.admin_actions import Admin
-from sos.catalog.schema.replicas.placement import AWAY_MAX_S
+from sos.base.values import value
+from sos.catalog.schema.replicas.placement import AWAY_MAX_S, ERASURE_AFTER_DEFAULT_S
 
 
 class NewReplicas(Struct, frozen=True, forbid_unknown_fields=True):
@@ -48,11 +50,70 @@ class NewErasureAge(Struct, frozen=True, forbid_unknown_fields=True):
     ]
 
 
+@value()
+class Replication:
+    """The replication settings, and the losses that they survive on the current members."""
+
+    replicas: int | Literal["all"]
+    previous: int | Literal["all"]  # ``replicas`` before the request
+    raises: bool = False  # whether the request adds replicas to existing blobs
+    lowers: bool = False  # whether it deletes some
+    repair_after_s: int
+    members: int  # without those that are leaving
+    voters: int
+    zones: list[str]
+    write_quorum: int
+    survives_at_once: int  # lost nodes, from the moment that a write is acknowledged
+    survives_when_replicated: int  # lost nodes, for a blob that has all its replicas
+    survives_voters: int  # lost voters, for the catalog
+    survives_zone: bool  # whether blobs and catalog survive the loss of any one zone
+    erasure: str = "off"  # a scheme, or "off"
+    erasure_after_s: int = ERASURE_AFTER_DEFAULT_S
+    encodes_on_arrival: bool = False
+    overhead: float = 0.0  # the bytes on disk for each byte of a large blob, once it has settled
+    survives_when_settled: int = 0  # lost nodes, for such a blob
+    survives_until_converted: int | None = None  # if blobs in an earlier scheme survive fewer
+    survives: int = 0  # lost nodes, for all blobs and the catalog
+
+
+@value()
+class ErasureChange:
+    """A change of the erasure scheme, and its effect on the blobs that exist."""
+
+    before: Replication
+    after: Replication
+    lowers: bool  # whether large blobs survive fewer lost nodes, or no longer a lost zone
+    raises_level: bool  # whether the change rules out a downgrade
+    size_bytes: int  # of the blobs that change their form
+    raw_before_bytes: int
+    raw_after_bytes: int
+    is_upper_bound: bool  # the sizes include small blobs, because the large ones are not indexed
+    obstacle: str = ""  # why no blob can be encoded now, if that is so
+
+
+class MemberProgress(Struct, frozen=True):
+    """How far a membership change has come."""
+
+    state: str
+    reason: str = ""
+    step: str | None = None
+    progress: dict[str, int] = {}
+    eta_s: float | None = None
+    needs_person: bool = False  # the change is blocked until an operator acts
+
+
+class LevelChange(Struct, frozen=True):
+    level: int
+    previous: int
+
+
 CHANGE_MEMBERS = Operation(
     "POST",
     "/member",
     # The membership code validates this body, because the leader also receives it from other nodes.
     body=JsonObject,
+    reply=MemberProgress,
+    errors=(Code.CONFLICT,),
     audit=Audit(
         "member.change",
         arguments=("action", "name", "address", "new", "role", "lost"),
@@ -64,12 +125,19 @@ CHANGE_MEMBERS = Operation(
     auth=AuthPolicy(barrier=Barrier.ON_LEADER, directory=DirectoryAccess.IF_ROOT_REVOKED),
 )
 SHOW_SETTINGS = Operation(
-    "GET", "/cluster/settings", body=NoArguments, needs=Admin.CLUSTER, audit=Audit("cluster.show")
+    "GET",
+    "/cluster/settings",
+    body=NoArguments,
+    reply=Replication,
+    needs=Admin.CLUSTER,
+    audit=Audit("cluster.show"),
 )
 SET_REPLICAS = Operation(
     "POST",
     "/cluster/replicas",
     body=NewReplicas,
+    reply=Replication,
+    errors=(Code.CONFLICT,),
     needs=Admin.CLUSTER,
     audit=Audit("cluster.set_replicas", arguments=("replicas", "confirm", "dry_run")),
 )
@@ -77,6 +145,8 @@ SET_REPAIR_DELAY = Operation(
     "POST",
     "/cluster/repair-after",
     body=NewRepairDelay,
+    reply=Replication,
+    errors=(Code.CONFLICT,),
     needs=Admin.CLUSTER,
     audit=Audit("cluster.set_repair_after", arguments=("repair_after_s",)),
 )
@@ -84,6 +154,8 @@ SET_ERASURE = Operation(
     "POST",
     "/cluster/erasure",
     body=NewErasure,
+    reply=ErasureChange,
+    errors=(Code.CONFLICT,),
     needs=Admin.CLUSTER,
     audit=Audit("cluster.set_erasure", arguments=NewErasure.__struct_fields__),
 )
@@ -91,6 +163,8 @@ SET_ERASURE_AGE = Operation(
     "POST",
     "/cluster/erasure-after",
     body=NewErasureAge,
+    reply=Replication,
+    errors=(Code.CONFLICT,),
     needs=Admin.CLUSTER,
     audit=Audit("cluster.set_erasure_after", arguments=("erasure_after_s",)),
 )
@@ -98,6 +172,8 @@ RAISE_LEVEL = Operation(
     "POST",
     "/cluster/raise-level",
     body=NoArguments,
+    reply=LevelChange,
+    errors=(Code.CONFLICT,),
     needs=Admin.CLUSTER,
     audit=Audit("cluster.raise_level"),
 )

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypedDict
 
 from msgspec import Meta, Struct
 
+from sos.admin.messages import JsonObject
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, Operation
 from sos.admin.operations.resources import (
     DELETE_OBJECTS,
@@ -67,16 +69,59 @@ def _audit(action: str, *arguments: str) -> Audit:
     return Audit(f"mirror.{action}", arguments=("bucket", *arguments))
 
 
+class MirrorRow(TypedDict, total=False):
+    """A ``MirrorStatus`` with its settings. Commands add the last three fields for ``--json``."""
+
+    bucket: str
+    source: str
+    state: str
+    reached_ms: int | None
+    lag_s: int | None
+    error: str | None
+    staged_objects: int
+    staged_bytes: int
+    id: str
+    access_key: str
+    bandwidth_bytes_per_s: int
+    adopted_snapshot: str | None
+    promotion_warnings: list[str]
+    access: str  # 0.6.0 omits this field and the next two.
+    has_source_settings: bool
+    skipped: list[JsonObject]
+    revision: int
+    reached_revision: int
+    protection_differences: list[JsonObject]
+    changes: list[str]
+    caught_up: bool
+
+
+class MirrorReply(TypedDict, total=False):
+    mirrors: list[MirrorRow]
+    mirrored_by: list[JsonObject]
+    refused: dict[str, str]
+    busy: list[str]
+    chained: list[str]
+    uses_root_key: bool
+
+
 _MANAGE = ("s3:PutReplicationConfiguration",)
 _REPLACE = ("s3:PutObject", *DELETE_OBJECTS, *PUT_POLICY)
 
 LIST_MIRRORS = Operation(
-    "GET", "/mirrors", body=Listing, needs=Admin.MIRRORS, audit=Audit("mirror.list", is_polled=True)
+    "GET",
+    "/mirrors",
+    body=Listing,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND,),
+    needs=Admin.MIRRORS,
+    audit=Audit("mirror.list", is_polled=True),
 )
 PREVIEW_PROTECTION = Operation(
     "GET",
     "/mirrors/protection",
     body=Preview,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND,),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, ("s3:GetBucketPolicy",)),
     audit=Audit("mirror.preview", is_polled=True),
@@ -85,6 +130,8 @@ ADD_MIRROR = Operation(
     "POST",
     "/mirrors",
     body=NewMirror,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.NEW_MIRRORS, ("s3:CreateBucket", *_MANAGE, *_REPLACE)),
     audit=_audit("add", "url", "access_key", "adopt", "access", "force", "bandwidth_bytes_per_s"),
@@ -93,6 +140,8 @@ SET_SOURCE = Operation(
     "POST",
     "/mirrors/set",
     body=Connection,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE, if_set={"url": _REPLACE, "access": PUT_POLICY}),
     audit=_audit("set", "url", "access_key", "access", "bandwidth_bytes_per_s"),
@@ -101,6 +150,8 @@ PAUSE_MIRROR = Operation(
     "POST",
     "/mirrors/pause",
     body=Selection,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE),
     audit=_audit("pause"),
@@ -109,6 +160,8 @@ RESUME_MIRROR = Operation(
     "POST",
     "/mirrors/resume",
     body=Selection,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE),
     audit=_audit("resume"),
@@ -117,6 +170,8 @@ SYNC_MIRROR = Operation(
     "POST",
     "/mirrors/sync",
     body=Selection,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE),
     audit=_audit("sync"),
@@ -125,6 +180,8 @@ PROMOTE_MIRROR = Operation(
     "POST",
     "/mirrors/promote",
     body=Promotion,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE + PUT_POLICY),
     audit=_audit("promote", "allow_namesakes"),
@@ -133,6 +190,8 @@ REMOVE_MIRROR = Operation(
     "POST",
     "/mirrors/remove",
     body=Selection,
+    reply=MirrorReply,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE + PUT_POLICY),
     audit=_audit("remove"),

@@ -1,14 +1,23 @@
-"""Probes, status, metrics and the challenge for signed requests, and root's findings."""
+"""The operation that returns the findings which the public status must not show."""
 
 from __future__ import annotations
 
+from msgspec import Struct
+
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
 from sos.base.admin_actions import Admin
+from sos.cluster.doctor.findings import FindingRow
+
+
+class FindingList(Struct, frozen=True):
+    findings: list[FindingRow]
+
 
 LIST_FINDINGS = Operation(
     "GET",
     "/findings",
     body=NoArguments,
+    reply=FindingList,
     needs=Admin.CLUSTER,
     audit=Audit("findings.list", is_polled=True),
 )

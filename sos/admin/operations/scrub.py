@@ -12,6 +12,7 @@ from sos.admin.operations.declaration import (
     AuthPolicy,
     Barrier,
     Operation,
+    Started,
 )
 from sos.base.admin_actions import Admin
 from sos.base.validation import text_form
@@ -28,6 +29,7 @@ START_SCRUB = Operation(
     "POST",
     "/scrub",
     body=StartScrub,
+    reply=Started,
     needs=Admin.CLUSTER,
     audit=Audit("scrub.start", result=("request",)),
 )
@@ -35,6 +37,7 @@ DAMAGED_OBJECTS = Operation(
     "GET",
     "/damaged",
     body=JsonObject,
+    reply=dict[str, list[str]],
     needs=Admin.CLUSTER,
     audit=Audit("damaged.list"),
     auth=AuthPolicy(barrier=Barrier.BEST_EFFORT),

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+from msgspec import Struct
+
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation
 from sos.admin.operations.resources import (
     LIST,
@@ -16,10 +21,30 @@ class StrictPoll(Poll, frozen=True, forbid_unknown_fields=True):
     """A poll from a client, in which a misspelled filter is an error."""
 
 
+class GatewayBatch(Struct, frozen=True, kw_only=True):
+    """A ``sos.base.trace.Batch`` as the admin port returns it."""
+
+    node: str
+    gateway: int
+    gateway_count: int
+    recording: str | None
+    matched: int
+    requests: list[dict[str, Any]]
+
+
+class TracePage(Struct, frozen=True):
+    """The response to one poll."""
+
+    members: dict[str, str | None]
+    batches: list[GatewayBatch]
+
+
 POLL_TRACE = Operation(
     "POST",
     "/trace",
     body=StrictPoll,
+    reply=TracePage,
+    errors=(Code.CONFLICT,),
     needs=Admin.CLUSTER,
     resource=OnBuckets(Lookup.BUCKET_OR_ALL, LIST),
     audit=Audit(

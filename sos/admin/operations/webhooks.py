@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import re
+from dataclasses import field
 from typing import Annotated, Final
 from urllib.parse import urlsplit
 
 from msgspec import Meta, Struct
 
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
 from sos.admin.operations.resources import (
     PUT_NOTIFICATION,
@@ -16,6 +18,7 @@ from sos.admin.operations.resources import (
     OnBuckets,
 )
 from sos.base.admin_actions import Admin
+from sos.base.values import value
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
 
 _URL_CHARS_MAX: Final = 2048
@@ -123,10 +126,53 @@ def origin_of(url: str) -> str:
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
 
 
+@value()
+class WebhookRow:
+    """A webhook and the buckets that name it. ``origin`` is its URL's scheme, host and port."""
+
+    name: str
+    arn: str
+    origin: str
+    created: str
+    buckets: list[str]
+    lag_s: int  # These four fields are those of the webhook in the status.
+    last_error: str | None
+    gaps: int
+    skipped: int = 0
+    has_auth_token: bool = False
+    # The event types that its rules name and that SOS does not have.
+    never_fires: list[str] = field(default_factory=list)
+
+
+@value()
+class AddedWebhook:
+    """A new webhook with its signing secret, which is None if the old one was kept."""
+
+    name: str
+    arn: str
+    origin: str
+    secret: str | None
+
+
+class WebhookList(Struct, frozen=True):
+    webhooks: list[WebhookRow]
+
+
+class TestedWebhook(Struct, frozen=True):
+    name: str
+    failure: str | None
+
+
+class RemovedWebhook(Struct, frozen=True):
+    name: str
+    buckets: list[str]
+
+
 LIST_WEBHOOKS = Operation(
     "GET",
     "/webhooks",
     body=NoArguments,
+    reply=WebhookList,
     needs=Admin.BUCKETS,
     audit=Audit("webhook.list", is_polled=True),
 )
@@ -134,6 +180,8 @@ ADD_WEBHOOK = Operation(
     "POST",
     "/webhooks",
     body=NewWebhook,
+    reply=AddedWebhook,
+    errors=(Code.CONFLICT,),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.WEBHOOK, PUT_NOTIFICATION),
     audit=Audit("webhook.add", arguments=("name", "replace"), result=("origin",)),
@@ -142,6 +190,8 @@ SEND_TEST_EVENT = Operation(
     "POST",
     "/webhooks/test",
     body=ExistingWebhook,
+    reply=TestedWebhook,
+    errors=(Code.NOT_FOUND,),
     needs=Admin.BUCKETS,
     audit=Audit("webhook.test", arguments=("name",)),
 )
@@ -149,6 +199,8 @@ REMOVE_WEBHOOK = Operation(
     "POST",
     "/webhooks/remove",
     body=WebhookRemoval,
+    reply=RemovedWebhook,
+    errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.WEBHOOK, PUT_NOTIFICATION),
     audit=Audit("webhook.remove", arguments=("name", "force")),

@@ -2,76 +2,73 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-
 from sos.admin.bulk.frames import PROTOCOL
-from sos.admin.messages import Response, json_response
 from sos.admin.operations import backups as ops
-from sos.admin.operations.declaration import NoArguments, Page
+from sos.admin.operations.declaration import Changed, Empty, NoArguments, Page
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 
 
 @ROUTES.serves(ops.BEGIN_HOLD)
-async def begin_hold(call: Call, new: ops.NewHold) -> Response:
+async def begin_hold(call: Call, new: ops.NewHold) -> ops.HoldRow:
     """Hold garbage collection, and return the id `hold` and the log `index` of the hold.
 
     A member of an older release gives 409, as do too many holds.
     """
-    return json_response(asdict(await call.stores.holds.begin(new.lease_s)))
+    return await call.stores.holds.begin(new.lease_s)
 
 
 @ROUTES.serves(ops.RENEW_HOLD)
-async def renew_hold(call: Call, existing: ops.ExistingHold) -> Response:
+async def renew_hold(call: Call, existing: ops.ExistingHold) -> Empty:
     """Start the lease of a hold again. A hold that has expired or ended gives 404."""
     await call.stores.holds.renew(bytes.fromhex(existing.hold))
-    return json_response({})
+    return Empty()
 
 
 @ROUTES.serves(ops.NARROW_HOLD)
-async def narrow_hold(call: Call, snapshot: ops.HeldSnapshot) -> Response:
+async def narrow_hold(call: Call, snapshot: ops.HeldSnapshot) -> Empty:
     """Limit a hold to the blobs of one snapshot. An earlier or a second snapshot gives 409."""
     await call.stores.holds.narrow(bytes.fromhex(snapshot.hold), snapshot.index)
-    return json_response({})
+    return Empty()
 
 
 @ROUTES.serves(ops.RELEASE_HOLD)
-async def release_hold(call: Call, existing: ops.ExistingHold) -> Response:
+async def release_hold(call: Call, existing: ops.ExistingHold) -> Empty:
     """End a hold without recording a backup."""
     await call.stores.holds.release(bytes.fromhex(existing.hold))
-    return json_response({})
+    return Empty()
 
 
 @ROUTES.serves(ops.COMPLETE_BACKUP)
-async def complete_backup(call: Call, backup: ops.FinishedBackup) -> Response:
+async def complete_backup(call: Call, backup: ops.FinishedBackup) -> Empty:
     """End a hold, and record its backup as the last successful one."""
     hold = bytes.fromhex(backup.hold)
     await call.stores.holds.complete(hold, index=backup.index, size_bytes=backup.size_bytes)
-    return json_response({})
+    return Empty()
 
 
 @ROUTES.serves(ops.LIST_PAUSES)
-async def list_pauses(call: Call, page: Page) -> Response:
+async def list_pauses(call: Call, page: Page) -> ops.Pauses:
     """Return the pause of the `cluster` or null, and one page of the paused `buckets`."""
     cluster = await call.stores.pauses.of_cluster()
-    buckets = [asdict(row) for row in await call.stores.pauses.of_buckets(page.after)]
-    return json_response({"cluster": cluster and asdict(cluster), "buckets": buckets})
+    buckets = await call.stores.pauses.of_buckets(page.after)
+    return ops.Pauses(cluster=cluster, buckets=buckets)
 
 
 @ROUTES.serves(ops.PAUSE_LIFECYCLE)
-async def pause_lifecycle(call: Call, pause: ops.Pause) -> Response:
+async def pause_lifecycle(call: Call, pause: ops.Pause) -> Changed:
     """Stop lifecycle rules from expiring anything. `changed` is false if they were paused."""
-    return json_response({"changed": await call.stores.pauses.pause(pause.bucket, pause.reason)})
+    return Changed(changed=await call.stores.pauses.pause(pause.bucket, pause.reason))
 
 
 @ROUTES.serves(ops.RESUME_LIFECYCLE)
-async def resume_lifecycle(call: Call, resumption: ops.Resumption) -> Response:
+async def resume_lifecycle(call: Call, resumption: ops.Resumption) -> Changed:
     """End the pause of the cluster or of one bucket. Neither one ends the other."""
     changed = await call.stores.pauses.resume(resumption.bucket, resumption.reason)
-    return json_response({"changed": changed})
+    return Changed(changed=changed)
 
 
 @ROUTES.serves(ops.OPEN_SESSION)
-async def open_session(call: Call, _: NoArguments) -> Response:
+async def open_session(call: Call, _: NoArguments) -> ops.Session:
     """Return the `protocol` of the bulk channel, or switch to it if `Upgrade` names it."""
-    return json_response({"protocol": PROTOCOL})
+    return ops.Session(protocol=PROTOCOL)

@@ -6,7 +6,6 @@ from dataclasses import asdict
 
 from msgspec import UNSET
 
-from sos.admin.messages import Response, json_response
 from sos.admin.operations import buckets as ops
 from sos.admin.operations.declaration import Page
 from sos.admin.routes.table import ROUTES
@@ -15,34 +14,30 @@ from sos.admin.stores.buckets import QuotaChange
 from sos.base.errors import Conflict
 
 
-async def _described(call: Call, name: str) -> Response:
-    return json_response(asdict(await call.stores.buckets.describe(name)))
-
-
 @ROUTES.serves(ops.LIST_BUCKETS)
-async def list_buckets(call: Call, page: Page) -> Response:
+async def list_buckets(call: Call, page: Page) -> ops.BucketPage:
     """Return one page of `buckets`, with their usage. An empty page ends the listing."""
     rows = await call.stores.buckets.list_buckets(page.after)
-    return json_response({"buckets": [asdict(row) for row in rows]})
+    return ops.BucketPage(buckets=rows)
 
 
 @ROUTES.serves(ops.DESCRIBE_BUCKET)
-async def describe_bucket(call: Call, bucket: ops.ExistingBucket) -> Response:
+async def describe_bucket(call: Call, bucket: ops.ExistingBucket) -> ops.BucketRow:
     """Return a bucket as `sos bucket show --json` shows it. An unknown bucket gives 404."""
-    return await _described(call, bucket.name)
+    return await call.stores.buckets.describe(bucket.name)
 
 
 @ROUTES.serves(ops.CREATE_BUCKET)
-async def create_bucket(call: Call, bucket: ops.NewBucket) -> Response:
+async def create_bucket(call: Call, bucket: ops.NewBucket) -> ops.BucketRow:
     """Create a bucket as CreateBucket does, and return it. A name that is taken gives 409."""
     if not await call.stores.buckets.create(bucket.name, bucket.account):
         owner = (await call.stores.buckets.describe(bucket.name)).account
         raise Conflict(f"the bucket {bucket.name} already exists, in the account {owner}")
-    return await _described(call, bucket.name)
+    return await call.stores.buckets.describe(bucket.name)
 
 
 @ROUTES.serves(ops.DELETE_BUCKET)
-async def delete_bucket(call: Call, deletion: ops.Deletion) -> Response:
+async def delete_bucket(call: Call, deletion: ops.Deletion) -> ops.NamedDeletion:
     """Delete a bucket and its unfinished uploads, or take the next steps toward that.
 
     While the `state` of the response is `checking` or `deleting`, repeat the request with the
@@ -52,32 +47,34 @@ async def delete_bucket(call: Call, deletion: ops.Deletion) -> Response:
     progress = await call.stores.buckets.delete(
         deletion.name, force=deletion.force, position=deletion.position
     )
-    return json_response({"name": deletion.name, **asdict(progress)})
+    return ops.NamedDeletion(
+        name=deletion.name, state=progress.state, position=progress.position, left=progress.left
+    )
 
 
 @ROUTES.serves(ops.MAKE_PUBLIC)
-async def make_public(call: Call, public: ops.PublicPrefix) -> Response:
+async def make_public(call: Call, public: ops.PublicPrefix) -> ops.BucketRow:
     """Let everyone read the objects of a bucket, or those below a prefix. Returns the bucket."""
     await call.stores.buckets.make_public(public.name, public.prefix)
-    return await _described(call, public.name)
+    return await call.stores.buckets.describe(public.name)
 
 
 @ROUTES.serves(ops.MAKE_PRIVATE)
-async def make_private(call: Call, bucket: ops.ExistingBucket) -> Response:
+async def make_private(call: Call, bucket: ops.ExistingBucket) -> ops.BucketRow:
     """Undo `/buckets/public`. The returned bucket's `public_grants` name what is still public."""
     await call.stores.buckets.make_private(bucket.name)
-    return await _described(call, bucket.name)
+    return await call.stores.buckets.describe(bucket.name)
 
 
 @ROUTES.serves(ops.ALLOW_NAMESAKES)
-async def allow_namesakes(call: Call, bucket: ops.ExistingBucket) -> Response:
+async def allow_namesakes(call: Call, bucket: ops.ExistingBucket) -> ops.Namesakes:
     """Apply the Allows and exemptions of a policy from another cluster to the same names here."""
     allowed, missing = await call.stores.buckets.allow_namesakes(bucket.name)
-    return json_response({"allowed": allowed, "missing": missing})
+    return ops.Namesakes(allowed=allowed, missing=missing)
 
 
 @ROUTES.serves(ops.SET_QUOTA)
-async def set_quota(call: Call, quota: ops.NewQuota) -> Response:
+async def set_quota(call: Call, quota: ops.NewQuota) -> ops.BucketRow:
     """Change the quota of a bucket, and return the bucket. An omitted limit stays as it is."""
     change = QuotaChange()
     if quota.bytes is not UNSET:
@@ -85,11 +82,11 @@ async def set_quota(call: Call, quota: ops.NewQuota) -> Response:
     if quota.objects is not UNSET:
         change["objects"] = quota.objects
     await call.stores.buckets.set_quota(quota.name, change)
-    return await _described(call, quota.name)
+    return await call.stores.buckets.describe(quota.name)
 
 
 @ROUTES.serves(ops.SET_BUCKET_ERASURE)
-async def set_bucket_erasure(call: Call, new: ops.BucketErasure) -> Response:
+async def set_bucket_erasure(call: Call, new: ops.BucketErasure) -> ops.ErasureProgress:
     """Opt a bucket out of erasure coding, or back in. New blobs follow the setting at once.
 
     While the `state` of the response is `marking`, repeat the request on the same node with
@@ -98,30 +95,29 @@ async def set_bucket_erasure(call: Call, new: ops.BucketErasure) -> Response:
     is_done = await call.stores.exemptions.advance(
         new.name, is_exempt=not new.enabled, resumes=new.resume
     )
-    return json_response({"name": new.name, "state": "done" if is_done else "marking"})
+    return ops.ErasureProgress(name=new.name, state="done" if is_done else "marking")
 
 
-async def _feed(call: Call, name: str) -> Response:
-    return json_response(
-        {"name": name, **asdict((await call.stores.buckets.describe(name)).changes)}
-    )
+async def _feed(call: Call, name: str) -> ops.NamedFeed:
+    bucket = await call.stores.buckets.describe(name)
+    return ops.NamedFeed(name=name, **asdict(bucket.changes))
 
 
 @ROUTES.serves(ops.DESCRIBE_FEED)
-async def describe_feed(call: Call, bucket: ops.ExistingBucket) -> Response:
+async def describe_feed(call: Call, bucket: ops.ExistingBucket) -> ops.NamedFeed:
     """Return the state of a bucket's change feed, as `sos bucket changes show --json` does."""
     return await _feed(call, bucket.name)
 
 
 @ROUTES.serves(ops.ENABLE_FEED)
-async def enable_feed(call: Call, feed: ops.NewFeed) -> Response:
+async def enable_feed(call: Call, feed: ops.NewFeed) -> ops.NamedFeed:
     """Enable a bucket's change feed or change its retention, and return the feed's state."""
     await call.stores.buckets.set_feed(feed.name, feed.keep_s)
     return await _feed(call, feed.name)
 
 
 @ROUTES.serves(ops.DISABLE_FEED)
-async def disable_feed(call: Call, bucket: ops.ExistingBucket) -> Response:
+async def disable_feed(call: Call, bucket: ops.ExistingBucket) -> ops.NamedFeed:
     """Disable a bucket's change feed, and return the feed's state."""
     await call.stores.buckets.set_feed(bucket.name, 0)
     return await _feed(call, bucket.name)

@@ -2,44 +2,41 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-
-from sos.admin.messages import Response, json_response
 from sos.admin.operations import disks as ops
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
+from sos.cluster.health.capacity_types import DiskRow
 
 
 @ROUTES.serves(ops.LIST_DISKS)
-async def list_disks(call: Call, _: NoArguments) -> Response:
+async def list_disks(call: Call, _: NoArguments) -> ops.DiskList:
     """List this node's disks, with their states, space and the progress of a drain."""
-    return json_response({"disks": [asdict(row) for row in call.stores.disks.list_all()]})
+    return ops.DiskList(disks=call.stores.disks.list_all())
 
 
 @ROUTES.serves(ops.ADD_DISK)
-async def add_disk(call: Call, disk: ops.NewDisk) -> Response:
+async def add_disk(call: Call, disk: ops.NewDisk) -> DiskRow:
     """Store new blobs on a disk. This also cancels its drain. An unusable path gives 409."""
-    row = await call.stores.disks.add(
+    return await call.stores.disks.add(
         disk.normal_path, replaces=disk.replace, takes_back=disk.take_back
     )
-    return json_response(asdict(row))
 
 
 @ROUTES.serves(ops.DRAIN_DISK)
-async def drain_disk(call: Call, disk: ops.NamedDisk) -> Response:
+async def drain_disk(call: Call, disk: ops.NamedDisk) -> DiskRow:
     """Begin to move a disk's blobs to the other disks. Too little room there gives 409."""
-    return json_response(asdict(await call.stores.disks.drain(disk.normal_path)))
+    return await call.stores.disks.drain(disk.normal_path)
 
 
 @ROUTES.serves(ops.REMOVE_DISK)
-async def remove_disk(call: Call, disk: ops.NamedDisk) -> Response:
+async def remove_disk(call: Call, disk: ops.NamedDisk) -> DiskRow:
     """Give up a missing or failed disk. A disk in use gives 409."""
-    return json_response(asdict(await call.stores.disks.remove(disk.normal_path)))
+    return await call.stores.disks.remove(disk.normal_path)
 
 
 @ROUTES.serves(ops.SET_RETIRING)
-async def set_retiring(call: Call, new: ops.Retiring) -> Response:
+async def set_retiring(call: Call, new: ops.Retiring) -> ops.Recorded:
     """Make the status warn until a drive is removed. `recorded` is false below feature level 16."""
     recorded = await call.stores.replication.set_retiring(new.name, is_retiring=new.is_retiring)
-    return json_response({"recorded": recorded})
+    return ops.Recorded(recorded=recorded)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from sos.admin.messages import JsonObject, Response, json_response
+from sos.admin.messages import JsonObject
 from sos.admin.operations import encryption as ops
-from sos.admin.operations.declaration import NoArguments
+from sos.admin.operations.declaration import Changed, NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
@@ -12,29 +12,29 @@ from sos.config.cluster_key import check_new_key
 
 
 @ROUTES.serves(ops.SHOW_DEFAULT_ENCRYPTION)
-async def show_default_encryption(call: Call, _: JsonObject) -> Response:
+async def show_default_encryption(call: Call, _: JsonObject) -> ops.EncryptionState:
     """Return `is_enabled`, which says whether SSE-S3 is the default in every bucket."""
-    return json_response({"is_enabled": await call.stores.buckets.has_default_encryption()})
+    return ops.EncryptionState(is_enabled=await call.stores.buckets.has_default_encryption())
 
 
 @ROUTES.serves(ops.SET_DEFAULT_ENCRYPTION)
-async def set_default_encryption(call: Call, wanted: ops.DefaultEncryption) -> Response:
+async def set_default_encryption(call: Call, wanted: ops.DefaultEncryption) -> ops.EncryptionState:
     """Turn the cluster-wide default on or off. A cluster without a master key gives 409."""
     await call.stores.buckets.set_default_encryption(is_enabled=wanted.is_enabled)
-    return json_response({"is_enabled": wanted.is_enabled})
+    return ops.EncryptionState(is_enabled=wanted.is_enabled)
 
 
 @ROUTES.serves(ops.ROTATE_MASTER_KEY)
-async def rotate_master_key(call: Call, _: NoArguments) -> Response:
+async def rotate_master_key(call: Call, _: NoArguments) -> Changed:
     """Begin to rewrap with this node's newest unused master key.
 
     `changed` is false if it has none. `master_key` in `/status` shows the progress.
     """
-    return json_response({"changed": await call.stores.master_key.rotate()})
+    return Changed(changed=await call.stores.master_key.rotate())
 
 
 @ROUTES.serves(ops.ROTATE_CLUSTER_KEY)
-async def rotate_cluster_key(call: Call, new: ops.NewClusterKey) -> Response:
+async def rotate_cluster_key(call: Call, new: ops.NewClusterKey) -> ops.KeyRotation:
     """Begin a rotation of the cluster key, or report its progress.
 
     Repeat the request while `state` is `working`; the final state is `done`. `phase` is `trust`,
@@ -46,4 +46,4 @@ async def rotate_cluster_key(call: Call, new: ops.NewClusterKey) -> Response:
         raise ValueError("sealed_key was not sealed with the root secret key")
     phase, waiting_for = await call.stores.member.consensus.node_tls.rotate_key(check_new_key(key))
     state = "done" if phase == "done" and not waiting_for else "working"
-    return json_response({"state": state, "phase": phase, "waiting_for": waiting_for})
+    return ops.KeyRotation(state=state, phase=phase, waiting_for=waiting_for)

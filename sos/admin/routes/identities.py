@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from msgspec import to_builtins
-
-from sos.admin.messages import Response, error_response, json_response
+from sos.admin.messages import Response, error_response
 from sos.admin.operations import identities as ops
-from sos.admin.replies import AccessDecision
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
@@ -50,15 +47,15 @@ async def manage_own_keys(call: Call, body: ops.OwnAction) -> Response:
 
 
 @ROUTES.serves(ops.SHOW_RIGHTS)
-async def show_rights(call: Call, body: ops.Subjects) -> Response:
+async def show_rights(call: Call, body: ops.Subjects) -> ops.RightsByName:
     """Return `rights` by name, each with `lines`, `can_destroy_history` and `policies`."""
     identities = await call.stores.identities()
     rights = await identities.rights(body.account, body.kind, body.names)
-    return json_response({"rights": to_builtins(rights)})
+    return ops.RightsByName(rights=rights)
 
 
 @ROUTES.serves(ops.EXPLAIN_ACCESS)
-async def explain_access(call: Call, question: ops.Question) -> Response:
+async def explain_access(call: Call, question: ops.Question) -> ops.AccessDecision:
     """Evaluate an action, and return `is_allowed`, `reason`, the `statement` and `notes`."""
     identities = await call.stores.identities()
     explanation = await identities.explain(
@@ -69,7 +66,7 @@ async def explain_access(call: Call, question: ops.Question) -> Response:
         resource=question.resource,
         context=_parse_context(question.context),
     )
-    return json_response(to_builtins(AccessDecision(*explanation)))
+    return ops.AccessDecision(*explanation)
 
 
 def _parse_context(pairs: tuple[str, ...]) -> dict[str, str]:
@@ -84,11 +81,13 @@ def _parse_context(pairs: tuple[str, ...]) -> dict[str, str]:
 
 
 @ROUTES.serves(ops.CHECK_ISSUER)
-async def check_issuer(call: Call, question: ops.IssuerQuestion) -> Response:
+async def check_issuer(call: Call, question: ops.IssuerQuestion) -> ops.IssuerSteps:
     """Check a registered issuer or a token. Each of the `steps` has `step`, `result`, `detail`."""
     token = question.sealed_token and unseal_secret(call.caller.secret, question.sealed_token)
     if token is None:
         raise ValueError("sealed_token was not sealed with the caller's secret key")
     identities = await call.stores.identities()
     findings = await identities.check_issuer(question.account, question.url, token)
-    return json_response({"steps": to_builtins(findings)})
+    return ops.IssuerSteps(
+        steps=[ops.IssuerStep(row.step, row.result, row.detail) for row in findings]
+    )

@@ -5,16 +5,13 @@ from __future__ import annotations
 import re
 from dataclasses import asdict
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, cast
 
 from msgspec import UNSET
 
 from sos.admin.messages import (
     ROOT_ACCOUNT,
-    JsonObject,
-    Response,
-    error_response,
-    json_response,
+    OperationFailed,
 )
 from sos.admin.operations import keys as ops
 from sos.admin.operations.declaration import (
@@ -25,6 +22,7 @@ from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.keys import KeyChange, KeyLimits, KeyPair, KeyRow
+from sos.base.errors import Conflict, NotFound
 
 # Signature Version 4 separates the fields of a credential with the characters that are left out.
 _IMPORTED_ID: Final = re.compile(r"[A-Za-z0-9._@+:~-]{3,128}")
@@ -32,16 +30,20 @@ _SECRET_CHARS: Final = range(8, 129)
 
 
 @ROUTES.serves(ops.LIST_KEYS)
-async def list_keys(call: Call, page: Page) -> Response:
+async def list_keys(call: Call, page: Page) -> ops.KeyPage:
     """Return one page of `keys`, without secrets. An empty page ends the listing.
 
     A user's key also has `user`, `active` and `has_policy`.
     """
     rows = await call.stores.keys.list_keys(page.after)
-    return json_response({"keys": [_key_document(row) for row in rows]})
+    return ops.KeyPage(keys=[_key_document(row) for row in rows])
 
 
-def _key_document(row: KeyRow) -> JsonObject:
+def _pair_document(pair: KeyPair) -> ops.KeyReply:
+    return ops.KeyReply(access_key=pair.access_key, secret_key=pair.secret_key)
+
+
+def _key_document(row: KeyRow) -> ops.KeyReply:
     """Return a key in the released JSON format, which omits the root account and no expiry."""
     document = asdict(row)
     del document["objects_only"], document["expires_ms"], document["is_expired"]
@@ -52,11 +54,11 @@ def _key_document(row: KeyRow) -> JsonObject:
     document["access"] = "read" if row.read_only else "write" if row.objects_only else "admin"
     if row.account == ROOT_ACCOUNT:
         del document["account"]
-    return document
+    return cast("ops.KeyReply", document)
 
 
 @ROUTES.serves(ops.CREATE_KEY)
-async def create_key(call: Call, key: ops.NewKey) -> Response:
+async def create_key(call: Call, key: ops.NewKey) -> ops.KeyReply:
     """Create an access key, and return its id and its secret.
 
     An import returns only the id. An id that is or was in use gives 409.
@@ -71,10 +73,10 @@ async def create_key(call: Call, key: ops.NewKey) -> Response:
         lifetime_s=key.expires_s or 0,
     )
     if key.access_key is None or key.sealed_secret_key is None:
-        return json_response((await call.stores.keys.create(limits))._asdict())
+        return _pair_document(await call.stores.keys.create(limits))
     pair = _imported_pair(key.access_key, key.sealed_secret_key, call)
     await call.stores.keys.import_pair(pair, limits)
-    return json_response({"access_key": pair.access_key})
+    return ops.KeyReply(access_key=pair.access_key)
 
 
 def _imported_pair(access_key: str, sealed: str, call: Call) -> KeyPair:
@@ -92,7 +94,7 @@ def _imported_pair(access_key: str, sealed: str, call: Call) -> KeyPair:
 
 
 @ROUTES.serves(ops.LIMIT_KEY)
-async def limit_key(call: Call, limits: ops.NewLimits) -> Response:
+async def limit_key(call: Call, limits: ops.NewLimits) -> ops.KeyReply:
     """Change the limits of a key for all later requests on every node, and return the key.
 
     An omitted field stays as it is. An unknown or revoked key gives 404, and the root key 409.
@@ -109,13 +111,11 @@ async def limit_key(call: Call, limits: ops.NewLimits) -> Response:
         change["buckets"] = limits.buckets
     if limits.prefixes is not UNSET:
         change["prefixes"] = limits.prefixes
-    return json_response(
-        _key_document(await call.stores.keys.change_limits(limits.access_key, change))
-    )
+    return _key_document(await call.stores.keys.change_limits(limits.access_key, change))
 
 
 @ROUTES.serves(ops.ROTATE_KEY)
-async def rotate_key(call: Call, key: ops.ExistingKey) -> Response:
+async def rotate_key(call: Call, key: ops.ExistingKey) -> ops.KeyReply:
     """Create a key with the limits and the expiry time of an existing key, which stays valid.
 
     A user's key gives 409.
@@ -125,40 +125,40 @@ async def rotate_key(call: Call, key: ops.ExistingKey) -> Response:
         message = f"no such access key that can be rotated: {key.access_key}"
         if key.access_key == call.stores.keys.root_key().access_key:
             message += " is the root key; `sos key rotate-root` replaces it"
-        return error_response(404, message)
-    return json_response(pair._asdict())
+        raise NotFound(message)
+    return _pair_document(pair)
 
 
 @ROUTES.serves(ops.REVOKE_KEY)
-async def revoke_key(call: Call, key: ops.ExistingKey) -> Response:
+async def revoke_key(call: Call, key: ops.ExistingKey) -> ops.KeyReply:
     """Revoke an access key on every node. An unknown key gives 404."""
     is_root = key.access_key == call.stores.keys.root_key().access_key
     if is_root and call.caller.login is not None:
-        return error_response(403, "only the root key may revoke the root key")
+        raise OperationFailed(403, "only the root key may revoke the root key")
     if not await call.stores.keys.revoke(key.access_key):
-        return error_response(404, f"no such access key: {key.access_key}")
-    return json_response({"access_key": key.access_key, "root": is_root})
+        raise NotFound(f"no such access key: {key.access_key}")
+    return ops.KeyReply(access_key=key.access_key, root=is_root)
 
 
 @ROUTES.serves(ops.ROTATE_ROOT_KEY)
-async def rotate_root_key(call: Call, _: NoArguments) -> Response:
+async def rotate_root_key(call: Call, _: NoArguments) -> ops.KeyReply:
     """Replace the root key and return the new one. Losing to a concurrent rotation gives 409."""
     pair = await call.stores.keys.rotate_root(
         call.caller.access_key or call.stores.keys.root_key().access_key
     )
     if pair is None:
-        return error_response(409, "another rotation of the root key came first")
-    return json_response(pair._asdict())
+        raise Conflict("another rotation of the root key came first")
+    return _pair_document(pair)
 
 
 @ROUTES.serves(ops.LIST_ACCOUNTS)
-async def list_accounts(call: Call, page: Page) -> Response:
+async def list_accounts(call: Call, page: Page) -> ops.AccountPage:
     """Return one page of `accounts`. An empty page ends the listing."""
     rows = await call.stores.keys.list_accounts(page.after)
-    return json_response({"accounts": [asdict(row) for row in rows]})
+    return ops.AccountPage(accounts=rows)
 
 
 @ROUTES.serves(ops.CREATE_ACCOUNT)
-async def create_account(call: Call, account: ops.NewAccount) -> Response:
+async def create_account(call: Call, account: ops.NewAccount) -> ops.AccountRow:
     """Create an account and return it. An existing account is left unchanged."""
-    return json_response(asdict(await call.stores.keys.create_account(account.name)))
+    return await call.stores.keys.create_account(account.name)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-
 from sos.admin.messages import JsonObject, Response, error_response, json_response
 from sos.admin.operations import members as ops
 from sos.admin.operations.declaration import (
@@ -38,49 +36,47 @@ async def change_members(call: Call, change: JsonObject) -> Response:
 
 
 @ROUTES.serves(ops.SHOW_SETTINGS)
-async def show_settings(call: Call, _: NoArguments) -> Response:
+async def show_settings(call: Call, _: NoArguments) -> ops.Replication:
     """Return `replicas`, `erasure`, their delays, the `write_quorum` and the losses survived."""
-    return json_response(asdict(await call.stores.replication.show()))
+    return await call.stores.replication.show()
 
 
 @ROUTES.serves(ops.SET_REPLICAS)
-async def set_replicas(call: Call, new: ops.NewReplicas) -> Response:
+async def set_replicas(call: Call, new: ops.NewReplicas) -> ops.Replication:
     """Set the number of replicas, and return the settings. A number that cannot work gives 409."""
-    settings = await call.stores.replication.set_replicas(
+    return await call.stores.replication.set_replicas(
         None if new.replicas == "all" else new.replicas,
         may_lower=new.confirm,
         is_dry_run=new.dry_run,
     )
-    return json_response(asdict(settings))
 
 
 @ROUTES.serves(ops.SET_REPAIR_DELAY)
-async def set_repair_delay(call: Call, new: ops.NewRepairDelay) -> Response:
+async def set_repair_delay(call: Call, new: ops.NewRepairDelay) -> ops.Replication:
     """Set how long a node may be away before its replicas are restored elsewhere."""
-    return json_response(asdict(await call.stores.replication.set_repair_delay(new.repair_after_s)))
+    return await call.stores.replication.set_repair_delay(new.repair_after_s)
 
 
 @ROUTES.serves(ops.SET_ERASURE)
-async def set_erasure(call: Call, new: ops.NewErasure) -> Response:
+async def set_erasure(call: Call, new: ops.NewErasure) -> ops.ErasureChange:
     """Set the erasure scheme. A scheme that lacks members or space gives 409.
 
     The response has the settings `before` and `after`. `size_bytes` of existing blobs change their
     form, and then take `raw_after_bytes` in place of `raw_before_bytes`.
     """
-    change = await call.stores.replication.set_erasure(
+    return await call.stores.replication.set_erasure(
         parse_scheme(new.erasure), may_lower=new.confirm, is_dry_run=new.dry_run
     )
-    return json_response(asdict(change))
 
 
 @ROUTES.serves(ops.SET_ERASURE_AGE)
-async def set_erasure_age(call: Call, new: ops.NewErasureAge) -> Response:
+async def set_erasure_age(call: Call, new: ops.NewErasureAge) -> ops.Replication:
     """Set the age at which a blob is erasure-coded, and return the settings."""
-    return json_response(asdict(await call.stores.replication.set_erasure_age(new.erasure_after_s)))
+    return await call.stores.replication.set_erasure_age(new.erasure_after_s)
 
 
 @ROUTES.serves(ops.RAISE_LEVEL)
-async def raise_level(call: Call, _: NoArguments) -> Response:
+async def raise_level(call: Call, _: NoArguments) -> ops.LevelChange:
     """Activate this release's feature level for good, and return `level` and `previous`."""
     previous, level = await call.stores.replication.raise_level()
-    return json_response({"level": level, "previous": previous})
+    return ops.LevelChange(level=level, previous=previous)

@@ -7,7 +7,6 @@ from urllib.parse import urlsplit
 
 from msgspec import structs
 
-from sos.admin.messages import Response, json_response
 from sos.admin.operations import mirrors as ops
 from sos.admin.operations.webhooks import origin_of
 from sos.admin.routes.table import ROUTES
@@ -38,75 +37,74 @@ def _endpoint(url: str) -> str:
 
 
 @ROUTES.serves(ops.LIST_MIRRORS)
-async def list_mirrors(call: Call, chosen: ops.Listing) -> Response:
+async def list_mirrors(call: Call, chosen: ops.Listing) -> ops.MirrorReply:
     """Return `mirrors`, as the other routes do, and in `mirrored_by` those of other clusters."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.describe(chosen.bucket))
+    return await mirrors.describe(chosen.bucket)
 
 
 @ROUTES.serves(ops.PREVIEW_PROTECTION)
-async def preview_protection(call: Call, chosen: ops.Preview) -> Response:
+async def preview_protection(call: Call, chosen: ops.Preview) -> ops.MirrorReply:
     """Return `mirrors`, each with its `protection_differences` and the `changes` at its end."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.preview(chosen))
+    return await mirrors.preview(chosen)
 
 
 @ROUTES.serves(ops.ADD_MIRROR)
-async def add_mirror(call: Call, new: ops.NewMirror) -> Response:
+async def add_mirror(call: Call, new: ops.NewMirror) -> ops.MirrorReply:
     """Check the required `url` and key at the source, and create the mirror."""
     if new.url is None or new.access_key is None:
         raise ValueError("a mirror needs the source's url, an access key and its secret key")
     if new.force and not new.adopt:
         raise ValueError("--force needs --adopt")
     mirrors = await call.stores.mirrors()
-    added = await mirrors.add(
+    return await mirrors.add(
         new.bucket,
         _checked(new, call),
         adopts=new.adopt,
         is_forced=new.force,
         authorize=partial(call.check_denies, ops.ADD_MIRROR.resource, new),
     )
-    return json_response(added)
 
 
 @ROUTES.serves(ops.SET_SOURCE)
-async def set_source(call: Call, new: ops.Connection) -> Response:
+async def set_source(call: Call, new: ops.Connection) -> ops.MirrorReply:
     """Change the fields that are not null. Here, `*` selects only the mirrors that `*` added."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.set_source(new.bucket, _checked(new, call)))
+    return await mirrors.set_source(new.bucket, _checked(new, call))
 
 
 @ROUTES.serves(ops.PAUSE_MIRROR)
-async def pause_mirror(call: Call, chosen: ops.Selection) -> Response:
+async def pause_mirror(call: Call, chosen: ops.Selection) -> ops.MirrorReply:
     """Stop following the source."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.revise(chosen.bucket, is_paused=True))
+    return await mirrors.revise(chosen.bucket, is_paused=True)
 
 
 @ROUTES.serves(ops.RESUME_MIRROR)
-async def resume_mirror(call: Call, chosen: ops.Selection) -> Response:
+async def resume_mirror(call: Call, chosen: ops.Selection) -> ops.MirrorReply:
     """Continue a paused mirror, or retry a stopped one."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.revise(chosen.bucket, is_paused=False))
+    return await mirrors.revise(chosen.bucket, is_paused=False)
 
 
 @ROUTES.serves(ops.SYNC_MIRROR)
-async def sync_mirror(call: Call, chosen: ops.Selection) -> Response:
+async def sync_mirror(call: Call, chosen: ops.Selection) -> ops.MirrorReply:
     """Raise `revision`. Once `reached_revision` is as high, the mirror has all earlier writes."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.revise(chosen.bucket))
+    return await mirrors.revise(chosen.bucket)
 
 
 @ROUTES.serves(ops.PROMOTE_MIRROR)
-async def promote_mirror(call: Call, chosen: ops.Promotion) -> Response:
+async def promote_mirror(call: Call, chosen: ops.Promotion) -> ops.MirrorReply:
     """Make the bucket writable with the source's settings. `*` can leave some `refused`."""
     mirrors = await call.stores.mirrors()
     asked = ops.Preview(chosen.bucket, chosen.allow_namesakes, "promote")
-    return json_response(await mirrors.end(asked))
+    return await mirrors.end(asked)
 
 
 @ROUTES.serves(ops.REMOVE_MIRROR)
-async def remove_mirror(call: Call, chosen: ops.Selection) -> Response:
+async def remove_mirror(call: Call, chosen: ops.Selection) -> ops.MirrorReply:
     """Like a promotion, but without the source's settings, and also during the first copy."""
     mirrors = await call.stores.mirrors()
-    return json_response(await mirrors.end(ops.Preview(chosen.bucket, command="remove")))
+    return await mirrors.end(ops.Preview(chosen.bucket, command="remove"))

@@ -9,6 +9,13 @@ from typing import Final
 from sos.admin.messages import Response, json_response
 from sos.admin.operations import monitoring as ops
 from sos.admin.operations.declaration import NoArguments
+from sos.admin.operations.public import (
+    DRIVE_METRICS_PATH,
+    LIVENESS_PATH,
+    METRICS_PATH,
+    READINESS_PATH,
+    STATUS_PATH,
+)
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
@@ -19,13 +26,13 @@ from sos.cluster.reporting.status import leader_rows
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
-@ROUTES.public_get("/healthz", Scheduling.IMMEDIATE, reveals_state=False)
+@ROUTES.public_get(LIVENESS_PATH, Scheduling.IMMEDIATE, reveals_state=False)
 async def liveness(call: PublicCall) -> Response:
     """Answer 200 while the process runs, even if the cluster has no majority."""
     return Response(status=200, body=b"ok\n")
 
 
-@ROUTES.public_get("/readyz", Scheduling.COALESCED, reveals_state=False)
+@ROUTES.public_get(READINESS_PATH, Scheduling.COALESCED, reveals_state=False)
 async def readiness(call: PublicCall) -> Response:
     """Answer 200 if a read barrier succeeds after the request has arrived, and 503 otherwise.
 
@@ -36,19 +43,19 @@ async def readiness(call: PublicCall) -> Response:
     return Response(status=503, body=b"not ready\n")
 
 
-@ROUTES.public_get("/status", Scheduling.COALESCED)
+@ROUTES.public_get(STATUS_PATH, Scheduling.COALESCED)
 async def status(call: PublicCall) -> Response:
     """Return the state of the cluster as this node sees it. `sos status` shows this document."""
     return json_response(await call.backend.status())
 
 
-@ROUTES.public_get("/metrics", Scheduling.COALESCED)
+@ROUTES.public_get(METRICS_PATH, Scheduling.COALESCED)
 async def metrics(call: PublicCall) -> Response:
     """Return the node's metrics in the Prometheus text format."""
     return Response(status=200, body=await call.backend.scrape(), content_type=_PROMETHEUS_TYPE)
 
 
-@ROUTES.public_get("/metrics/drives", Scheduling.COALESCED)
+@ROUTES.public_get(DRIVE_METRICS_PATH, Scheduling.COALESCED)
 async def drive_metrics(call: PublicCall) -> Response:
     """Return the metrics of every drive that responds, with its path in the label `drive`.
 

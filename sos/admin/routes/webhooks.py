@@ -5,9 +5,6 @@ No error message quotes a URL or a secret.
 
 from __future__ import annotations
 
-from dataclasses import asdict
-
-from sos.admin.messages import Response, json_response
 from sos.admin.operations import webhooks as ops
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES
@@ -16,15 +13,13 @@ from sos.admin.signing import unseal_secret
 
 
 @ROUTES.serves(ops.LIST_WEBHOOKS)
-async def list_webhooks(call: Call, _: NoArguments) -> Response:
+async def list_webhooks(call: Call, _: NoArguments) -> ops.WebhookList:
     """Return all `webhooks`. Of a URL, only the scheme, host and port are shown."""
-    return json_response(
-        {"webhooks": [asdict(row) for row in await call.stores.webhooks.list_all()]}
-    )
+    return ops.WebhookList(webhooks=await call.stores.webhooks.list_all())
 
 
 @ROUTES.serves(ops.ADD_WEBHOOK)
-async def add_webhook(call: Call, new: ops.NewWebhook) -> Response:
+async def add_webhook(call: Call, new: ops.NewWebhook) -> ops.AddedWebhook:
     """Register a webhook. Return its `arn`, and a new `secret`, which no other route returns."""
     token = new.auth_token
     if new.sealed_auth_token is not None:
@@ -32,7 +27,7 @@ async def add_webhook(call: Call, new: ops.NewWebhook) -> Response:
         if token is None:
             raise ValueError("sealed_auth_token was not sealed with the signer's secret key")
         ops.check_token(token, new.url)
-    added = await call.stores.webhooks.add(
+    return await call.stores.webhooks.add(
         new.name,
         new.url,
         origin=new.origin,
@@ -41,18 +36,17 @@ async def add_webhook(call: Call, new: ops.NewWebhook) -> Response:
         replaces=new.replace,
         keeps_secret=new.keep_secret,
     )
-    return json_response(asdict(added))
 
 
 @ROUTES.serves(ops.SEND_TEST_EVENT)
-async def send_test_event(call: Call, webhook: ops.ExistingWebhook) -> Response:
+async def send_test_event(call: Call, webhook: ops.ExistingWebhook) -> ops.TestedWebhook:
     """Post one signed `s3:TestEvent` from this node. `failure` is null after a 2xx status."""
     failure = await call.stores.webhooks.send_test_event(webhook.name)
-    return json_response({"name": webhook.name, "failure": failure})
+    return ops.TestedWebhook(name=webhook.name, failure=failure)
 
 
 @ROUTES.serves(ops.REMOVE_WEBHOOK)
-async def remove_webhook(call: Call, removal: ops.WebhookRemoval) -> Response:
+async def remove_webhook(call: Call, removal: ops.WebhookRemoval) -> ops.RemovedWebhook:
     """Remove a webhook, and return the `buckets` that still name it. Without `force`, none may."""
     buckets = await call.stores.webhooks.remove(removal.name, even_if_used=removal.force)
-    return json_response({"name": removal.name, "buckets": buckets})
+    return ops.RemovedWebhook(name=removal.name, buckets=buckets)

@@ -5,12 +5,11 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
-from sos.admin.replies import PauseRow
+from sos.admin.operations.backups import HoldRow, PauseRow
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound
 from sos.base.features import LEVEL_LARGE_STORES
-from sos.base.values import value
 from sos.catalog.schema.backups import HOLDS_MAX, CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
     BeginHold,
@@ -30,15 +29,6 @@ _UPGRADE_ADVICE: Final = (
     "needs every member to run this release: upgrade or start the members that `sos status` shows "
     "as older or not reachable"
 )
-
-
-@value()
-class HoldRow:
-    """A hold on garbage collection."""
-
-    hold: str
-    index: int
-    lease_s: int
 
 
 class GcHolds:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.admin.replies import DeletionPosition, DeletionProgress
+from sos.admin.operations.buckets import DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.base.batch_size import batch_sizes
 from sos.base.clock import Clock

@@ -10,7 +10,13 @@ from typing import Final, NamedTuple, TypedDict
 from msgspec import structs
 
 from sos.admin.messages import ROOT_ACCOUNT
-from sos.admin.replies import BucketRow, DeletionPosition, DeletionProgress, FeedRow, QuotaRow
+from sos.admin.operations.buckets import (
+    BucketRow,
+    DeletionPosition,
+    DeletionProgress,
+    FeedRow,
+    QuotaRow,
+)
 from sos.admin.stores.bucket_deletion import BucketDeletion
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.admin.stores.keys import AccessKeys

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sos.admin.replies import CompactionRow
+from sos.admin.operations.compaction import CompactionRow
 from sos.base.errors import Conflict, NotFound
 from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember

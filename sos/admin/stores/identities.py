@@ -8,7 +8,8 @@ from typing import TypeVar
 import msgspec
 
 from sos.admin.console_messages import Rights
-from sos.admin.messages import JsonObject, Response, error_response, json_response
+from sos.admin.messages import JsonObject, OperationFailed, Response, error_response, json_response
+from sos.admin.operations.codes import Code
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
@@ -67,7 +68,8 @@ class Identities:
         """Unseal the arguments of the action ``name`` with ``key``, and validate them."""
         action = ACTIONS.get(name)
         if action is None:
-            raise ValueError(f"InvalidAction: this node has no action {name}")
+            message = f"InvalidAction: this node has no action {name}"
+            raise OperationFailed(400, message, Code.UNKNOWN_ACTION)
         if exposed := plain.keys() & action.secret_arguments:
             raise ValueError(f"ValidationError: {exposed.pop()} belongs in sealed_arguments")
         fields = plain | {field: self._unseal(key, text) for field, text in sealed.items()}
@@ -95,7 +97,7 @@ class Identities:
         try:
             results = await self._directory.run_all(operator, steps, client)
         except S3Error as error:
-            return error_response(error.status, f"{error.code}: {error.message}")
+            return error_response(error.status, f"{error.code}: {error.message}", error.code)
         return json_response({"results": [msgspec.to_builtins(one) or {} for one in results]})
 
     async def check_issuer(self, account: str, url: str, token: str) -> list[IssuerFinding]:
@@ -112,7 +114,7 @@ class Identities:
             own = own_step(step, minio_compat=minio_compat)
             result = msgspec.to_builtins(await self._directory.run(actor, own, client)) or {}
         except S3Error as error:
-            return error_response(error.status, f"{error.code}: {error.message}")
+            return error_response(error.status, f"{error.code}: {error.message}", error.code)
         ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]
         store, now_ms = self._member.store, self._clock.wall_ms()
         rights = await rights_of(

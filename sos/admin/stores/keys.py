@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple, TypedDict
 
 from sos.admin.messages import ROOT_ACCOUNT
-from sos.admin.replies import AccountRow
+from sos.admin.operations.keys import AccountRow
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.values import value

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from sos.admin.messages import JsonObject
-from sos.admin.operations.mirrors import Preview
+from sos.admin.operations.mirrors import MirrorRow, Preview
 from sos.base.errors import Conflict
 from sos.catalog.rules.mirror.settings import names_identities
 from sos.catalog.schema.commands import PutBucketSetting
@@ -22,7 +21,7 @@ from sos.s3.protection.mirrors import MirrorProtection, keeps_own_grants
 
 def plan_for(
     view: View, mirror: MirrorRecord, asked: Preview, *, has_level: bool
-) -> tuple[JsonObject, Handover | None]:
+) -> tuple[MirrorRow, Handover | None]:
     """Return the fields for the mirror's row, and the handover that they describe."""
     if mirror.bucket == ALL_BUCKETS:
         return {"protection_differences": [], "changes": []}, None

@@ -11,12 +11,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 import msgspec
 
-from sos.admin.messages import JsonObject
-from sos.admin.operations.mirrors import Connection, Preview
+from sos.admin.operations.mirrors import Connection, MirrorReply, MirrorRow, Preview
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.mirror_plans import merge_former_denies, plan_for, promotion_warnings
 from sos.base.bucket_names import is_bucket_name
@@ -83,7 +82,7 @@ class Mirrors:
         self._gate = member.consensus.feature_gate
         self._clock = clock
 
-    async def describe(self, name: str) -> JsonObject:
+    async def describe(self, name: str) -> MirrorReply:
         with await self._catalog.view() as view:
             rows = [self._row(view, mirror) for mirror in _select(view, name)]
             buckets = view.buckets() if name == ALL_BUCKETS else ()
@@ -98,7 +97,7 @@ class Mirrors:
         adopts: bool,
         is_forced: bool,
         authorize: Callable[[list[str]], Awaitable[None]],
-    ) -> JsonObject:
+    ) -> MirrorReply:
         source = self._changed(_NO_SOURCE, change)
         offered = await self._check(name, source)
         with await self._catalog.view() as view:
@@ -151,7 +150,7 @@ class Mirrors:
         report = ReportMirror(bucket=ALL_BUCKETS, mirror_id=search.mirror_id, base=base)
         await self._catalog.propose("the mirrors", report)
 
-    async def set_source(self, name: str, change: Connection) -> JsonObject:
+    async def set_source(self, name: str, change: Connection) -> MirrorReply:
         with await self._catalog.view() as view:
             source = self._changed(_find(view, name).source, change)
         checked = {}
@@ -183,21 +182,21 @@ class Mirrors:
             ):
                 raise Conflict(f"the access settings of {mirror.bucket} have changed: try again")
 
-    async def revise(self, name: str, *, is_paused: bool | None = None) -> JsonObject:
+    async def revise(self, name: str, *, is_paused: bool | None = None) -> MirrorReply:
         """Raise the revision, which makes the leader ask the source again."""
         with await self._catalog.view() as view:
             names = [one.bucket for one in _select(view, name)]
         commands = [ChangeMirror(bucket=each, is_paused=is_paused) for each in names]
         return await self._outcome(name, set(names), await self._propose(commands))
 
-    async def preview(self, asked: Preview) -> JsonObject:
+    async def preview(self, asked: Preview) -> MirrorReply:
         has_level = self._gate.supported_level() >= LEVEL_PROTECTION
         rows, _ = await self._plan(asked, has_level=has_level)
         return {"mirrors": [*rows.values()]}
 
     async def _plan(
         self, asked: Preview, *, has_level: bool
-    ) -> tuple[dict[MirrorRecord, JsonObject], dict[str, Handover | None]]:
+    ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Handover | None]]:
         """Return the row of each mirror with its report, and the handovers by bucket."""
         rows, handovers = {}, {}
         with await self._catalog.view() as view:
@@ -210,7 +209,7 @@ class Mirrors:
                     rows[mirror] = self._row(view, mirror) | report
         return rows, handovers
 
-    async def end(self, asked: Preview) -> JsonObject:
+    async def end(self, asked: Preview) -> MirrorReply:
         """The mirrors that are changing just now are listed in ``busy``, for another attempt."""
         name = asked.bucket
         rows, refused = await self._hand_over(asked)
@@ -224,7 +223,7 @@ class Mirrors:
 
     async def _hand_over(
         self, asked: Preview
-    ) -> tuple[dict[MirrorRecord, JsonObject], dict[str, Rejection]]:
+    ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Rejection]]:
         """Raise the feature level only if the outcome needs it, and every member supports it."""
         end, now_ms = partial(EndMirror, promotes=asked.command == "promote"), self._clock.wall_ms()
         rows, handovers = await self._plan(asked, has_level=True)
@@ -311,15 +310,15 @@ class Mirrors:
 
     async def _outcome(
         self, name: str, chosen: set[str], refused: dict[str, Rejection]
-    ) -> JsonObject:
+    ) -> MirrorReply:
         with await self._catalog.view() as view:
             found = (view.get(MIRRORS, each) for each in sorted(chosen - refused.keys()))
             return _document(name, [self._row(view, one) for one in found if one], refused)
 
-    def _row(self, view: View, mirror: MirrorRecord) -> JsonObject:
+    def _row(self, view: View, mirror: MirrorRecord) -> MirrorRow:
         skipped = skipped_buckets(view, mirror) if mirror.bucket == ALL_BUCKETS else []
-        return {
-            **msgspec.structs.asdict(mirror_status(view, mirror, self._clock.wall_ms())),
+        status = msgspec.structs.asdict(mirror_status(view, mirror, self._clock.wall_ms()))
+        return cast("MirrorRow", status) | {
             "id": f"{mirror.mirror_id:x}",
             "access_key": mirror.source.access_key,
             "bandwidth_bytes_per_s": mirror.source.bandwidth_bytes_per_s,
@@ -370,7 +369,7 @@ def _select(view: View, name: str) -> list[MirrorRecord]:
     return [*mirrors(view)] if name == ALL_BUCKETS else [_find(view, name)]
 
 
-def _document(name: str, rows: list[JsonObject], refused: dict[str, Rejection]) -> JsonObject:
+def _document(name: str, rows: list[MirrorRow], refused: dict[str, Rejection]) -> MirrorReply:
     if name in refused:
         raise Conflict(f"{name}: {_reason(refused[name])}")
     return {"mirrors": rows, "refused": {each: _reason(why) for each, why in refused.items()}}

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
-from sos.admin.replies import ErasureChange, Replication
+from sos.admin.operations.members import ErasureChange, Replication
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.features import LEVEL, LEVEL_ENCODED_BODIES, LEVEL_ERASURE

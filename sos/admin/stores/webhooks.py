@@ -10,7 +10,7 @@ import secrets
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.admin.replies import AddedWebhook, WebhookRow
+from sos.admin.operations.webhooks import AddedWebhook, WebhookRow
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.clock import Clock
 from sos.base.errors import Conflict, NotFound, Unavailable

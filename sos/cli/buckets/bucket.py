@@ -5,12 +5,27 @@ from __future__ import annotations
 import json
 
 import click
-from msgspec import Struct
 from rich.console import Console
 
-from sos.admin.client import for_terminal
+from sos.admin.client import decode, for_terminal
 from sos.admin.messages import JsonObject
-from sos.admin.replies import BucketRow, DeletionProgress, FeedRow
+from sos.admin.operations.buckets import (
+    ALLOW_NAMESAKES,
+    CREATE_BUCKET,
+    DELETE_BUCKET,
+    DESCRIBE_BUCKET,
+    DESCRIBE_FEED,
+    DISABLE_FEED,
+    ENABLE_FEED,
+    LIST_BUCKETS,
+    MAKE_PRIVATE,
+    MAKE_PUBLIC,
+    SET_BUCKET_ERASURE,
+    SET_QUOTA,
+    BucketRow,
+    DeletionProgress,
+    FeedRow,
+)
 from sos.base.bucket_names import check_bucket_name
 from sos.base.durations import format_duration
 from sos.base.errors import SosError
@@ -23,11 +38,11 @@ from sos.cli.buckets.retention import expiry, versioning
 from sos.cli.buckets.snapshot import fork, history
 from sos.cli.buckets.website import website
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import data_option, list_as_root, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, Function, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
-from sos.cli.replies import ask, decode, print_reply
+from sos.cli.replies import ask, list_all, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
@@ -40,11 +55,6 @@ _ENCRYPTION = {
     "bucket": "SSE-S3 by default",
     "cluster": "SSE-S3 by the cluster-wide default",
 }
-
-
-class _Namesakes(Struct, frozen=True):
-    allowed: list[str]
-    missing: list[str]
 
 
 def _common_options(function: Function) -> Function:
@@ -80,7 +90,7 @@ bucket.add_command(drop_leading_slash)
 @_common_options
 def list_buckets(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every bucket with its usage."""
-    rows = list_as_root(admin, data, "buckets", by="name")
+    rows = list_all(admin, data, LIST_BUCKETS, by="name")
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
@@ -148,7 +158,7 @@ def create(admin: Address, data: str | None, as_json: bool, account: str | None,
     if account == "":
         raise click.UsageError("--account is empty: leave it out for the root account")
     body = {"name": name} if account is None else {"name": name, "account": account}
-    row, document = ask(BucketRow, admin, data, "POST /buckets", body)
+    row, document = ask(admin, data, CREATE_BUCKET, body)
     print_reply(document, as_json, f"created {name} in the account {row.account}")
 
 
@@ -170,8 +180,7 @@ def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: s
     try:
         with LiveLine(Console(stderr=True)) as line:
             while progress is None or progress.state != "deleted":
-                reply = request_as_root(admin, data, "POST", "/buckets/delete", body)
-                progress = decode(reply, DeletionProgress)
+                progress, reply = ask(admin, data, DELETE_BUCKET, body)
                 body["position"] = reply["position"]  # With any field of a later release.
                 line.show(_deletion_state(progress))
     except KeyboardInterrupt:
@@ -204,7 +213,7 @@ def public(admin: Address, data: str | None, as_json: bool, prefix: str | None, 
     if prefix == "":  # An unset shell variable must not publish the whole bucket.
         raise click.UsageError("--prefix is empty: leave it out to publish the whole bucket")
     body = {"name": name, "prefix": prefix or ""}
-    row, document = ask(BucketRow, admin, data, "POST /buckets/public", body)
+    row, document = ask(admin, data, MAKE_PUBLIC, body)
     print_reply(document, as_json, f"{name} is {_access(row)}")
 
 
@@ -216,7 +225,7 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 
     The exit code is 1 if another statement or the bucket's ACL still makes the bucket public.
     """
-    row, document = ask(BucketRow, admin, data, "POST /buckets/private", {"name": name})
+    row, document = ask(admin, data, MAKE_PRIVATE, {"name": name})
     if as_json or not row.is_public:
         print_reply(document, as_json, f"{name} is private")
     if row.allows_public_acls:
@@ -242,7 +251,7 @@ def allow_namesakes(admin: Address, data: str | None, as_json: bool, name: str) 
     The existing users, roles and accounts of this cluster get the Allows, and the exemptions from
     Denies, that the policy of NAME has for those of the same name.
     """
-    reply, document = ask(_Namesakes, admin, data, "POST /buckets/allow-namesakes", {"name": name})
+    reply, document = ask(admin, data, ALLOW_NAMESAKES, {"name": name})
     lines = [f"allowed: {each}" for each in reply.allowed]
     lines += [f"no namesake: {each}" for each in reply.missing]
     text = "\n".join(map(for_terminal, lines))
@@ -281,9 +290,9 @@ def quota(
     given = {field: limit for field, limit in limits.items() if limit is not None}
     if clear and given:
         raise click.UsageError("--disable contradicts --bytes and --objects: give one or the other")
-    route = "POST /buckets/quota" if clear or given else "GET /buckets/info"
+    operation = SET_QUOTA if clear or given else DESCRIBE_BUCKET
     body = {"name": name, **(limits if clear else given)}
-    row, document = ask(BucketRow, admin, data, route, body)
+    row, document = ask(admin, data, operation, body)
     print_reply(document, as_json, f"quota of {name}: {_quota(row)}")
 
 
@@ -304,7 +313,7 @@ def erasure(
     if setting is not None:
         body = {"name": name, "enabled": setting == "enable"}
         with LiveLine(Console(stderr=True)) as line:
-            while ask(str, admin, data, "POST /buckets/erasure", body, "state")[0] != "done":
+            while ask(admin, data, SET_BUCKET_ERASURE, body).reply.state != "done":
                 body["resume"] = True
                 line.show("applying the setting to the existing blobs")
     row, document = _read(admin, data, name)
@@ -337,7 +346,7 @@ def enable(admin: Address, data: str | None, as_json: bool, keep_s: int | None, 
     if keep_s:
         confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, keep_s))
     body = {"name": name, "keep_s": keep_s}
-    feed, document = ask(FeedRow, admin, data, "POST /buckets/changes/enable", body)
+    feed, document = ask(admin, data, ENABLE_FEED, body)
     print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
 
 
@@ -351,7 +360,7 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     Its events are deleted and its cursors expire, unless notifications or listeners need them.
     """
     confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, 0))
-    feed, document = ask(FeedRow, admin, data, "POST /buckets/changes/disable", {"name": name})
+    feed, document = ask(admin, data, DISABLE_FEED, {"name": name})
     print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
 
 
@@ -360,7 +369,7 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 @_name_argument
 def show_changes(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show whether NAME records its changes, and which events it keeps."""
-    feed, document = ask(FeedRow, admin, data, "GET /buckets/changes", {"name": name})
+    feed, document = ask(admin, data, DESCRIBE_FEED, {"name": name})
     lines = [f"change feed of {name}: {_feed(feed)}"]
     if feed.oldest_event and feed.newest_event:
         oldest, newest = map(format_iso_time, (feed.oldest_event, feed.newest_event))
@@ -404,4 +413,4 @@ def _access(row: BucketRow) -> str:
 
 
 def _read(admin: Address, data: str | None, name: str) -> tuple[BucketRow, object]:
-    return ask(BucketRow, admin, data, "GET /buckets/info", {"name": name})
+    return ask(admin, data, DESCRIBE_BUCKET, {"name": name})

@@ -6,16 +6,17 @@ import json
 from typing import Final
 
 import click
-from msgspec import Struct
 
+from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.admin.replies import BucketRow, PauseRow
+from sos.admin.operations.backups import LIST_PAUSES, PAUSE_LIFECYCLE, RESUME_LIFECYCLE, PauseRow
+from sos.admin.operations.buckets import DESCRIBE_BUCKET, LIST_BUCKETS, BucketRow
 from sos.base.times import format_iso_time
 from sos.base.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import data_option, list_as_root, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED
-from sos.cli.replies import ask, decode
+from sos.cli.replies import ask, list_all
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
@@ -32,11 +33,6 @@ _json_option = click.option("--json", "as_json", is_flag=True, help="Print a JSO
 _bucket_argument = click.argument("bucket", type=TRIMMED, required=False)
 
 
-class _Page(Struct, frozen=True):
-    cluster: JsonObject | None
-    buckets: list[JsonObject]
-
-
 @click.group(cls=Verbs)
 def lifecycle() -> None:
     """Pause and resume lifecycle rules."""
@@ -50,7 +46,7 @@ def lifecycle() -> None:
 def show(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
     """Show the pauses of the cluster and of every bucket, or those that affect BUCKET."""
     if bucket is not None:  # This fails if the bucket does not exist.
-        request_as_root(admin, data, "GET", "/buckets/info", {"name": bucket})
+        ask(admin, data, DESCRIBE_BUCKET, {"name": bucket})
     _show_pauses(admin, data, bucket, as_json=as_json)
 
 
@@ -64,7 +60,7 @@ def pause(admin: Address, data: str | None, as_json: bool, bucket: str | None) -
 
     The rules stay editable, and the header x-amz-expiration still gives their dates.
     """
-    request_as_root(admin, data, "POST", "/lifecycle/pause", {"bucket": bucket})
+    ask(admin, data, PAUSE_LIFECYCLE, {"bucket": bucket})
     _show_pauses(admin, data, bucket, as_json=as_json)
 
 
@@ -80,7 +76,7 @@ def resume(admin: Address, data: str | None, as_json: bool, bucket: str | None) 
     Everything that has become due meanwhile is deleted within an hour.
     """
     confirm(lambda: _resume_question(admin, data, bucket))
-    request_as_root(admin, data, "POST", "/lifecycle/resume", {"bucket": bucket})
+    ask(admin, data, RESUME_LIFECYCLE, {"bucket": bucket})
     _show_pauses(admin, data, bucket, as_json=as_json)
 
 
@@ -90,7 +86,7 @@ def _resume_question(admin: Address, data: str | None, bucket: str | None) -> st
     if pause is None:
         return None
     since = format_iso_time(decode(pause, PauseRow).since)
-    buckets = decode(list_as_root(admin, data, "buckets", by="name"), list[BucketRow])
+    buckets = decode(list_all(admin, data, LIST_BUCKETS, by="name"), list[BucketRow])
     usage = [row for row in buckets if bucket in (None, row.name)]
     objects, size_bytes = sum(row.objects for row in usage), sum(row.bytes for row in usage)
     return (
@@ -105,10 +101,12 @@ def _pauses(
     """Return the pause of the cluster, and those of ``bucket`` or of every bucket."""
     rows: list[JsonObject] = []
     after = ""
-    while (page := ask(_Page, admin, data, "GET /lifecycle", {"after": after})[0]).buckets:
-        rows += [row for row in page.buckets if bucket in (None, decode(row, PauseRow).name)]
-        after = decode(page.buckets[-1], PauseRow).name
-    return page.cluster, rows
+    while True:
+        page, document = ask(admin, data, LIST_PAUSES, {"after": after})
+        if not page.buckets:
+            return document["cluster"], rows
+        rows += [row for row in document["buckets"] if bucket in (None, row["name"])]
+        after = page.buckets[-1].name
 
 
 def _show_pauses(admin: Address, data: str | None, bucket: str | None, *, as_json: bool) -> None:

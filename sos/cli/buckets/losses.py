@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sos.admin.messages import JsonObject
-from sos.admin.replies import BucketRow, FeedRow
+from sos.admin.operations.buckets import BucketRow, FeedRow
 from sos.base.durations import describe_duration
 from sos.base.units import format_bytes
 

@@ -8,13 +8,14 @@ from typing import Final
 
 import click
 
-from sos.admin.replies import AddedWebhook, WebhookRow
+from sos.admin.client import decode
+from sos.admin.operations.webhooks import ADD_WEBHOOK, LIST_WEBHOOKS, REMOVE_WEBHOOK, WebhookRow
 from sos.base.durations import approximate_duration
 from sos.base.text_input import decode_text, trim
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import data_option, request_as_root, seal_for_node
+from sos.cli.credentials import data_option, seal_for_node
 from sos.cli.options import TRIMMED, UserPath, fail
-from sos.cli.replies import ask, decode
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
@@ -81,8 +82,7 @@ def create(
         body["sealed_auth_token"] = seal_for_node(data, token)
     if keep_secret:
         body["keep_secret"] = True
-    document = request_as_root(admin, data, "POST", "/webhooks", body)
-    added = decode(document, AddedWebhook)
+    added, document = ask(admin, data, ADD_WEBHOOK, body)
     if secret is not None:
         del document["secret"]
     if as_json:
@@ -112,9 +112,10 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
     that events were trimmed before their delivery. Skipped events are those of arn:minio: rules
     that the receiver rejected.
     """
-    rows, document = ask(list[WebhookRow], admin, data, "GET /webhooks", {}, "webhooks")
+    listing, document = ask(admin, data, LIST_WEBHOOKS, {})
+    rows = listing.webhooks
     if as_json:
-        click.echo(json.dumps(document, indent=2))
+        click.echo(json.dumps(document["webhooks"], indent=2))
         return
     if not rows:
         click.echo("There are no webhooks. `sos webhook create NAME URL` registers one.")
@@ -155,9 +156,7 @@ def delete(admin: Address, data: str | None, force: bool, as_json: bool, name: s
     down, until a webhook of the same name is added.
     """
     confirm(f"Permanently remove the webhook {name} with its signing secret?")
-    removed = request_as_root(
-        admin, data, "POST", "/webhooks/remove", {"name": name, "force": force}
-    )
+    removed = ask(admin, data, REMOVE_WEBHOOK, {"name": name, "force": force}).document
     if as_json:
         click.echo(json.dumps(removed, indent=2))
         return

@@ -6,15 +6,18 @@ import functools
 import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 import click
 
-from sos.admin.client import AdminRefused, for_terminal
+from sos.admin.client import AdminRefused, Answer, decode, for_terminal
 from sos.admin.messages import JsonObject
-from sos.cli.credentials import data_option, request_as_root
+from sos.admin.operations.codes import Code
+from sos.admin.operations.declaration import Operation, Reply
+from sos.admin.operations.identities import RUN_ACTIONS
+from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, fail, warn
-from sos.cli.replies import decode
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.text import read_text
 from sos.net.address import Address
@@ -45,13 +48,13 @@ class Client:
     account: str
     as_json: bool
 
-    def post(self, path: str, body: JsonObject) -> JsonObject:
+    def post(self, operation: Operation[Any, Reply], body: JsonObject) -> Answer[Reply]:
         body = {"account": self.account, **body}
-        return request_as_root(self.admin, self.data, "POST", path, body)
+        return ask(self.admin, self.data, operation, body)
 
     def run_all(self, actions: Iterable[JsonObject]) -> list[JsonObject]:
         """Run the actions as one change, and return their results."""
-        return results_of(self.post("/iam", {"actions": list(actions)}))
+        return self.post(RUN_ACTIONS, {"actions": list(actions)}).reply.results
 
     def run(self, name: str, **arguments: object) -> JsonObject:
         return self.run_all([action(name, **arguments)])[0]
@@ -71,7 +74,7 @@ class Client:
         try:
             self.run(f"Purge{noun}" if force else f"Delete{noun}", **arguments)
         except AdminRefused as error:
-            if force or "DeleteConflict: " not in str(error):
+            if force or error.code != Code.DELETE_CONFLICT:
                 raise
             fail(f"{error.cause} --force does that for you.")
 

@@ -8,20 +8,21 @@ from typing import Final, TypedDict, Unpack
 
 import click
 
+from sos.admin.client import decode
 from sos.admin.messages import JsonObject
+from sos.admin.operations.identities import CHECK_ISSUER
 from sos.base.text_input import trim
 from sos.catalog.schema.identities import issuer_url
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
 from sos.cli.options import TRIMMED, fail
-from sos.cli.replies import decode
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
 from sos.host.user_files import clean_pem
 from sos.iam.oidc.issuers import parse_keys
 from sos.iam.oidc.tokens import TOKEN_CHARS_MAX
-from sos.iam.results import IssuerFinding, NewProvider, Options, Provider
+from sos.iam.results import NewProvider, Options, Provider
 
 _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name
 
@@ -275,8 +276,8 @@ def check(client: Client, token_file: str | None, url: str | None) -> None:
         body["sealed_token"] = seal_for_node(client.data, token)
     elif not url:
         raise click.UsageError("give the issuer's URL or --token-file")
-    answer = client.post("/iam/check-issuer", body)
-    steps = decode(answer.get("steps"), list[IssuerFinding])
+    reply, answer = client.post(CHECK_ISSUER, body)
+    steps = reply.steps
     client.report(answer, *columns((one.result, one.step, one.detail) for one in steps))
     if steps[-1].result == "failed":
         raise SystemExit(1)

@@ -6,7 +6,8 @@ import json
 
 import click
 
-from sos.admin.replies import AccessDecision
+from sos.admin.client import decode
+from sos.admin.operations.identities import EXPLAIN_ACCESS
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
@@ -21,7 +22,6 @@ from sos.cli.identity.client import (
 )
 from sos.cli.identity.shared_commands import GROUP, ROLE, USER
 from sos.cli.options import TRIMMED
-from sos.cli.replies import decode
 from sos.cli.text import TEXT_FILE, columns
 from sos.cli.verbs import Verbs
 from sos.iam.results import Holder, Policy, Version
@@ -139,8 +139,7 @@ def explain(
     Example: `sos policy explain alice s3:GetObject reports/2026/q1.csv`
     """
     question = {"name": user, "is_role": is_role, "action": permission, "resource": resource}
-    reply = client.post("/iam/explain", {**question, "context": pairs})
-    answer = decode(reply, AccessDecision)
+    answer, reply = client.post(EXPLAIN_ACCESS, {**question, "context": pairs})
     lines = [f"{'allowed' if answer.is_allowed else 'denied'}: {answer.reason}"]
     if answer.statement:
         lines += policy_lines(answer.statement)

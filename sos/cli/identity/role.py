@@ -6,6 +6,7 @@ from functools import partial
 
 import click
 
+from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
@@ -24,7 +25,6 @@ from sos.cli.identity.shared_commands import (
 )
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
-from sos.cli.replies import decode
 from sos.cli.text import TEXT_FILE
 from sos.cli.verbs import Verbs
 from sos.iam.results import Identity

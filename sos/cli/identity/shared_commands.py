@@ -10,6 +10,7 @@ from typing import Final
 
 import click
 
+from sos.admin.client import decode
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
 from sos.base.durations import format_duration
@@ -26,7 +27,6 @@ from sos.cli.identity.client import (
     read_policy,
 )
 from sos.cli.options import TRIMMED
-from sos.cli.replies import decode
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.security.key import warn_of_likely_mistakes
 from sos.cli.text import TEXT_FILE, columns

@@ -8,10 +8,12 @@ from functools import wraps
 
 import click
 
+from sos.admin.client import decode
 from sos.admin.messages import JsonObject
+from sos.admin.operations.identities import MANAGE_OWN_KEYS, RUN_ACTIONS
 from sos.base.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import has_root_secret, request_as_root
+from sos.cli.credentials import has_root_secret
 from sos.cli.identity.client import Client, action, name_argument, pass_client, results_of, rows_of
 from sos.cli.identity.shared_commands import (
     USER,
@@ -21,7 +23,7 @@ from sos.cli.identity.shared_commands import (
 )
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
-from sos.cli.replies import decode
+from sos.cli.replies import ask
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.security.key import import_options, print_pair, sealed_import
 from sos.cli.text import columns
@@ -97,12 +99,12 @@ def _run(client: Client, name: str | None, step: JsonObject) -> JsonObject:
     """Run an action on the keys of the user ``name``, or else on the signer's."""
     if name is not None:
         step["arguments"]["UserName"] = name
-        return client.post("/iam", {"actions": [step]})
+        return client.post(RUN_ACTIONS, {"actions": [step]}).document
     if has_root_secret(client.data):
         raise click.UsageError("an argument is missing: with the root key, name a user")
     if client.account != "root":
         raise click.UsageError("--account needs the NAME of a user")
-    return request_as_root(client.admin, client.data, "POST", "/iam/own", {"actions": [step]})
+    return ask(client.admin, client.data, MANAGE_OWN_KEYS, {"actions": [step]}).document
 
 
 def _key_arguments(function: Callable[..., None]) -> Callable[..., None]:

@@ -7,19 +7,25 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from rich.console import Console
 
-from sos.admin.client import AdminUnavailable, AdminUnreachable
-from sos.admin.replies import MirrorReply, MirrorRow
+from sos.admin.client import AdminUnavailable, AdminUnreachable, decode
+from sos.admin.operations.declaration import Operation
+from sos.admin.operations.mirrors import (
+    LIST_MIRRORS,
+    PREVIEW_PROTECTION,
+    SYNC_MIRROR,
+    MirrorReply,
+    MirrorRow,
+)
 from sos.base.backoff import Backoff
 from sos.catalog.schema.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.mirrors import ALL_BUCKETS
-from sos.cli.credentials import request_as_root
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
-from sos.cli.replies import checked, decode
+from sos.cli.replies import ask, checked
 from sos.cluster.health.mirror_types import MirrorStatus
 from sos.net.address import Address
 
@@ -39,22 +45,18 @@ class MirrorClient:
     bucket: str
 
     def rows(self) -> list[MirrorRow]:
-        return self._request("GET", "")["mirrors"]
+        return self.request(LIST_MIRRORS)["mirrors"]
 
-    def post(self, path: str, **fields: object) -> MirrorReply:
-        return self._request("POST", path, **fields)
-
-    def _request(self, method: str, path: str, **fields: object) -> MirrorReply:
-        body = {"bucket": self.bucket, **fields}
-        reply = request_as_root(self.admin, self.data, method, f"/mirrors{path}", body)
-        return checked(reply, MirrorReply)
+    def request(self, operation: Operation[Any, MirrorReply], **fields: object) -> MirrorReply:
+        answer = ask(self.admin, self.data, operation, {"bucket": self.bucket, **fields})
+        return checked(answer.document, MirrorReply)
 
     def protection(self, command: str = "verify", **fields: object) -> list[MirrorRow]:
         """Return the rows, each with the ``protection_differences`` that ``command`` reports."""
         rows = self.rows()
         if not all("access" in row for row in rows):
             return [_of_older_node(row) for row in rows]
-        return self._request("GET", "/protection", command=command, **fields)["mirrors"]
+        return self.request(PREVIEW_PROTECTION, command=command, **fields)["mirrors"]
 
     def await_settings(self, ids: set[str]) -> None:
         """Wait a short time for new mirrors to receive their source's settings."""
@@ -75,7 +77,9 @@ class MirrorClient:
         a bucket of the source may lack a mirror.
         """
         deadline_s = time.monotonic() + (timeout_s or math.inf)
-        synced = _retrying(lambda: self.post("/sync"), deadline_s, AdminUnavailable)["mirrors"]
+        synced = _retrying(lambda: self.request(SYNC_MIRROR), deadline_s, AdminUnavailable)[
+            "mirrors"
+        ]
         backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
         goals = {row["id"]: row["revision"] for row in synced}
         with LiveLine(Console(stderr=True)) as line:
@@ -95,12 +99,12 @@ class MirrorClient:
                     return [row for row in rows if not _has_found_all(row)]
                 line.show(describe(awaited[0]))
 
-    def end(self, path: str, **fields: object) -> MirrorReply:
+    def end(self, operation: Operation[Any, MirrorReply], **fields: object) -> MirrorReply:
         """Promote or remove. A round that is being applied has to finish first."""
         ended, backoff = [], Backoff(_POLL_S_MIN, _POLL_S_MAX)
         with LiveLine(Console(stderr=True)) as line:
             while True:
-                result = self.post(path, **fields)
+                result = self.request(operation, **fields)
                 ended += [
                     row if "access" in row else _of_older_node(row) for row in result["mirrors"]
                 ]

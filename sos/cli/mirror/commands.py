@@ -11,9 +11,19 @@ from typing import Final
 
 import click
 
-from sos.admin.client import for_terminal
+from sos.admin.client import decode, for_terminal
 from sos.admin.messages import JsonObject
-from sos.admin.replies import MirrorReply, MirrorRow
+from sos.admin.operations.mirrors import (
+    ADD_MIRROR,
+    LIST_MIRRORS,
+    PAUSE_MIRROR,
+    PROMOTE_MIRROR,
+    REMOVE_MIRROR,
+    RESUME_MIRROR,
+    SET_SOURCE,
+    MirrorReply,
+    MirrorRow,
+)
 from sos.base.durations import approximate_duration
 from sos.base.text_input import trim
 from sos.base.times import format_time
@@ -27,7 +37,6 @@ from sos.cli.credentials import (
     from_environment,
     has_root_secret,
     own_signer,
-    request_as_root,
     seal_for_node,
 )
 from sos.cli.mirror.client import MirrorClient, describe
@@ -36,7 +45,7 @@ from sos.cli.mirror.verification import verify_mirror
 from sos.cli.options import TRIMMED, Function, fail, warn
 from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
-from sos.cli.replies import checked, decode
+from sos.cli.replies import ask, checked
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
@@ -143,7 +152,7 @@ def create(
     The source's key comes from --access-key, or from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     """
     fields = _link(url, ca_file, bandwidth) | _source_key(client, access_key, secret_key_file)
-    result = client.post("", adopt=adopt, force=force, **fields, **_given(access=access))
+    result = client.request(ADD_MIRROR, adopt=adopt, force=force, **fields, **_given(access=access))
     client.await_settings({row["id"] for row in result["mirrors"]})
     _add_differences(result["mirrors"], client.protection("add"))
     warn_of_skipped(result["mirrors"])
@@ -185,7 +194,7 @@ def set_source(
     fields |= _given(access=access)
     if all(value is None for value in fields.values()):
         raise click.UsageError("give --from, --new-key, --ca-file, --bandwidth or --access")
-    result = client.post("/set", **fields)
+    result = client.request(SET_SOURCE, **fields)
     _warn_of_root_key(client, result)
     _report(result)
 
@@ -199,7 +208,7 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
 
     A source also shows who mirrors its buckets. `sos bucket list --json` has that as JSON.
     """
-    listing = checked(request_as_root(admin, data, "GET", "/mirrors", {}), MirrorReply)
+    listing = checked(ask(admin, data, LIST_MIRRORS, {}).document, MirrorReply)
     rows = listing["mirrors"]
     remote = decode(listing.get("mirrored_by", []), list[RemoteMirror])
     heads = ("bucket", "source", "state", "reached", "lag", "staged", "limit", "error")
@@ -217,14 +226,15 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
 @_on_mirrors()
 def pause(client: MirrorClient) -> None:
     """Stop following the source. The bucket stays read-only."""
-    _report(client.post("/pause"))
+    _report(client.request(PAUSE_MIRROR))
 
 
 @mirror.command()
 @_on_mirrors()
 def resume(client: MirrorClient) -> None:
     """Continue a paused mirror, or retry one that has stopped."""
-    result = client.post("/resume")  # The state says nothing until the source has been asked.
+    # The state says nothing until the source has been asked.
+    result = client.request(RESUME_MIRROR)
     lines = [f"resumed the mirror of {row['bucket']}" for row in result["mirrors"]]
     _report(result, [*lines, "`sos mirror wait` shows whether the source can be followed"])
 
@@ -329,7 +339,7 @@ def promote(
         report_differences(_differences(rows))
         confirm("Stop mirroring, and make each complete copy writable?", is_required=True)
     complete = {row["id"] for row in rows if row["caught_up"]}
-    result = client.end("/promote", **fields)
+    result = client.end(PROMOTE_MIRROR, **fields)
     promoted = [row for row in result["mirrors"] if row["bucket"] != ALL_BUCKETS]
     for row in promoted:
         row["caught_up"] = row["id"] in complete
@@ -355,7 +365,7 @@ def delete(client: MirrorClient, yes: bool) -> None:
             "Stop mirroring, and keep the objects without the source's settings and locks?",
             is_required=True,
         )
-    result = client.end("/remove")
+    result = client.end(REMOVE_MIRROR)
     _report(
         result,
         _with_changes(result["mirrors"], lambda row: f"removed the mirror of {row['bucket']}"),

@@ -6,10 +6,10 @@ from typing import Final
 
 import click
 
-from sos.admin.replies import MirrorRow
+from sos.admin.client import decode
+from sos.admin.operations.mirrors import MirrorRow
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.cli.options import fail, warn
-from sos.cli.replies import decode
 from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE, SkippedBucket
 
 _HAS_SKIPPED: Final = "sos.mirror.has_skipped"

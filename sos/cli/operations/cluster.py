@@ -9,11 +9,12 @@ import time
 from typing import Final
 
 import click
-from msgspec import Struct
 
 from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
+from sos.admin.operations.encryption import ROTATE_CLUSTER_KEY
+from sos.admin.operations.members import RAISE_LEVEL
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, root_secret
@@ -38,17 +39,6 @@ _PHASES: Final = {
 }
 
 
-class _Levels(Struct, frozen=True):
-    level: int
-    previous: int
-
-
-class _Rotation(Struct, frozen=True):
-    state: str
-    phase: str
-    waiting_for: list[str]
-
-
 @click.group(cls=Verbs)
 def cluster() -> None:
     """Manage what all nodes share."""
@@ -71,7 +61,7 @@ def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool
     if not yes:
         require_terminal("raising the level rules out a downgrade")
         confirm("Raise the feature level, and rule out a downgrade?", is_required=True)
-    levels, document = ask(_Levels, admin, data, "POST /cluster/raise-level", {})
+    levels, document = ask(admin, data, RAISE_LEVEL, {})
     if as_json:
         click.echo(json.dumps(document, indent=2))
     elif levels.level == levels.previous:
@@ -118,7 +108,7 @@ def _follow(admin: AdminEndpoint, data: str | None, body: JsonObject, timeout_s:
     deadline_s, phase = time.monotonic() + timeout_s, None
     while True:
         try:
-            progress, document = ask(_Rotation, admin, data, "POST /cluster/rotate-key", body)
+            progress, document = ask(admin, data, ROTATE_CLUSTER_KEY, body)
         except (AdminUnreachable, AdminRefused) as error:
             if phase is None:
                 raise

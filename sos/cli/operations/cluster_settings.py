@@ -11,7 +11,15 @@ import click
 from sos.admin.client import for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.messages import JsonObject
-from sos.admin.replies import ErasureChange, Replication
+from sos.admin.operations.members import (
+    SET_ERASURE,
+    SET_ERASURE_AGE,
+    SET_REPAIR_DELAY,
+    SET_REPLICAS,
+    SHOW_SETTINGS,
+    ErasureChange,
+    Replication,
+)
 from sos.base.durations import format_duration
 from sos.base.text_input import trim
 from sos.base.units import format_bytes
@@ -35,7 +43,7 @@ _json_option: Final = click.option("--json", "as_json", is_flag=True, help="Prin
 @_json_option
 def show(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Show the settings and the losses that they survive."""
-    settings, document = ask(Replication, admin, data, "GET /cluster/settings", {})
+    settings, document = ask(admin, data, SHOW_SETTINGS, {})
     delay = format_duration(settings.repair_after_s)
     lines = [*_guarantee(settings), f"repair-after: {delay}"]
     lines += [f"erasure: {settings.erasure}", _erasure_age(settings)]
@@ -65,7 +73,7 @@ def set_replicas(
     body: JsonObject = {"replicas": _parse_replicas(count)}
 
     def request(**flags: bool) -> tuple[Replication, object]:
-        return ask(Replication, admin, data, "POST /cluster/replicas", {**body, **flags})
+        return ask(admin, data, SET_REPLICAS, {**body, **flags})
 
     if dry_run:
         plan, document = request(dry_run=True)
@@ -105,7 +113,7 @@ def set_erasure(
 
     def request(**flags: bool) -> tuple[ErasureChange, object]:
         body = {"erasure": erasure, **flags}
-        return ask(ErasureChange, admin, data, "POST /cluster/erasure", body)
+        return ask(admin, data, SET_ERASURE, body)
 
     if dry_run:
         plan, document = request(dry_run=True)
@@ -139,7 +147,7 @@ def set_erasure_after(
     age. With `default`, uploads are encoded on arrival where possible, and otherwise after 10m.
     """
     body = {"erasure_after_s": age_s}
-    settings, document = ask(Replication, admin, data, "POST /cluster/erasure-after", body)
+    settings, document = ask(admin, data, SET_ERASURE_AGE, body)
     print_reply(document, as_json, _erasure_age(settings))
 
 
@@ -155,7 +163,7 @@ def set_repair_after(delay_s: int, admin: AdminEndpoint, data: str | None, as_js
     takes. Under `replicas all`, the setting applies only to erasure-coded blobs.
     """
     body = {"repair_after_s": delay_s}
-    settings, document = ask(Replication, admin, data, "POST /cluster/repair-after", body)
+    settings, document = ask(admin, data, SET_REPAIR_DELAY, body)
     is_unused = settings.replicas == "all" and settings.erasure == "off"
     note = " (no effect while replicas is all)" if is_unused else ""
     print_reply(document, as_json, f"repair-after: {format_duration(delay_s)}{note}")

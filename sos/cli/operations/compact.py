@@ -13,9 +13,9 @@ import click
 from rich.console import Console
 
 from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
-from sos.admin.replies import CompactionRow
+from sos.admin.operations.compaction import COMPACTION_PROGRESS, START_COMPACTION, CompactionRow
 from sos.base.limits import MIB
-from sos.cli.credentials import data_option, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import LiveLine
 from sos.cli.replies import ask
@@ -65,7 +65,7 @@ def compact(admin: Address, data: str | None, as_json: bool, names: tuple[str, .
 
 
 def _fetch(admin: Address, data: str | None) -> dict[str, CompactionRow]:
-    rows, _ = ask(list[CompactionRow], admin, data, "GET /compaction", {}, "nodes")
+    rows = ask(admin, data, COMPACTION_PROGRESS, {}).reply.nodes
     return {row.name: row for row in rows}
 
 
@@ -91,7 +91,7 @@ def _compact_member(admin: Address, data: str | None, name: str, line: LiveLine)
             elif not row.obstacle and time.monotonic() - sent_at_s >= _RESEND_S:
                 sent_at_s = time.monotonic()
                 body = {"name": name, "request": request}
-                request_as_root(admin, data, "POST", "/compaction", body)
+                ask(admin, data, START_COMPACTION, body)
         except (AdminRefused, AdminUnreachable) as error:
             problem = str(error)
             line.show(for_terminal(f"{problem}; asking again"))

@@ -8,7 +8,9 @@ from typing import Final
 import click
 from rich.console import Console
 
+from sos.admin.client import decode
 from sos.admin.messages import JsonObject
+from sos.admin.operations.disks import ADD_DISK, DRAIN_DISK, LIST_DISKS, REMOVE_DISK
 from sos.base.durations import approximate_duration
 from sos.base.units import format_bytes
 from sos.cli.credentials import data_option
@@ -17,7 +19,7 @@ from sos.cli.operations.retire import retire
 from sos.cli.operations.status import fetch, wide_console
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
-from sos.cli.replies import ask, decode, print_reply
+from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
@@ -80,7 +82,7 @@ def add(
     body: JsonObject = {"path": path, "replace": replace}
     if take_back:  # Earlier releases reject this field.
         body["take_back"] = True
-    row, document = ask(DiskRow, admin, data, "POST /disks/add", body)
+    row, document = ask(admin, data, ADD_DISK, body)
     if row.state != "active":
         fail(f"{row.path} is {row.state}: {row.reason}")
     print_reply(document, as_json, f"{row.path} takes blobs: {format_bytes(row.free_bytes)} free")
@@ -100,7 +102,7 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
 
     A corrupt replica that cannot be repaired blocks the drain until you run `sos disk remove PATH`.
     """
-    row, document = ask(DiskRow, admin, data, "POST /disks/drain", {"path": path})
+    row, document = ask(admin, data, DRAIN_DISK, {"path": path})
     path = row.path
     if no_wait:
         print_reply(document, as_json, f"{path} is {row.state}: `sos disk list` shows the progress")
@@ -132,12 +134,12 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
 @_path_argument
 def remove(admin: Address, data: str | None, as_json: bool, path: str) -> None:
     """Give up the missing or failed disk PATH. Its files are left as they are."""
-    row, document = ask(DiskRow, admin, data, "POST /disks/remove", {"path": path})
+    row, document = ask(admin, data, REMOVE_DISK, {"path": path})
     print_reply(document, as_json, f"{row.path} is removed: take it out of --blob-dir")
 
 
 def _list(admin: Address, data: str | None) -> list[JsonObject]:
-    return ask(list[JsonObject], admin, data, "GET /disks", {}, "disks")[0]
+    return list(ask(admin, data, LIST_DISKS, {}).document["disks"])
 
 
 def _cells(row: DiskRow) -> tuple[str, ...]:

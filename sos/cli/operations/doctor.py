@@ -8,6 +8,7 @@ import click
 from rich.console import Console
 
 from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
+from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.cli.credentials import data_option
 from sos.cli.operations.status import fetch, tolerance_lines
@@ -15,7 +16,7 @@ from sos.cli.options import CommandFailed
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding, FindingRow, Severity, strict_note
+from sos.cluster.doctor.findings import Finding, Severity, strict_note
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE
 from sos.cluster.health.status_types import ClusterStatus, parse_status
@@ -69,7 +70,7 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
 def _protection_findings(admin: Address, data: str | None, *, is_expected: bool) -> list[Finding]:
     """Ask as root. Health checks run without a key, so only ``is_expected`` reports a failure."""
     try:
-        rows, _ = ask(list[FindingRow], admin, data, "GET /findings", {}, "findings")
+        rows = ask(admin, data, LIST_FINDINGS, {}).reply.findings
     except (CommandFailed, AdminRefused, AdminUnreachable) as error:
         what = f"policies and the protection of mirrors were not checked: {error}"
         do = "run `sos doctor` with the root key, against a node of this release"

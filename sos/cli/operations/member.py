@@ -15,14 +15,14 @@ from functools import partial
 from typing import Final
 
 import click
-import msgspec
 from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
-from sos.admin.client import AdminUnreachable, send_request, send_signed
+from sos.admin.client import AdminUnreachable, attempt, decode, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
+from sos.admin.operations.members import CHANGE_MEMBERS, MemberProgress
 from sos.base.durations import approximate_duration
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.node_id import name_of
@@ -32,7 +32,6 @@ from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
-from sos.cli.replies import decode
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
@@ -56,24 +55,12 @@ _LABELS: Final = {"blobs owed": "blobs left"}  # The released key of the JSON is
 _COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
 
 
-class _Progress(msgspec.Struct, frozen=True):
-    """The response of `POST /member`: how far a change has come."""
-
-    state: str
-    reason: str = ""
-    step: str | None = None
-    progress: dict[str, int] = {}
-    eta_s: float | None = None
-    needs_person: bool = False  # the change is blocked until an operator acts
-
-    def describe(self) -> str:
-        text = self.step or self.reason or "waiting"
-        if self.progress:
-            counts = (
-                f"{_LABELS.get(what, what)} {count:,}" for what, count in self.progress.items()
-            )
-            text += f" ({', '.join(counts)})"
-        return text if self.eta_s is None else f"{text}, {approximate_duration(self.eta_s)} to go"
+def _describe(change: MemberProgress) -> str:
+    text = change.step or change.reason or "waiting"
+    if change.progress:
+        counts = (f"{_LABELS.get(what, what)} {count:,}" for what, count in change.progress.items())
+        text += f" ({', '.join(counts)})"
+    return text if change.eta_s is None else f"{text}, {approximate_duration(change.eta_s)} to go"
 
 
 lost_option = click.option(
@@ -330,25 +317,23 @@ def poll_change(
         elif now - unblocked_at > wait_s:
             has_wait = change["action"] in _ACTIONS_WITH_WAIT
             fail(
-                f"{reword(progress.describe())}; given up after {wait_s} s: check that node's log "
+                f"{reword(_describe(progress))}; given up after {wait_s} s: check that node's log "
                 "and make sure that it runs, then repeat the command"
                 + (", or give it more time with --wait" if has_wait else "")
             )
-        line.show(reword(progress.describe()))
+        line.show(reword(_describe(progress)))
         time.sleep(_POLL_INTERVAL_S)
 
 
-def _request(admin: Address, secret: str, data: str | None, change: JsonObject) -> _Progress:
+def _request(admin: Address, secret: str, data: str | None, change: JsonObject) -> MemberProgress:
     """Send the request once. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
-    response = send_request(
-        admin, "POST", "/member", body=change, root_secret_key=secret, timeout_s=_RESPONSE_S_MAX
-    )
+    response = attempt(admin, secret, CHANGE_MEMBERS, change, _RESPONSE_S_MAX)
     # If the root key is revoked, the node accepts its data directory as the credential.
     if response.status == 403 and (data := data or default_directory()):
         payload, source = json.dumps(change).encode(), partial(placed_secret, data)
         with suppress(OSError):  # the first refusal is the more useful error
             retry = send_signed(
-                admin, "POST", "/member", payload, source, timeout_s=_RESPONSE_S_MAX
+                admin, "POST", CHANGE_MEMBERS.path, payload, source, timeout_s=_RESPONSE_S_MAX
             )
             response = response if retry.status == 403 else retry
     if not isinstance(response.body, dict):
@@ -356,7 +341,7 @@ def _request(admin: Address, secret: str, data: str | None, change: JsonObject) 
     if response.status == 503:
         needs_person = bool(response.field("needs_person"))
         state = "waiting" if needs_person else "unknown"
-        return _Progress(state=state, reason=response.message, needs_person=needs_person)
+        return MemberProgress(state=state, reason=response.message, needs_person=needs_person)
     if response.status != 200:
         fail(response.message, 2 if response.status == 400 else 1)
-    return decode(response.body, _Progress)
+    return decode(response.body, CHANGE_MEMBERS.reply)

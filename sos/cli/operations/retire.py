@@ -7,22 +7,26 @@ import re
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import click
 from rich.console import Console
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable, for_terminal
 from sos.admin.messages import JsonObject
+from sos.admin.operations.declaration import Operation
+from sos.admin.operations.disks import SET_RETIRING
+from sos.admin.operations.members import SET_ERASURE, SET_REPLICAS
 from sos.base.errors import Conflict
 from sos.base.progress_deadline import ProgressDeadline
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import data_option, request_as_root, root_secret
+from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.cluster_settings import parse_erasure
 from sos.cli.operations.member import lost_option, poll_change
 from sos.cli.operations.status import fetch
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.cluster.health.retirement import Retirement, plan_retirement
@@ -116,7 +120,7 @@ def _confirm(plan: Retirement, drive: DriveStatus, *, is_scheme_chosen: bool) ->
 
 def _record(admin: Address, data: str | None, row: MemberStatus, *, is_retiring: bool) -> None:
     body = {"name": row.name, "is_retiring": is_retiring}
-    request_as_root(admin, data, "POST", "/disks/retiring", body)
+    ask(admin, data, SET_RETIRING, body)
 
 
 def _cancel(
@@ -135,7 +139,8 @@ def _prepare(
 ) -> None:
     _record(admin, data, row, is_retiring=True)
     for name, new in plan.settings.items():
-        request_as_root(admin, data, "POST", f"/cluster/{name}", {name: new, "confirm": True})
+        operation: Operation[Any, Any] = SET_ERASURE if name == "erasure" else SET_REPLICAS
+        ask(admin, data, operation, {name: new, "confirm": True})
         click.echo(f"{name} is now {new}")
     if "erasure" in plan.settings:  # That may have raised the level to what the record needs.
         _record(admin, data, row, is_retiring=True)

@@ -16,11 +16,15 @@ from sos.admin.client import (
     RESPONSE_S_MAX,
     AdminRefused,
     AdminUnreachable,
+    attempt,
     check_own_key,
+    decode,
     for_terminal,
+    perform,
     request_json,
-    send_request,
 )
+from sos.admin.operations.public import SCRUB_PATH
+from sos.admin.operations.scrub import DAMAGED_OBJECTS, START_SCRUB
 from sos.base.advice import OTHER_REPLICAS_ADVICE
 from sos.base.durations import approximate_duration
 from sos.base.scrub_figures import ScrubReply, ScrubRow
@@ -29,7 +33,7 @@ from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, has_root_secret, own_signer, signing_secret
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
-from sos.cli.replies import checked, decode
+from sos.cli.replies import ask, checked
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address
 
@@ -110,9 +114,9 @@ def _start(admin: Address, secret: str) -> str:
     """Start a scrub and return its id. Authentication needs a leader, so wait for an election."""
     deadline_s = time.monotonic() + _LEADERLESS_S_MAX
     while True:
-        response = send_request(admin, "POST", "/scrub", body={}, root_secret_key=secret)
+        response = attempt(admin, secret, START_SCRUB, {})
         if response.status == 200:
-            return decode(response.field("request"), str)
+            return decode(response.body, START_SCRUB.reply).request
         check_own_key(response, admin, secret)
         if (
             response.status != 503
@@ -125,7 +129,7 @@ def _start(admin: Address, secret: str) -> str:
 
 def _fetch(admin: Address, timeout_s: float = RESPONSE_S_MAX) -> ScrubReply:
     return checked(
-        request_json(admin, "GET", "/scrub", has="nodes", timeout_s=timeout_s), ScrubReply
+        request_json(admin, "GET", SCRUB_PATH, has="nodes", timeout_s=timeout_s), ScrubReply
     )
 
 
@@ -137,12 +141,12 @@ def _add_object_names(rows: list[ScrubRow], admin: Address, data: str | None) ->
             click.echo(_NAMES_ADVICE, err=True)
             return
         try:
-            objects = request_json(admin, "GET", "/damaged", root_secret_key=signing_secret(data))
+            objects = ask(admin, data, DAMAGED_OBJECTS, {}).reply
         except (AdminRefused, AdminUnreachable) as error:  # the rest is still worth showing
             click.echo(for_terminal(f"damaged objects could not be asked for: {error}"), err=True)
             return
     for row in rows:
-        row["damaged_objects"] = decode(objects.get(row["name"], []), list[str])
+        row["damaged_objects"] = objects.get(row["name"], [])
 
 
 def follow_scrub(console: Console, admin: Address, request: str, secret: str) -> list[ScrubRow]:
@@ -265,12 +269,9 @@ def _resend(
         )
         console.print(for_terminal(text), soft_wrap=True, markup=False)
     try:
-        result = request_json(
-            admin, "POST", "/scrub", body={"request": request}, root_secret_key=secret
-        )
+        return perform(admin, secret, START_SCRUB, {"request": request}).reply.request
     except (AdminRefused, AdminUnreachable):  # these members are reported as not scrubbed
         return request
-    return decode(result.get("request"), str)
 
 
 def _has_request(row: ScrubRow, request: str) -> bool:

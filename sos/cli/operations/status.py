@@ -14,6 +14,7 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.durations import approximate_duration
 from sos.base.log_text import printable
 from sos.base.node_id import name_of
@@ -89,7 +90,7 @@ def _show_addresses(admin: Address) -> None:
 
 def fetch(admin: Address, *, timeout_s: float = RESPONSE_S_MAX) -> dict[str, Any]:
     """Return the JSON of /status. Raises: AdminUnreachable, AdminRefused."""
-    return request_json(admin, "GET", "/status", has="cluster_id", timeout_s=timeout_s)
+    return request_json(admin, "GET", STATUS_PATH, has="cluster_id", timeout_s=timeout_s)
 
 
 def show(body: dict[str, Any], *, is_verbose: bool = False) -> None:

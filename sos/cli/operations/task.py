@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import time
-from functools import partial
 from typing import Final
 
 import click
 
+from sos.admin.operations.tasks import CANCEL_TASK, LIST_TASKS
 from sos.cli.buckets.arguments import BUCKET
 from sos.cli.buckets.snapshot_api import connect
-from sos.cli.credentials import data_option, request_as_root
+from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option, endpoint_options
@@ -42,9 +42,10 @@ def list_tasks(admin: Address, data: str | None, as_json: bool) -> None:
 
     Without the root key, `sos snapshot list` shows the rollbacks and forks of one bucket.
     """
-    rows, document = ask(list[Pending], admin, data, "GET /tasks", {}, "tasks")
+    listing, document = ask(admin, data, LIST_TASKS, {})
+    rows = listing.tasks
     lines = columns([(*_COLUMNS, "keys"), *map(_cells, rows)]) if rows else ["no tasks are running"]
-    print_reply(document, as_json, *lines)
+    print_reply(document["tasks"], as_json, *lines)
 
 
 def _cells(row: Pending) -> tuple[str, ...]:
@@ -84,7 +85,6 @@ def cancel(task_id: str, bucket: str | None, endpoint: str | None, as_json: bool
 def _cancel_as_operator(task_id: str) -> None:
     data = click.get_current_context().params["data"]
     admin = current_target().admins[0]
-    listed = partial(ask, list[Pending], admin, data, "GET /tasks", {}, "tasks")
-    request_as_root(admin, data, "POST", "/tasks/cancel", {"id": task_id})
-    while any(row.id == task_id for row in listed()[0]):
+    ask(admin, data, CANCEL_TASK, {"id": task_id})
+    while any(row.id == task_id for row in ask(admin, data, LIST_TASKS, {}).reply.tasks):
         time.sleep(_POLL_S)

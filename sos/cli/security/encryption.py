@@ -6,10 +6,12 @@ import json
 
 import click
 
+from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.cli.credentials import data_option, request_as_root
+from sos.admin.operations.encryption import SET_DEFAULT_ENCRYPTION, SHOW_DEFAULT_ENCRYPTION
+from sos.cli.credentials import data_option
 from sos.cli.options import Function
-from sos.cli.replies import decode
+from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
@@ -29,7 +31,7 @@ def encryption() -> None:
 @_common_options
 def show(admin: Address, data: str | None, as_json: bool) -> None:
     """Show whether the cluster-wide default is on."""
-    _print(request_as_root(admin, data, "GET", "/encryption", {}), as_json=as_json)
+    _print(ask(admin, data, SHOW_DEFAULT_ENCRYPTION, {}).document, as_json=as_json)
 
 
 @encryption.command()
@@ -40,7 +42,7 @@ def enable(admin: Address, data: str | None, as_json: bool) -> None:
     Every node needs the master key. Existing objects stay as they are. Multipart uploads that
     began without encryption must be started again.
     """
-    state = request_as_root(admin, data, "POST", "/encryption", {"is_enabled": True})
+    state = ask(admin, data, SET_DEFAULT_ENCRYPTION, {"is_enabled": True}).document
     _print(state, as_json=as_json)
 
 
@@ -48,7 +50,7 @@ def enable(admin: Address, data: str | None, as_json: bool) -> None:
 @_common_options
 def disable(admin: Address, data: str | None, as_json: bool) -> None:
     """Turn the cluster-wide default off. Buckets keep their own, and objects stay encrypted."""
-    state = request_as_root(admin, data, "POST", "/encryption", {"is_enabled": False})
+    state = ask(admin, data, SET_DEFAULT_ENCRYPTION, {"is_enabled": False}).document
     _print(state, as_json=as_json)
 
 

@@ -15,14 +15,24 @@ from sos.admin.client import (
     AdminRefused,
     ResponseLost,
     SecretSource,
+    decode,
     fixed_secret,
     for_terminal,
     send_signed,
 )
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, JsonObject
-from sos.admin.operations.keys import ROTATE_ROOT_KEY
-from sos.admin.replies import BucketRow, KeyReply
+from sos.admin.operations.buckets import LIST_BUCKETS, BucketRow
+from sos.admin.operations.codes import Code
+from sos.admin.operations.keys import (
+    CREATE_KEY,
+    LIMIT_KEY,
+    LIST_KEYS,
+    REVOKE_KEY,
+    ROTATE_KEY,
+    ROTATE_ROOT_KEY,
+    KeyReply,
+)
 from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
 from sos.base.times import format_iso_time
@@ -31,13 +41,11 @@ from sos.cli.credentials import (
     cluster_key,
     data_option,
     environment_root_secret,
-    list_as_root,
-    request_as_root,
     seal_for_node,
 )
 from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
-from sos.cli.replies import checked, decode
+from sos.cli.replies import ask, checked, list_all
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
@@ -90,7 +98,7 @@ def key() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON list.")
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every access key and what it may do, without secrets."""
-    rows = checked(list_as_root(admin, data, "keys", by="access_key"), list[KeyReply])
+    rows = checked(list_all(admin, data, LIST_KEYS, by="access_key"), list[KeyReply])
     for row in rows:  # a node of release 0.2.0 reports only read_only
         row.setdefault("access", "read" if row.get("read_only") else "admin")
     _add_rights(admin, data, rows)
@@ -102,7 +110,7 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
 
 
 def _add_rights(admin: Address, data: str | None, rows: list[KeyReply]) -> None:
-    post = partial(request_as_root, admin, data, "POST")
+    post = partial(ask, admin, data)
     rights = fetch_rights(post, "key", [row["access_key"] for row in rows])
     for row in rows:
         if row["access_key"] in rights:
@@ -185,10 +193,9 @@ def create(
     if sealed := sealed_import(data, access_key, secret_key_file):
         body |= {"access_key": access_key, "sealed_secret_key": sealed}
     try:
-        pair = request_as_root(admin, data, "POST", "/keys", body)
+        pair = ask(admin, data, CREATE_KEY, body).document
     except AdminRefused as error:
-        unknown = error.cause.partition("unknown: ")[2].split(", ")
-        if flag := _NEWER_FLAGS.get(unknown[0]):
+        if error.code == Code.UNKNOWN_FIELD and (flag := _NEWER_FLAGS.get(error.fields[0])):
             fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
         raise
     print_pair(pair, as_json)
@@ -217,7 +224,7 @@ def warn_of_likely_mistakes(
     if not buckets:
         return
     with suppress(SosError):  # The key is stored, so the command has succeeded.
-        rows = decode(list_as_root(admin, data, "buckets", by="name"), list[BucketRow])
+        rows = decode(list_all(admin, data, LIST_BUCKETS, by="name"), list[BucketRow])
         names = [row.name for row in rows]
         for bucket in sorted(set(buckets).difference(names)):
             similar = get_close_matches(bucket, names, n=1)
@@ -282,9 +289,7 @@ def limit(
     change = {field: value for field, value in fields.items() if value is not None}
     if not change:
         raise click.UsageError("nothing to change: give --access, --bucket, --prefix or --name")
-    reply = request_as_root(
-        admin, data, "POST", "/keys/limit", {"access_key": access_key, **change}
-    )
+    reply = ask(admin, data, LIMIT_KEY, {"access_key": access_key, **change}).document
     row = checked(reply, KeyReply)
     with suppress(SosError):  # The change is stored, so the command has succeeded.
         _add_rights(admin, data, [row])
@@ -305,11 +310,11 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
     if revoke:
         confirm(f"Replace the key {access_key}, and permanently revoke it?")
     body = {"access_key": access_key}
-    print_pair(request_as_root(admin, data, "POST", "/keys/rotate", body), as_json)
+    print_pair(ask(admin, data, ROTATE_KEY, body).document, as_json)
     # The old key is revoked last, because the response with the new secret could have been lost.
     if revoke:
         try:
-            request_as_root(admin, data, "POST", "/keys/revoke", body)
+            ask(admin, data, REVOKE_KEY, body)
         except SosError as error:
             fail(
                 f"the new key works, but {access_key} may still be valid: "
@@ -385,9 +390,9 @@ def print_pair(body: JsonObject, as_json: bool) -> None:
 def delete(admin: Address, data: str | None, access_key: str) -> None:
     """Delete ACCESS_KEY on every node, with immediate effect."""
     confirm(f"Permanently revoke the key {access_key}?")
-    result = request_as_root(admin, data, "POST", "/keys/revoke", {"access_key": access_key})
+    result = ask(admin, data, REVOKE_KEY, {"access_key": access_key}).reply
     click.echo(f"revoked {access_key}")
-    if decode(result, KeyReply).get("root"):
+    if result.get("root"):
         click.echo(
             "sos: that was the root key, which admin commands need: `sos key rotate-root` makes a "
             "new one, with --data DIR of the node or with the cluster key",
@@ -411,7 +416,7 @@ def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> J
             continue
         if response.status == 200:
             return dict(response.body)
-        if response.status == 404:
+        if response.code == Code.UNKNOWN_OPERATION:
             fail(f"the node at {admin} is too old for rotate-root: upgrade every member first")
         if response.status != 403:
             advice = f"; {_IF_DONE}" if response.status == 500 else ""

@@ -27,6 +27,7 @@ from sos.admin.client import (
     send_request,
 )
 from sos.admin.endpoint import AdminEndpoint, client_context, pinned_context
+from sos.admin.operations.public import STATUS_PATH
 from sos.cli.credentials import available_secrets, own_signer
 from sos.cli.options import fail, warn
 from sos.cli.target import directories
@@ -196,7 +197,7 @@ def cluster_at(admin: AdminEndpoint, timeout_s: float = PROBE_S_MAX) -> str | No
     Such a node also refuses every change.
     """
     try:
-        response = send_request(admin, "GET", "/status", timeout_s=timeout_s)
+        response = send_request(admin, "GET", STATUS_PATH, timeout_s=timeout_s)
     except CredentialRefused:
         return None
     if response.status == 429 or response.status >= 500:

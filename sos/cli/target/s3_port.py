@@ -14,10 +14,13 @@ import click
 
 from sos.admin.client import request_json
 from sos.admin.endpoint import client_context
+from sos.admin.operations.keys import LIST_KEYS
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import SosError
 from sos.base.packing import PackingError
-from sos.cli.credentials import has_root_secret, list_as_root, root_pair, root_secret
+from sos.cli.credentials import has_root_secret, root_pair, root_secret
 from sos.cli.options import fail, warn
+from sos.cli.replies import list_all
 from sos.cli.target.directories import cluster_of, is_admin_port, is_listening
 from sos.cli.target.resolver import (
     PROBE_S_MAX,
@@ -125,7 +128,7 @@ def _local_settings(target: Target, endpoint: str | None = None) -> S3Settings:
 def _through_admin(target: Target) -> tuple[S3Settings, str | None]:
     """Find the S3 port of the admin port's node. The status has neither its scheme nor its name."""
     admin = target.admins[0]
-    status = request_json(admin, "GET", "/status", has="cluster_id")
+    status = request_json(admin, "GET", STATUS_PATH, has="cluster_id")
     cluster_id = status["cluster_id"]
     if target.node and (data := target.directory) and cluster_of(data) == cluster_id:
         # Only the flag insists on another member, whose S3 port may be closed to this machine.
@@ -156,7 +159,7 @@ def _keys_for_admin(target: Target) -> RootPair | None:
     data = target.data_flag
     if not (has_root_secret(None) or (data and root_pair(data))):
         return None
-    for row in list_as_root(target.admins[0], data, "keys", by="access_key"):
+    for row in list_all(target.admins[0], data, LIST_KEYS, by="access_key"):
         if row["root"] and row["enabled"]:
             return RootPair(row["access_key"], root_secret(data))
     return None

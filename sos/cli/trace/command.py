@@ -16,7 +16,9 @@ from typing import Final
 import click
 from msgspec import Struct
 
+from sos.admin.client import decode
 from sos.admin.messages import JsonObject
+from sos.admin.operations.trace import TracePage
 from sos.base.bucket_names import check_bucket_name
 from sos.base.durations import parse_duration_s
 from sos.base.log_text import printable
@@ -26,9 +28,8 @@ from sos.base.units import format_bytes
 from sos.cli.credentials import data_option, signing_secret
 from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED
-from sos.cli.replies import decode
 from sos.cli.target.flags import admins_option
-from sos.cli.trace.coverage import Coverage, Page
+from sos.cli.trace.coverage import Coverage
 from sos.cli.trace.poller import Poller
 from sos.host.terminal import is_output_closed
 from sos.net.address import Address
@@ -157,7 +158,7 @@ def _print_pages(poller: Poller, *, as_json: bool) -> None:
         match poller.take(PIPE_CHECK_S):
             case str(text):
                 note(text)
-            case Page() as page:
+            case TracePage() as page:
                 for text in coverage.notes(page):
                     note(text)
                 if rows := _rows(page):
@@ -165,7 +166,7 @@ def _print_pages(poller: Poller, *, as_json: bool) -> None:
     raise BrokenPipeError
 
 
-def _rows(page: Page) -> list[JsonObject]:
+def _rows(page: TracePage) -> list[JsonObject]:
     """Return the page's requests in the order in which they ended, by their nodes' clocks."""
     rows = []
     for batch in page.batches:

@@ -4,32 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Any, Final
-
-from msgspec import Struct
+from typing import TYPE_CHECKING, Final
 
 from sos.base.trace import TRACES_MAX
 
+if TYPE_CHECKING:
+    from sos.admin.operations.trace import GatewayBatch, TracePage
+
 # Silence is counted in pages, so that a suspended command does not blame the gateways.
 SILENT_PAGES_MAX: Final = 15
-
-
-class GatewayBatch(Struct, frozen=True, kw_only=True):
-    """A ``sos.base.trace.Batch`` as the admin port returns it."""
-
-    node: str
-    gateway: int
-    gateway_count: int
-    recording: str | None
-    matched: int
-    requests: list[dict[str, Any]]
-
-
-class Page(Struct, frozen=True):
-    """The response to one poll."""
-
-    members: dict[str, str | None]
-    batches: list[GatewayBatch]
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +40,7 @@ class Coverage:
         self._members: dict[str, _Member] = {}
         self._is_announced = False
 
-    def notes(self, page: Page) -> list[str]:
+    def notes(self, page: TracePage) -> list[str]:
         """Return what has been lost, and what has changed, since the previous page."""
         self._page += 1
         notes = [f"{name} has left the cluster" for name in self._members.keys() - page.members]

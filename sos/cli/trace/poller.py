@@ -11,11 +11,18 @@ from typing import Final
 
 import msgspec
 
-from sos.admin.client import AdminRefused, AdminUnreachable, check_own_key, send_request
+from sos.admin.client import (
+    AdminRefused,
+    AdminUnreachable,
+    attempt,
+    check_own_key,
+    decode,
+)
+from sos.admin.operations.codes import Code
+from sos.admin.operations.trace import POLL_TRACE, TracePage
 from sos.base.backoff import Backoff
 from sos.base.errors import SosError
 from sos.base.trace import LEASE_S, Poll
-from sos.cli.trace.coverage import Page
 from sos.host.imports import preload
 from sos.net.address import Address
 
@@ -34,12 +41,12 @@ class Poller:
         self._admins = deque(admins)
         self._root_secret_key = root_secret_key
         self._poll = poll
-        self._results: queue.Queue[Page | str | Exception] = queue.Queue(_PAGES_MAX)
+        self._results: queue.Queue[TracePage | str | Exception] = queue.Queue(_PAGES_MAX)
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
-    def take(self, timeout_s: float) -> Page | str | None:
+    def take(self, timeout_s: float) -> TracePage | str | None:
         """Return the next page or note, if any. Raises: the error that ended the polling."""
         try:
             result = self._results.get(timeout=timeout_s)
@@ -83,7 +90,7 @@ class Poller:
                 self._results.put_nowait(page)
             return
 
-    def _ask_any(self) -> Page:
+    def _ask_any(self) -> TracePage:
         """Try each node once. Raises: AdminUnreachable, AdminRefused."""
         for _ in range(len(self._admins) - 1):
             with suppress(AdminUnreachable):
@@ -91,19 +98,13 @@ class Poller:
             self._admins.rotate(-1)
         return self._ask(self._poll)
 
-    def _ask(self, poll: Poll) -> Page:
+    def _ask(self, poll: Poll) -> TracePage:
         admin = self._admins[0]
-        response = send_request(
-            admin,
-            "POST",
-            "/trace",
-            body=msgspec.to_builtins(poll),
-            root_secret_key=self._root_secret_key,
-            timeout_s=_RESPONSE_S_MAX,
-        )
+        body = msgspec.to_builtins(poll)
+        response = attempt(admin, self._root_secret_key, POLL_TRACE, body, _RESPONSE_S_MAX)
         if response.status == 200:
-            return msgspec.convert(response.body, Page)
-        if response.status in (404, 405):
+            return decode(response.body, POLL_TRACE.reply)
+        if response.code == Code.UNKNOWN_OPERATION:
             raise AdminRefused(
                 f"the node at {admin} runs an older release without traces: ask an upgraded node"
             )

@@ -10,15 +10,17 @@ from typing import Final
 
 import click
 
+from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.bucket_names import NAMING_RULE, is_bucket_name
 from sos.base.errors import StartRefused
 from sos.base.text_input import trim
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import data_option, list_as_root, root_secret
+from sos.cli.credentials import data_option, root_secret
 from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
+from sos.cli.replies import list_all
 from sos.cli.target.flags import admin_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
@@ -198,7 +200,7 @@ def import_buckets(
         version_map=None if version_map is None else Path(version_map),
     )
     secret = root_secret(data)
-    accounts = list_as_root(admin, data, "accounts", by="number")
+    accounts = list_all(admin, data, LIST_ACCOUNTS, by="number")
     if delete and not dry_run:
         scope = into or ", ".join(buckets) or "any bucket"
         confirm(

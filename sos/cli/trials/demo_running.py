@@ -12,6 +12,7 @@ from typing import Final
 from rich.console import Console
 
 from sos.admin.client import AdminUnreachable, send_request
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.node_id import name_of
 from sos.cli.trials.demo_examples import show_endpoints
 from sos.config.model import Config
@@ -51,7 +52,7 @@ class RunningDemo(ABC):
     def status(self, number: int) -> dict[str, object]:
         """The JSON of `sos status` of the node. Raises: AdminUnreachable."""
         body: dict[str, object] = send_request(
-            self.configs[number - 1].admin.listen, "GET", "/status"
+            self.configs[number - 1].admin.listen, "GET", STATUS_PATH
         ).body
         return body
 

@@ -6,10 +6,25 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from typing import Final
+from typing import Any, Final
 
-from sos.admin.client import AdminRefused, AdminResponse, AdminUnreachable, send_request
+from sos.admin.client import (
+    AdminRefused,
+    AdminResponse,
+    AdminUnreachable,
+    attempt,
+    decode,
+)
 from sos.admin.messages import HOLD_LEASE_S, JsonObject
+from sos.admin.operations.backups import (
+    BEGIN_HOLD,
+    COMPLETE_BACKUP,
+    NARROW_HOLD,
+    RELEASE_HOLD,
+    RENEW_HOLD,
+)
+from sos.admin.operations.codes import Code
+from sos.admin.operations.declaration import Operation, Reply
 from sos.base.errors import SosError
 from sos.net.address import Address
 
@@ -37,7 +52,9 @@ class _Nodes:
         self._admins = deque(admins)
         self._secret = root_secret_key
 
-    async def post(self, path: str, body: JsonObject, *, within_s: float) -> JsonObject:
+    async def post(
+        self, operation: Operation[Any, Reply], body: JsonObject, *, within_s: float
+    ) -> Reply:
         """Retry until ``within_s`` has passed and every node was tried.
 
         Raises: AdminRefused; AdminUnreachable, if no node could carry out the request.
@@ -47,7 +64,7 @@ class _Nodes:
         while True:
             for admin in list(self._admins):
                 try:
-                    return await asyncio.to_thread(self._post, admin, path, body, within_s)
+                    return await asyncio.to_thread(self._post, admin, operation, body, within_s)
                 except AdminUnreachable as error:
                     failure = error
                     self._admins.rotate(-1)
@@ -55,19 +72,18 @@ class _Nodes:
                 raise failure
             await asyncio.sleep(_RETRY_S)
 
-    def _post(self, admin: Address, path: str, body: JsonObject, within_s: float) -> JsonObject:
+    def _post(
+        self, admin: Address, operation: Operation[Any, Reply], body: JsonObject, within_s: float
+    ) -> Reply:
         timeout_s = min(_REQUEST_S_MAX, within_s)
-        response = send_request(
-            admin, "POST", path, body=body, root_secret_key=self._secret, timeout_s=timeout_s
-        )
+        response = attempt(admin, self._secret, operation, body, timeout_s)
         if response.status != 200:
             raise _error_of(admin, response)
-        document: JsonObject = response.body
-        return document
+        return decode(response.body, operation.reply)
 
 
 def _error_of(admin: Address, response: AdminResponse) -> SosError:
-    if response.status == 405:
+    if response.code == Code.UNKNOWN_OPERATION:
         return AdminRefused(
             f"the node at {admin} runs an older release: a backup needs every member upgraded"
         )
@@ -91,7 +107,7 @@ class Hold:
         self._is_narrow = True
         body = {"hold": self._id, "index": snapshot_index}
         try:
-            await self._nodes.post("/backup/narrow", body, within_s=self._lease_s)
+            await self._nodes.post(NARROW_HOLD, body, within_s=self._lease_s)
         except (AdminRefused, AdminUnreachable) as error:
             raise HoldLost(error) from error
 
@@ -101,12 +117,12 @@ class Hold:
             return
         body = {"lease_s": self._lease_s}
         try:
-            begun = await self._nodes.post("/backup/begin", body, within_s=_REPLACE_S_MAX)
+            begun = await self._nodes.post(BEGIN_HOLD, body, within_s=_REPLACE_S_MAX)
         except (AdminRefused, AdminUnreachable) as error:
             raise HoldLost(error) from error
         replaced = self._id
-        self._id = begun["hold"]
-        self.index = begun["index"]
+        self._id = begun.hold
+        self.index = begun.index
         self._is_narrow = False
         await self._abort(replaced)
 
@@ -117,7 +133,7 @@ class Hold:
         """
         hold_id = self._id
         try:
-            await self._nodes.post("/backup/renew", {"hold": hold_id}, within_s=self._lease_s)
+            await self._nodes.post(RENEW_HOLD, {"hold": hold_id}, within_s=self._lease_s)
         except (AdminRefused, AdminUnreachable) as error:
             # A renewal can overlap with the end or the replacement of the hold.
             if not self._has_ended and hold_id == self._id:
@@ -130,7 +146,7 @@ class Hold:
         """
         self._has_ended = True
         body = {"hold": self._id, "index": index, "size_bytes": size_bytes}
-        await self._nodes.post("/backup/end", body, within_s=self._lease_s)
+        await self._nodes.post(COMPLETE_BACKUP, body, within_s=self._lease_s)
 
     async def release(self) -> None:
         """Try to end the hold without recording a backup, unless it has ended."""
@@ -140,7 +156,7 @@ class Hold:
 
     async def _abort(self, hold_id: str) -> None:
         with suppress(AdminRefused, AdminUnreachable):
-            await self._nodes.post("/backup/abort", {"hold": hold_id}, within_s=_RELEASE_S_MAX)
+            await self._nodes.post(RELEASE_HOLD, {"hold": hold_id}, within_s=_RELEASE_S_MAX)
 
     async def renew_until_lost(self) -> HoldLost:
         """Renew the hold periodically, and return the error of the first renewal that fails."""
@@ -163,8 +179,8 @@ async def hold_garbage(
     Raises: HoldLost; AdminRefused or AdminUnreachable, if the hold cannot begin.
     """
     nodes = _Nodes(admins, root_secret_key)
-    begun = await nodes.post("/backup/begin", {"lease_s": lease_s}, within_s=_BEGIN_S_MAX)
-    hold = Hold(nodes, hold_id=begun["hold"], index=begun["index"], lease_s=lease_s)
+    begun = await nodes.post(BEGIN_HOLD, {"lease_s": lease_s}, within_s=_BEGIN_S_MAX)
+    hold = Hold(nodes, hold_id=begun.hold, index=begun.index, lease_s=lease_s)
     # Unlike a task group, a timeout cancels the block without wrapping the block's own errors.
     scope = asyncio.timeout(None)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.admin.client import request_json
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.bucket_names import is_bucket_name
 from sos.base.concurrency import task_group
 from sos.base.errors import SosError, StartRefused
@@ -49,7 +50,7 @@ def check_running_store(store: RunningStore, cluster_id: str) -> None:
     deadline = ProgressDeadline(time.monotonic(), _STALL_S_MAX)
     position: object = None
     while not deadline.has_expired(time.monotonic(), position):
-        status = request_json(store.admin, "GET", "/status")
+        status = request_json(store.admin, "GET", STATUS_PATH)
         if status["cluster_id"] != cluster_id:
             raise SosError(f"the node at {store.admin} does not serve these drives")
         counts = status.get("unreachable_blobs"), status.get("damaged_blobs")

@@ -11,7 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from sos.admin.client import request_json
+from sos.admin.client import perform
+from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
@@ -108,7 +109,7 @@ async def import_into(
     store: RunningStore, source: LocalStore, options: Options, report: Report, meter: Meter
 ) -> None:
     admin, secret = store
-    reply = await asyncio.to_thread(request_json, admin, "GET", "/accounts", root_secret_key=secret)
+    _, reply = await asyncio.to_thread(perform, admin, secret, LIST_ACCOUNTS, {})
     await run_import(nullcontext(source), admin, secret, reply["accounts"], options, report, meter)
 
 

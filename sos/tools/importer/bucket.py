@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, Protocol
 
 from sos.admin.messages import JsonObject
+from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE
+from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA
+from sos.admin.operations.declaration import Operation, Reply
+from sos.admin.operations.webhooks import LIST_WEBHOOKS
 from sos.base import failpoints
 from sos.base.concurrency import for_each
 from sos.base.errors import SosError
@@ -37,8 +40,11 @@ from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import S3ClientError
 
+
 # Sends a signed request to an admin route, given its method, path and body.
-AdminRequest = Callable[[str, str, JsonObject], Awaitable[JsonObject]]
+class AdminRequest(Protocol):
+    async def __call__(self, operation: Operation[Any, Reply], body: JsonObject) -> Reply: ...
+
 
 _STEPS_PER_YIELD: Final = 1000
 _OBSTACLES: Final = {
@@ -149,7 +155,7 @@ class BucketImport:
             )
         else:
             failpoints.hit("import.before_resume")
-            await self._set_lifecycle("resume")
+            await self._set_lifecycle(RESUME_LIFECYCLE)
         await self._compare_protection(source, protection.description)
 
     async def _verify(self) -> None:
@@ -176,8 +182,8 @@ class BucketImport:
         """Return the rules to store after the copy, which must cause no events."""
         if not self._job.options.event_rules or settings.event_rules is None:
             return ()
-        webhooks = (await self._job.admin("GET", "/webhooks", {}))["webhooks"]
-        return carried_rules(settings.event_rules, [row["name"] for row in webhooks], self._report)
+        webhooks = (await self._job.admin(LIST_WEBHOOKS, {})).webhooks
+        return carried_rules(settings.event_rules, [row.name for row in webhooks], self._report)
 
     async def _put_event_rules(self, rules: tuple[NotificationRule, ...]) -> Outcome:
         document = pack_notifications(rules)
@@ -198,10 +204,10 @@ class BucketImport:
         """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
         if (quota := original.quota) is None:
             return
-        info = await self._job.admin("GET", "/buckets/info", {"name": self._name})
-        if info["quota"] == {"bytes": None, "objects": None}:
+        info = await self._job.admin(DESCRIBE_BUCKET, {"name": self._name})
+        if info.quota.bytes is None and info.quota.objects is None:
             body = {"name": self._name, "bytes": quota.size_bytes, "objects": quota.object_count}
-            await self._job.admin("POST", "/buckets/quota", body)
+            await self._job.admin(SET_QUOTA, body)
 
     async def _compare_protection(self, source: SourceBucket, original: BucketProtection) -> None:
         copy, differs = await self._job.ingest.protection(self._name), self._report.differs
@@ -324,10 +330,12 @@ class BucketImport:
             # The rules that an earlier run has stored would report the versions of this run.
             if job.options.event_rules and not (outcome := await self._put_event_rules(())).is_ok:
                 raise SosError(f"cannot suspend the event rules: {outcome.reason}")
-        await self._set_lifecycle("pause")
+        await self._set_lifecycle(PAUSE_LIFECYCLE)
         has_rules = BucketSetting.LIFECYCLE in settings.documents
         if has_rules and protection.description.is_lifecycle_paused:
-            await self._set_lifecycle("pause", reason="operator")  # This outlasts the import.
+            await self._set_lifecycle(
+                PAUSE_LIFECYCLE, reason="operator"
+            )  # This outlasts the import.
             self._report.note(
                 "its lifecycle rules are paused as at the source, until"
                 f" `sos lifecycle resume {self._name}`"
@@ -344,9 +352,9 @@ class BucketImport:
             allows_namesakes=job.options.allow_namesakes,
         ).run()
 
-    async def _set_lifecycle(self, action: str, reason: str = "import") -> None:
+    async def _set_lifecycle(self, operation: Operation[Any, Any], reason: str = "import") -> None:
         body = {"bucket": self._name, "reason": reason}
-        await self._job.admin("POST", f"/lifecycle/{action}", body)
+        await self._job.admin(operation, body)
 
     async def _delete(self, source: SourceBucket, scan: Scan) -> None:
         job, counts, inventory = self._job, self._report.counts, scan.inventory

@@ -8,9 +8,12 @@ import sqlite3
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from dataclasses import replace
+from typing import Any
 
-from sos.admin.client import AdminUnreachable, request_json
+from sos.admin.client import AdminUnreachable, Answer, perform
 from sos.admin.messages import JsonObject
+from sos.admin.operations.buckets import LIST_BUCKETS
+from sos.admin.operations.declaration import Operation, Reply
 from sos.base.bucket_names import NAMING_RULE, is_bucket_name
 from sos.base.errors import SosError, StartRefused
 from sos.net.address import Address
@@ -45,16 +48,14 @@ async def run_import(
     owner = _find_owner(accounts, options.account)
     async with store as source, BulkClient(admin, root_secret) as bulk, AsyncExitStack() as stack:
 
-        async def request(method: str, path: str, body: JsonObject) -> JsonObject:
-            async def attempt() -> JsonObject:
+        async def request(operation: Operation[Any, Reply], body: JsonObject) -> Reply:
+            async def attempt() -> Answer[Reply]:
                 try:
-                    return await asyncio.to_thread(
-                        request_json, admin, method, path, body=body, root_secret_key=root_secret
-                    )
+                    return await asyncio.to_thread(perform, admin, root_secret, operation, body)
                 except AdminUnreachable as error:
                     raise BulkInterrupted(str(error)) from error
 
-            return await bulk.retrying(attempt)
+            return (await bulk.retrying(attempt)).reply
 
         found = await source.buckets(are_named=bool(options.buckets))
         if any(account["canonical_id"] == found.owner_id for account in accounts):
@@ -119,11 +120,11 @@ async def _import_identities(
 
 async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
     others, after = Sample(), ""
-    while rows := (await job.admin("GET", "/buckets", {"after": after}))["buckets"]:
+    while rows := (await job.admin(LIST_BUCKETS, {"after": after})).buckets:
         for row in rows:
-            if row["account"] == "root" and row["name"] not in found.created_ms:
-                others.add(row["name"])
-        after = rows[-1]["name"]
+            if row.account == "root" and row.name not in found.created_ms:
+                others.add(row.name)
+        after = rows[-1].name
     if others.count:
         raise StartRefused(
             f"the root account has {others.describe('bucket')} that MinIO does not list, and"

@@ -7,9 +7,14 @@ backup's time as the creation date, by which a repeated run recognizes the bucke
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
-from sos.admin.client import request_json
+from sos.admin.client import perform
 from sos.admin.messages import JsonObject
+from sos.admin.operations.backups import PAUSE_LIFECYCLE
+from sos.admin.operations.buckets import DESCRIBE_BUCKET, ENABLE_FEED, SET_QUOTA
+from sos.admin.operations.declaration import Operation
+from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
 from sos.catalog.rules.versions import has_lock
@@ -77,7 +82,7 @@ class BucketSetup:
         if is_unfinished:
             await self._create(original)
             hit("restore.bucket.created")
-        await self._request("POST", "/lifecycle/pause", {"bucket": self._name, "reason": "restore"})
+        await self._request(PAUSE_LIFECYCLE, {"bucket": self._name, "reason": "restore"})
         if is_unfinished:
             hit("restore.bucket.before_settings")
             await self._put_settings(original, on_omission)
@@ -116,7 +121,7 @@ class BucketSetup:
         quota = original.quota
         if quota and (await self._describe())["quota"] == {"bytes": None, "objects": None}:
             limits = {"bytes": quota.size_bytes, "objects": quota.object_count}
-            await self._request("POST", "/buckets/quota", {"name": self._name, **limits})
+            await self._request(SET_QUOTA, {"name": self._name, **limits})
             self.notes.append(f"{self._name} has the quota that {original.bucket} had.")
 
     async def _enable_feed(self, keep_s: int) -> None:
@@ -125,7 +130,7 @@ class BucketSetup:
             self.notes.append(f"{self._name} has no change feed: this cluster's release has none.")
         elif not changes["is_enabled"]:
             body = {"name": self._name, "keep_s": keep_s}
-            await self._request("POST", "/buckets/changes/enable", body)
+            await self._request(ENABLE_FEED, body)
             self.notes.append(f"{self._name} has a new change feed, without the old events.")
 
     async def _create(self, original: BucketProtection) -> None:
@@ -158,7 +163,7 @@ class BucketSetup:
 
     async def _find_account(self, original: BucketProtection) -> str | None:
         after = ""
-        while rows := (await self._request("GET", "/accounts", {"after": after}))["accounts"]:
+        while rows := (await self._request(LIST_ACCOUNTS, {"after": after}))["accounts"]:
             for row in rows:
                 is_namesake = self._allows_namesakes and row["name"] == original.owner_name
                 if is_namesake or row["canonical_id"] == original.owner_id:
@@ -198,12 +203,11 @@ class BucketSetup:
         return bool((await self._describe())["created"] == created)
 
     async def _describe(self) -> JsonObject:
-        return await self._request("GET", "/buckets/info", {"name": self._name})
+        return await self._request(DESCRIBE_BUCKET, {"name": self._name})
 
-    async def _request(self, method: str, path: str, body: JsonObject) -> JsonObject:
-        return await asyncio.to_thread(
-            request_json, self._admin, method, path, body=body, root_secret_key=self._root_secret
-        )
+    async def _request(self, operation: Operation[Any, Any], body: JsonObject) -> JsonObject:
+        answer = await asyncio.to_thread(perform, self._admin, self._root_secret, operation, body)
+        return answer.document
 
 
 def _is_inherited(original: BucketProtection, setting: BucketSetting) -> bool:

@@ -15,7 +15,8 @@ from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
-from sos.admin.client import request_json
+from sos.admin.client import perform
+from sos.admin.operations.members import SET_ERASURE_AGE
 from sos.base.errors import SosError, StartRefused
 from sos.base.limits import MIB
 from sos.base.status_warnings import WarningCode
@@ -139,8 +140,7 @@ def _root_secret(paths: tuple[str, ...]) -> str:
 
 
 async def _set_encoding_age(admin: Address, secret: str, age_s: int | None) -> None:
-    post = partial(request_json, admin, "POST", "/cluster/erasure-after", root_secret_key=secret)
-    await asyncio.to_thread(post, body={"erasure_after_s": age_s})
+    await asyncio.to_thread(perform, admin, secret, SET_ERASURE_AGE, {"erasure_after_s": age_s})
 
 
 async def _send_blobs(

@@ -16,6 +16,7 @@ from itertools import chain
 from typing import Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
 from sos.base.units import format_bytes
 from sos.base.values import value
@@ -190,7 +191,7 @@ async def read_status(bulk: BulkClient) -> ClusterStatus:
 
     async def attempt() -> ClusterStatus:
         try:
-            document = await asyncio.to_thread(request_json, bulk.address, "GET", "/status")
+            document = await asyncio.to_thread(request_json, bulk.address, "GET", STATUS_PATH)
         except (AdminUnreachable, AdminRefused) as error:
             raise BulkInterrupted(str(error)) from error
         status = parse_status(document)

@@ -7,10 +7,11 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from sos.admin.operations.trace import TracePage
 from sos.base.limits import MIB
 from sos.base.trace import TRACES_MAX, Poll
 from sos.cli.trace.command import trace
-from sos.cli.trace.coverage import SILENT_PAGES_MAX, Coverage, Page
+from sos.cli.trace.coverage import SILENT_PAGES_MAX, Coverage
 from sos.s3.tracer import Tracer
 from tests.support.clock import ManualClock, ManualIds
 from tests.support.cluster.nodes import free_ports
@@ -32,7 +33,7 @@ def page_of(*tracers, poll=POLL):
         {**msgspec.structs.asdict(batch), "node": "n0", "requests": json.loads(batch.requests)}
         for batch in asyncio.run(answers())
     ]
-    return msgspec.convert({"members": {"n0": None}, "batches": batches}, Page)
+    return msgspec.convert({"members": {"n0": None}, "batches": batches}, TracePage)
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ def run(monkeypatch):
     refusal = Mock(state="refused", reason="d4 lags behind d1")
     monkeypatch.setattr(retire, "fetch", lambda _: drive_status({}, {}))
     monkeypatch.setattr(retire, "root_secret", lambda _: "secret")
-    monkeypatch.setattr(retire, "request_as_root", Mock())
+    monkeypatch.setattr(retire, "ask", Mock())
     monkeypatch.setattr(member, "_request", lambda *_: refusal)
     words = ["/mnt/disk0", "--admin=127.0.0.1:1", "--yes"]
     return lambda *flags: CliRunner().invoke(

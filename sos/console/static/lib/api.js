@@ -76,9 +76,12 @@ export async function api(method, route, { body, signal } = {}) {
 }
 
 /**
- * Calls a route of the admin API: `admin("POST", "/keys", {body, signal})`.
- * @type {(method: string, path: string, options?: CallOptions) => Promise<any>}
+ * Runs an admin operation: `admin(ops.CREATE_KEY, {body, signal})`.
+ * @template Body, Reply
+ * @param {import("./operations.js").Operation<Body, Reply>} operation
+ * @param {{body?: NoInfer<Body>, signal?: AbortSignal}} [options]
+ * @returns {Promise<Reply>}
  */
-export function admin(method, path, { body, signal } = {}) {
+export function admin({ method, path }, { body, signal } = {}) {
   return api("POST", "admin", { body: { method, path, body }, signal });
 }

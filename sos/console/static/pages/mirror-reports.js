@@ -2,6 +2,7 @@
 
 import { admin } from "../lib/api.js";
 import { h } from "../lib/dom.js";
+import * as ops from "../lib/operations.js";
 import { badge, card, notice } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
 import { duration, withCode } from "./shared/widgets.js";
@@ -23,9 +24,9 @@ const BADGES = {
 
 export function mirrorReports(signal) {
   const element = h("div", { class: "stack" });
-  const paths = ["/mirrors", "/mirrors/protection"];
+  const reads = [ops.LIST_MIRRORS, ops.PREVIEW_PROTECTION];
   const request = (limited) =>
-    Promise.all(paths.map((path) => admin("GET", path, { body: { bucket: "*" }, signal: limited })));
+    Promise.all(reads.map((read) => admin(read, { body: { bucket: "*" }, signal: limited })));
   const show = ([listing, { mirrors }]) =>
     refill(element, differences(mirrors), skipped(listing.mirrors), remote(listing.mirrored_by));
   const showError = ({ message }) =>

@@ -4,6 +4,7 @@ import { ADMIN, administers } from "../lib/administration.js";
 import { admin, api } from "../lib/api.js";
 import { fill, h, keepingFocus } from "../lib/dom.js";
 import { formatBytes, formatExactTime, plural } from "../lib/format.js";
+import * as ops from "../lib/operations.js";
 import { bucketHref } from "../lib/router.js";
 import { toast } from "../lib/toast.js";
 import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
@@ -91,7 +92,7 @@ function pauseButton({ bucket, state }, failure) {
   const name = isAll ? "all mirrors" : bucket;
 
   async function change() {
-    await admin("POST", `/mirrors/${verb.toLowerCase()}`, { body: { bucket } });
+    await admin(verb === "Pause" ? ops.PAUSE_MIRROR : ops.RESUME_MIRROR, { body: { bucket } });
     toast(`${verb}d ${name}.`);
   }
 

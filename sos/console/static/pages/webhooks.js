@@ -4,6 +4,7 @@ import { ADMIN, administers } from "../lib/administration.js";
 import { admin, api } from "../lib/api.js";
 import { fill, h, keepingFocus } from "../lib/dom.js";
 import { formatCount, formatTime, plural } from "../lib/format.js";
+import * as ops from "../lib/operations.js";
 import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
 import { attempt, duration, notAllowed, withCode } from "./shared/widgets.js";
@@ -72,7 +73,7 @@ export function render(container, _params, signal) {
   const request = (limited) => api("GET", "cluster", { signal: limited });
   poll(request, INTERVAL_MS, signal, show, showOutage);
   // The registry needs a quorum and the status does not, so the page works without the registry.
-  const list = (limited) => admin("GET", "/webhooks", { body: {}, signal: limited });
+  const list = (limited) => admin(ops.LIST_WEBHOOKS, { body: {}, signal: limited });
   poll(list, INTERVAL_MS, signal, keep, () => {});
 }
 

@@ -5,6 +5,7 @@ import { admin } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { bucketHref, navigate } from "../../lib/router.js";
 import { s3 } from "../../lib/s3.js";
 import { toast } from "../../lib/toast.js";
@@ -54,7 +55,7 @@ export function createBucketDialog() {
       const bucket = name.value.trim();
       const body = { name: bucket, account: account.value };
       const wanted = protection.disabled ? "" : protection.value;
-      if (administers(ADMIN.buckets) && !wanted) await admin("POST", "/buckets", { body });
+      if (administers(ADMIN.buckets) && !wanted) await admin(ops.CREATE_BUCKET, { body });
       else await createThroughS3(bucket, wanted);
       toast(`Created the bucket ${bucket}.`);
     },
@@ -131,11 +132,12 @@ export function deleteBucketDialog(bucket) {
 
 /** Each request takes a few steps of the deletion. Closing the dialog stops it. */
 async function deleteInSteps(request, signal, onProgress) {
-  let answer = { position: null };
+  let position = null;
   for (;;) {
-    const body = { ...request, position: answer.position };
-    answer = await admin("POST", "/buckets/delete", { body, signal });
+    const body = { ...request, position };
+    const answer = await admin(ops.DELETE_BUCKET, { body, signal });
     if (answer.state === "deleted") return;
+    position = answer.position;
     const step = answer.state === "checking" ? "Checking for locked versions" : "Deleting";
     onProgress(`${step}: ${plural(answer.left, "object")} left.`);
   }

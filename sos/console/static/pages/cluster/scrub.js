@@ -4,6 +4,7 @@ import { ADMIN, adminDenial } from "../../lib/administration.js";
 import { admin } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatTime, plural } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { disable } from "../../lib/permissions.js";
 import { toast } from "../../lib/toast.js";
 import { badge, button, card } from "../../lib/ui.js";
@@ -20,7 +21,7 @@ export function scrubCard() {
     icon: "play",
     onclick: () =>
       attempt(start, failure, async () => {
-        await admin("POST", "/scrub");
+        await admin(ops.START_SCRUB);
         toast("Every reachable node is now verifying its replicas.");
       }),
   });

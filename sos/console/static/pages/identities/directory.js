@@ -2,6 +2,7 @@
 
 import { admin, encodeQuery } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import * as ops from "../../lib/operations.js";
 
 /** `title` and `plural` are spelled as in IAM's actions and fields: CreateUser, ListPolicies. */
 function kind(title, plural, description) {
@@ -20,14 +21,14 @@ export class Directory {
     this.account = account;
   }
 
-  post(path, body) {
-    return admin("POST", path, { body: { account: this.account, ...body } });
+  post(operation, body) {
+    return admin(operation, { body: { account: this.account, ...body } });
   }
 
   /** Runs [action, arguments] pairs as one change, and resolves to their results. */
   async runAll(pairs) {
     const actions = pairs.map(([action, values]) => ({ action, arguments: values }));
-    return (await this.post("/iam", { actions })).results;
+    return (await this.post(ops.RUN_ACTIONS, { actions })).results;
   }
 
   async run(action, values) {

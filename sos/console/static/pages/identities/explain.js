@@ -2,6 +2,7 @@
 
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { button, card, field, notice } from "../../lib/ui.js";
 import { attempt, textInput } from "../shared/widgets.js";
 import { ROLE } from "./directory.js";
@@ -15,7 +16,7 @@ export function explainCard({ directory, kind, name }) {
   const submit = button("Explain", { type: "submit" });
 
   async function explain() {
-    const answer = await directory.post("/iam/explain", {
+    const answer = await directory.post(ops.EXPLAIN_ACCESS, {
       name,
       is_role: kind === ROLE,
       action: action.value.trim(),

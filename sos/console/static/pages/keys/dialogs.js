@@ -4,6 +4,7 @@ import { admin, session } from "../../lib/api.js";
 import { formDialog, openDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { toast } from "../../lib/toast.js";
 import { button, copyField, notice } from "../../lib/ui.js";
 import { listAccountNames } from "../shared/listing.js";
@@ -41,7 +42,7 @@ export function limitKey(key) {
     ],
     submitLabel: "Save",
     async submit() {
-      await admin("POST", "/keys/limit", { body: { access_key: key.access_key, ...form.read() } });
+      await admin(ops.LIMIT_KEY, { body: { access_key: key.access_key, ...form.read() } });
       toast("Saved the limits.");
     },
   });
@@ -88,7 +89,7 @@ export function revokeKey(key) {
 }
 
 function revoke({ access_key }) {
-  return admin("POST", "/keys/revoke", { body: { access_key } });
+  return admin(ops.REVOKE_KEY, { body: { access_key } });
 }
 
 function describe(key) {

@@ -2,6 +2,7 @@
 
 import { admin } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
+import * as ops from "../../lib/operations.js";
 import { field } from "../../lib/ui.js";
 import { textInput } from "../shared/widgets.js";
 import { showSecret } from "./dialogs.js";
@@ -15,7 +16,7 @@ const LEVELS = {
 
 /** Resolves to {results, rights, denials}. */
 export function runOnOwnKeys(action, values = {}) {
-  return admin("POST", "/iam/own", { body: { actions: [{ action, arguments: values }] } });
+  return admin(ops.MANAGE_OWN_KEYS, { body: { actions: [{ action, arguments: values }] } });
 }
 
 export async function createOwnKey() {

@@ -1,6 +1,7 @@
 /** Creates and replaces keys, with or without a user. Each request resolves to the new pair. */
 
 import { admin } from "../../lib/api.js";
+import * as ops from "../../lib/operations.js";
 import { Directory } from "../identities/directory.js";
 import { listKeys } from "../shared/listing.js";
 
@@ -17,7 +18,7 @@ export function expirationIn(seconds) {
 
 /** Only a policy keeps a writer from deleting old versions, so an application gets a user. */
 export async function issueKey(wanted) {
-  if (wanted.access !== "application") return admin("POST", "/keys", { body: wanted });
+  if (wanted.access !== "application") return admin(ops.CREATE_KEY, { body: wanted });
   const name = wanted.name.match(USER_NAME_PARTS)?.join("-") ?? "";
   const unique = `${name.slice(0, STEM_CHARS_MAX) || "app"}-${Date.now().toString(36)}`;
   try {
@@ -51,7 +52,7 @@ export function isReplaceable(key) {
 
 export async function replaceKey(key) {
   const { access_key } = key;
-  if (!("user" in key)) return admin("POST", "/keys/rotate", { body: { access_key } });
+  if (!("user" in key)) return admin(ops.ROTATE_KEY, { body: { access_key } });
   const directory = new Directory(key.account ?? "root");
   const UserName = key.user || undefined;
   const { AccessKeyMetadata: keys } = await directory.run("ListAccessKeys", { UserName });

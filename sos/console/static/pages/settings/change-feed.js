@@ -5,6 +5,7 @@ import { admin } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatPeriod } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { disable } from "../../lib/permissions.js";
 import { badge, button, card } from "../../lib/ui.js";
 import { periodField } from "./fields.js";
@@ -43,7 +44,7 @@ export function changeFeedCard({ name, describe }, feed) {
       async submit() {
         const body = { name, keep_s: keep.read() };
         if (body.keep_s > KEEP_MAX_S) throw new Error("A feed keeps events for at most 100 years.");
-        show(await admin("POST", "/buckets/changes/enable", { body }));
+        show(await admin(ops.ENABLE_FEED, { body }));
       },
     });
   }
@@ -54,7 +55,7 @@ export function changeFeedCard({ name, describe }, feed) {
       content: h("p", {}, CURSORS_EXPIRE),
       submitLabel: "Disable",
       isDanger: true,
-      submit: () => admin("POST", "/buckets/changes/disable", { body: { name } }).then(show),
+      submit: () => admin(ops.DISABLE_FEED, { body: { name } }).then(show),
     });
     if (isDisabled) start.focus();
   }

@@ -3,6 +3,7 @@
 import { ADMIN, administers } from "../../lib/administration.js";
 import { admin } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import * as ops from "../../lib/operations.js";
 import { xml } from "../../lib/s3.js";
 import { field, notice } from "../../lib/ui.js";
 import { select, textInput } from "../shared/widgets.js";
@@ -119,7 +120,7 @@ function familyOptions(family, types) {
 }
 
 async function webhookChoice(current, signal) {
-  const { webhooks } = await admin("GET", "/webhooks", { signal });
+  const { webhooks } = await admin(ops.LIST_WEBHOOKS, { signal });
   const arns = [...new Set([current, ...webhooks.map(({ arn }) => arn)])].filter(Boolean);
   const choice = select(arns.map((arn) => [arn, webhookOf(arn)]), { required: true });
   const link = h("a", { href: "#/webhooks" }, "Add a webhook");

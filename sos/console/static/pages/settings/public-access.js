@@ -6,6 +6,7 @@ import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
 import { icon } from "../../lib/icons.js";
+import * as ops from "../../lib/operations.js";
 import { badge, button, card, field, notice } from "../../lib/ui.js";
 import { attempt, textInput } from "../shared/widgets.js";
 
@@ -36,9 +37,10 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
 
   async function change(isPublic, prefix) {
     const { name } = bucket;
+    const body = isPublic ? { name, prefix } : { name };
     // Through S3, an administrator could not change the buckets of other accounts.
     await (administers(ADMIN.buckets)
-      ? admin("POST", `/buckets/${isPublic ? "public" : "private"}`, { body: { name, prefix } })
+      ? admin(isPublic ? ops.MAKE_PUBLIC : ops.MAKE_PRIVATE, { body })
       : api("POST", "public", { body: { bucket: name, is_public: isPublic, prefix } }));
     const ignoreDenial = (error) => error.status === 403 || Promise.reject(error);
     await Promise.all([refresh(), onChange().catch(ignoreDenial)]);

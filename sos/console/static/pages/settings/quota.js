@@ -5,6 +5,7 @@ import { admin } from "../../lib/api.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatCount } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { toast } from "../../lib/toast.js";
 import { button, card, field, notice } from "../../lib/ui.js";
 import { hasUsage, quotaBars, retainedHint } from "../buckets/usage.js";
@@ -56,7 +57,7 @@ function quotaDialog({ name, quota }, onSaved) {
     submitLabel: "Save",
     async submit() {
       const body = { name, bytes: size.read(), objects: numberOf(objects) };
-      await admin("POST", "/buckets/quota", { body });
+      await admin(ops.SET_QUOTA, { body });
       await onSaved();
       toast("Saved the quota.");
     },

@@ -1,23 +1,25 @@
 /** The paged listings of the admin API. */
 
 import { admin } from "../../lib/api.js";
+import * as ops from "../../lib/operations.js";
 
 /** Returns every access key, without secrets. */
 export function listKeys(signal) {
-  return listAll("keys", "access_key", signal);
+  return listAll(ops.LIST_KEYS, "keys", "access_key", signal);
 }
 
 /** Returns the name of every account, the root account first. */
 export async function listAccountNames(signal) {
-  const names = (await listAll("accounts", "number", signal)).map((account) => account.name);
+  const accounts = await listAll(ops.LIST_ACCOUNTS, "accounts", "number", signal);
+  const names = accounts.map((account) => account.name);
   return [...new Set(["root", ...names.sort()])];
 }
 
-async function listAll(name, idField, signal) {
+async function listAll(operation, name, idField, signal) {
   const rows = [];
   for (;;) {
     const body = { after: rows.at(-1)?.[idField] ?? "" };
-    const page = (await admin("GET", `/${name}`, { body, signal }))[name];
+    const page = (await admin(operation, { body, signal }))[name];
     if (page.length === 0) return rows;
     rows.push(...page);
   }

@@ -3,6 +3,7 @@
 import { admin } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { badge } from "../../lib/ui.js";
 
 const NAMES_MAX = 20; // in one request, as in sos/admin/console_messages.py
@@ -30,7 +31,7 @@ export function rightsCells(kind, account) {
   function ask(name) {
     if (unsent.length === 0 || unsent.length === NAMES_MAX) {
       const batch = [];
-      const send = () => admin("POST", "/iam/rights", { body: { kind, account, names: batch.splice(0) } });
+      const send = () => admin(ops.SHOW_RIGHTS, { body: { kind, account, names: batch.splice(0) } });
       unsent = batch;
       latest = latest.then(send, send);
     }

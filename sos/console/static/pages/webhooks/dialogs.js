@@ -4,6 +4,7 @@ import { admin } from "../../lib/api.js";
 import { formDialog, openDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatTime } from "../../lib/format.js";
+import * as ops from "../../lib/operations.js";
 import { bucketHref } from "../../lib/router.js";
 import { toast } from "../../lib/toast.js";
 import { button, copyField, facts, field, notice } from "../../lib/ui.js";
@@ -13,7 +14,7 @@ const TOKEN_HINT = "Optional. SOS never shows it again.";
 
 /** Returns the registered webhook with this name, or undefined. */
 export async function findWebhook(name, signal) {
-  const { webhooks } = await admin("GET", "/webhooks", { signal });
+  const { webhooks } = await admin(ops.LIST_WEBHOOKS, { signal });
   return webhooks.find((webhook) => webhook.name === name);
 }
 
@@ -33,7 +34,7 @@ export async function addDialog(suggestedName = "") {
       if (await findWebhook(body.name, signal)) {
         throw new Error(`The webhook ${body.name} exists. Choose another name, or edit it.`);
       }
-      return admin("POST", "/webhooks", { body });
+      return admin(ops.ADD_WEBHOOK, { body });
     },
   });
   if (added) showSecret("Webhook added", added);
@@ -49,7 +50,7 @@ export function detailsDialog(webhook) {
   };
 
   async function sendTest() {
-    const { failure } = await admin("POST", "/webhooks/test", { body: { name } });
+    const { failure } = await admin(ops.SEND_TEST_EVENT, { body: { name } });
     if (failure) throw new Error(`The test event was not accepted: ${failure}`);
     fill(outcome, notice("ok", "The receiver accepted the test event."));
   }
@@ -94,7 +95,7 @@ async function editDialog({ name, origin, has_auth_token: hasToken }) {
     submitLabel: "Save",
     submit() {
       const body = { name, ...targetOf(url, token), replace: true, keep_secret: !rotates.checked };
-      return admin("POST", "/webhooks", { body });
+      return admin(ops.ADD_WEBHOOK, { body });
     },
   });
   if (saved?.secret) showSecret("New signing secret", saved);
@@ -113,7 +114,7 @@ function removeDialog({ name, buckets }) {
     submitLabel: isUsed ? "Remove anyway" : "Remove",
     isDanger: true,
     async submit() {
-      await admin("POST", "/webhooks/remove", { body: { name, force: isUsed } });
+      await admin(ops.REMOVE_WEBHOOK, { body: { name, force: isUsed } });
       toast(`Removed the webhook ${name}.`);
     },
   });

@@ -1,0 +1,18 @@
+"""Derives the error codes that nodes up to 0.7.0 omit. No other module reads a message."""
+
+from __future__ import annotations
+
+from sos.admin.messages import JsonObject
+from sos.admin.operations.codes import IAM_CODES, Code, default_code
+
+
+def error_fields(status: int, message: str) -> JsonObject:
+    """Return the fields that a current node sends with this error."""
+    head, _, rest = message.partition(": ")
+    if message in ("no such route", "only GET"):
+        return {"code": Code.UNKNOWN_OPERATION}
+    if message.startswith("InvalidAction: this node has no action"):
+        return {"code": Code.UNKNOWN_ACTION}
+    if head == "unknown":
+        return {"code": Code.UNKNOWN_FIELD, "fields": rest.split(", ")}
+    return {"code": head if head in IAM_CODES else default_code(status)}
