@@ -28,8 +28,9 @@ from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:  # The command line imports this module, and must not load the cluster.
     from sos.admin.stores.keys import AccessKeys
-    from sos.admin.stores.logins import ConsoleLogins, Login
+    from sos.admin.stores.logins import ConsoleLogins
     from sos.catalog.schema.model import AccessKeyRecord
+    from sos.s3.access.administration import Login
 
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.
 _UNVERIFIED_WAITERS_MAX: Final = 8

@@ -13,11 +13,10 @@ from sos.base.errors import Refusal
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.schema.mirrors import ALL_BUCKETS
 from sos.catalog.schema.model import BucketRecord
-from sos.s3.access.administration import bucket_denial
+from sos.s3.access.administration import Login, bucket_denial
 from sos.s3.access.rules_cache import RulesCache, read_rules
 
 if TYPE_CHECKING:
-    from sos.admin.stores.logins import Login
     from sos.catalog.store.views import View
     from sos.cluster.local_member import LocalMember
     from sos.s3.access.permissions import BucketRules
@@ -44,7 +43,7 @@ class BucketDenies:
         for name in names:
             rules = self._rules_of(name)
             for action in resource.actions_for(body):
-                if reason := bucket_denial(login.caller, rules, action.lower(), login.context):
+                if reason := bucket_denial(login, rules, action.lower()):
                     raise _Denied(
                         f"this counts as {action} on the bucket {name}, and {reason}: "
                         "change that policy, or use the root key"

@@ -13,7 +13,6 @@ from sos.admin.operations.codes import Code
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
-from sos.admin.stores.logins import Login
 from sos.admin.stores.rights import RulesIndexer, rights_of
 from sos.base.clock import Clock, IdSource
 from sos.base.errors import NotFound
@@ -32,6 +31,7 @@ from sos.iam.issuer_check import IssuerCheck
 from sos.iam.own_keys import own_denials, own_step
 from sos.iam.results import IssuerFinding
 from sos.iam.shapes import Paging
+from sos.s3.access.administration import Login
 from sos.s3.access.explain import Explanation, explain
 from sos.s3.auth.callers import Callers
 from sos.s3.errors import S3Error

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
@@ -31,7 +29,7 @@ from sos.iam.oidc.grants import granted_policies, mapped_policies
 from sos.iam.oidc.issuers import Issuer
 from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
-from sos.s3.access.administration import admin_denials
+from sos.s3.access.administration import Login, admin_denials
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.context import context_of_connection
 from sos.s3.access.prediction import OPERATIONS, Predictor, Target
@@ -57,15 +55,6 @@ class _NotSignedIn(Refusal):
 
 class _BadQuestion(Refusal):
     status = 400
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Login:
-    """A valid access key or session, as this node's catalog has it."""
-
-    caller: Caller
-    context: Mapping[str, str]  # the condition keys of the request
-    denials: Mapping[Admin, str]  # the reason is "" for an action that is allowed
 
 
 class ConsoleLogins:

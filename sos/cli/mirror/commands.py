@@ -154,7 +154,10 @@ def create(
     fields = _link(url, ca_file, bandwidth) | _source_key(client, access_key, secret_key_file)
     result = client.request(ADD_MIRROR, adopt=adopt, force=force, **fields, **_given(access=access))
     client.await_settings({row["id"] for row in result["mirrors"]})
-    _add_differences(result["mirrors"], client.protection("add"))
+    try:
+        _add_differences(result["mirrors"], client.protection("add"))
+    except AdminRefused as error:  # A Deny of the source can bind an administrator from now on.
+        fail(f"added the mirror, but cannot compare its protection: {error}")
     warn_of_skipped(result["mirrors"])
     _warn_of_root_key(client, result)
     for name in result["chained"]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from sos.base.admin_actions import Admin
@@ -16,23 +17,31 @@ if TYPE_CHECKING:
     from sos.s3.auth.caller import Caller
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Login:
+    """A valid access key or session, as this node's catalog has it."""
+
+    caller: Caller
+    context: Mapping[str, str]  # the condition keys of the request
+    denials: Mapping[Admin, str]  # the reason is "" for an action that is allowed
+
+
 def admin_denials(caller: Caller, context: Mapping[str, str]) -> dict[Admin, str]:
     """Return for each action why the caller lacks it, or "" if the caller has it."""
     return {action: _denial(caller, action, context) for action in Admin}
 
 
-def bucket_denial(
-    caller: Caller, rules: BucketRules, action: str, context: Mapping[str, str]
-) -> str:
+def bucket_denial(login: Login, rules: BucketRules, action: str) -> str:
     """Return the explicit Deny of ``action`` on the bucket or on any of its keys, or ""."""
+    caller = login.caller
     if caller.is_root:
         return ""
     # An administrator acts for the owner. For other accounts, some actions skip the bucket policy.
     rules = rules._replace(owner=caller.principal.account)
     if ACTIONS.get(action) == OBJECT:
-        decision = decide_on_prefix(caller.principal, rules, action, "", context)
+        decision = decide_on_prefix(caller.principal, rules, action, "", login.context)
     else:
-        decision = decide_s3(caller.principal, rules, Permission(action, rules.name), context)
+        decision = decide_s3(caller.principal, rules, Permission(action, rules.name), login.context)
     return decision.reason if decision.is_explicit_deny else ""
 
 

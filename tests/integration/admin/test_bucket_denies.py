@@ -4,9 +4,11 @@ import itertools
 import json
 
 import pytest
+from click.testing import CliRunner
 
 from sos.admin.operations.resources import Lookup
 from sos.base.admin_actions import Admin
+from sos.cli.commands import sos
 from sos.s3.access.actions import IDENTITY_ACTIONS
 from tests.integration.admin.test_administrators import SIGNED, send
 from tests.support.cluster.identity import allow, aws_client, policy
@@ -30,9 +32,9 @@ def root(tmp_path_factory):
     yield from serve(tmp_path_factory.mktemp("denies"))
 
 
-@pytest.fixture
-def source(tmp_path):
-    yield from serve(tmp_path)
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    yield from serve(tmp_path_factory.mktemp("source"))
 
 
 def url_of(site):
@@ -92,7 +94,7 @@ def test_identity_deny_of_each_declared_action_binds(root, body_of, name):
         assert action.lower() in IDENTITY_ACTIONS
         key = administrator(root, deny(action, "payroll", "payroll/2026/*"))
         reply = send(root, key, operation.method, operation.path, body_of(operation))
-        assert reply.status == 403, reply.body
+        assert reply.status == 403, f"P43: {name} ignores a Deny of {action}"
         assert f"{action} on the bucket payroll" in reply.message
 
 
@@ -156,3 +158,19 @@ def test_mirror_of_an_administrator_adopts_no_protected_bucket(root, source):
     assert reply.status == 200
     assert send(root, key, "POST", "/mirrors/pause", {"bucket": "*"}).status == 403
     assert send(root, other, "POST", "/mirrors/pause", {"bucket": "*"}).status == 200
+
+
+def test_command_reports_a_new_mirror_whose_policy_it_may_not_read(root, source):
+    assert source.s3("PUT", "sealed").status == 200
+    key = administrator(root, deny("s3:GetBucketPolicy", "sealed"))
+    variables = {
+        "SOS_ADMIN": f"{root.node.host}:{root.node.admin_port}",
+        "AWS_ACCESS_KEY_ID": key["access_key"],
+        "AWS_SECRET_ACCESS_KEY": key["secret_key"],
+    }
+    link = ["--from", url_of(source), "--access-key", ROOT_ACCESS_KEY, "--secret-key-file", "-"]
+    result = CliRunner().invoke(
+        sos, ["mirror", "create", "sealed", *link], env=variables, input=ROOT_SECRET_KEY
+    )
+    assert result.exit_code == 1, result.output
+    assert "added the mirror, but cannot compare" in result.output
