@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from sos.admin.client import decode, for_terminal
+from sos.admin.client import AdminRefused, decode, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.operations.mirrors import (
     ADD_MIRROR,
