@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
 from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Profile, Questions
-from sos.admin.messages import JsonObject, Request
+from sos.admin.messages import ROOT_ACCOUNT, JsonObject, Request
 from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
-from sos.admin.stores import keys
 from sos.admin.stores.bucket_denies import BucketDenies
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.rights import RulesIndexer, granted_buckets
@@ -129,7 +128,7 @@ class ConsoleLogins:
             name=name,
             issuer=issuer,
             sessions_ended_ms=ended_ms,
-            account=account.name if account else keys.ROOT_ACCOUNT,
+            account=account.name if account else ROOT_ACCOUNT,
         )
 
     async def granted_buckets(

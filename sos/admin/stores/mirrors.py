@@ -153,7 +153,7 @@ class Mirrors:
     async def set_source(self, name: str, change: Connection) -> MirrorReply:
         with await self._catalog.view() as view:
             source = self._changed(_find(view, name).source, change)
-        checked = {}
+        checked: MirrorReply = {}
         if change.url or change.access_key or change.ca is not None:
             checked["uses_root_key"] = (await self._check(name, source)).is_root_key
         for _ in range(2):  # Another master key can become current after the secret is sealed.
@@ -318,7 +318,7 @@ class Mirrors:
     def _row(self, view: View, mirror: MirrorRecord) -> MirrorRow:
         skipped = skipped_buckets(view, mirror) if mirror.bucket == ALL_BUCKETS else []
         status = msgspec.structs.asdict(mirror_status(view, mirror, self._clock.wall_ms()))
-        return cast("MirrorRow", status) | {
+        settings: MirrorRow = {
             "id": f"{mirror.mirror_id:x}",
             "access_key": mirror.source.access_key,
             "bandwidth_bytes_per_s": mirror.source.bandwidth_bytes_per_s,
@@ -330,6 +330,7 @@ class Mirrors:
             "revision": mirror.revision,
             "reached_revision": 0 if mirror.base is None else mirror.base.revision,
         }
+        return cast("MirrorRow", {**status, **settings})
 
 
 def _check_direction(adopted: list[str], offered: Buckets) -> None:

@@ -180,8 +180,9 @@ def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: s
     try:
         with LiveLine(Console(stderr=True)) as line:
             while progress is None or progress.state != "deleted":
-                progress, reply = ask(admin, data, DELETE_BUCKET, body)
-                body["position"] = reply["position"]  # With any field of a later release.
+                answer = ask(admin, data, DELETE_BUCKET, body)
+                progress = answer.reply
+                body["position"] = answer.document["position"]  # With any newer field.
                 line.show(_deletion_state(progress))
     except KeyboardInterrupt:
         fail(f"interrupted: {_UNFINISHED}", 130)

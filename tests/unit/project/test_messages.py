@@ -76,7 +76,7 @@ def test_a_refusal_starts_with_its_cause():
     assert places(r"^f.the node at \S+ answered") == set()
     response = AdminResponse(status=409, body={"error": "the bucket exists"})
     assert response.describe("n1:9400") == "the bucket exists (HTTP 409 from n1:9400)"
-    assert AdminRefused(response.describe("n1:9400")).cause == "the bucket exists"
+    assert AdminRefused(response.describe("n1:9400"), response).cause == "the bucket exists"
     for body, cause in ((b"<Message>Too many.</Message>", "Too many"), (b"", "the request failed")):
         reply = Reply(status=409, headers={}, raw_headers=(), body=body)
         assert str(S3Refused("PUT http://n1/b", reply)) == f"{cause} (409 for PUT http://n1/b)"
