@@ -1,5 +1,6 @@
 """The audit log says who changed or deleted what, for every declared operation of both ports."""
 
+import asyncio
 import base64
 import hashlib
 import itertools
@@ -18,9 +19,11 @@ from sos.admin.routing import Route
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.routing.registry import DECLARATIONS
 from sos.service.ingest.messages import NewVersion, Revision
+from sos.tools.transfer.ingest_client import receive_outcomes
 from tests.integration.admin.test_administrators import send as send_admin
 from tests.integration.transfer.test_ingest import Bucket
 from tests.support.cluster.audit_cases import ADMIN_CASES, UNLOGGED_FIELDS
+from tests.support.cluster.bulk import client_of
 from tests.support.cluster.identity import allow
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
@@ -354,3 +357,16 @@ def test_import_logs_each_change(node, logged):
         ("ingest.revise", "new", None, "done"),
         ("ingest.delete", "new", None, "done"),
     }
+
+
+def test_restore_of_missing_data_logs_each_blob(node, logged):
+    blob = bytes(range(16))
+
+    async def store():
+        async with client_of(node.admin_port) as bulk, bulk.call("missing.store", [{}]) as call:
+            await call.send_message([blob, HIDDEN.encode()])
+            return await receive_outcomes(call)
+
+    (outcome,) = asyncio.run(store())
+    lines = logged("bulk.change", action="missing.store")
+    assert columns(lines, "blob", "outcome") == [(blob.hex(), outcome.status.name.lower())]
