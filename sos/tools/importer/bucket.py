@@ -38,6 +38,7 @@ from sos.tools.importer.source import SourceBucket, SourceStore
 from sos.tools.importer.version_map import VersionMap
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.protection_writer import ProtectionWriter
 from sos.tools.transfer.s3_replies import S3ClientError
 
 
@@ -342,6 +343,7 @@ class BucketImport:
             )
         return await SettingsImport(
             ingest=job.ingest,
+            writer=ProtectionWriter(job.ingest, protection.description, self._name),
             source=settings,
             protection=protection,
             before=before,

@@ -34,6 +34,7 @@ from sos.tools.importer.listing import header_time_ms, is_object_listing, is_uns
 from sos.tools.importer.protection import SourceProtection
 from sos.tools.importer.report import SETTING_REMEDY, BucketReport, Kind
 from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.protection_writer import ProtectionWriter
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
 
@@ -247,6 +248,7 @@ class SettingsImport:
     """Stores the configuration. ``before`` is the bucket as it was, or None if it is new."""
 
     ingest: IngestClient
+    writer: ProtectionWriter
     source: SourceSettings
     protection: SourceProtection
     before: BucketInfo | None
@@ -308,7 +310,8 @@ class SettingsImport:
 
     async def _put_policy(self, carried: BucketProtection) -> bool:
         """Store the policy, or else its Denies. Return whether it was stored with its Allows."""
-        setting, (original, lacks_deny) = BucketSetting.POLICY, self.protection
+        setting = BucketSetting.POLICY
+        original, lacks_deny = self.protection
         policy = carried.documents.get(setting)
         if lacks_a_deny(original, carried) or missing_statements(original, carried):
             lacks_deny = True
@@ -317,7 +320,9 @@ class SettingsImport:
                 "SOS cannot map a restriction of the policy by name, and omits every Allow:"
                 " correct the policy at the source, or with PutBucketPolicy once SOS serves",
             )
-        is_blocked = not lacks_deny and await self._is_blocked(carried)
+        is_blocked = (
+            not lacks_deny and self.writer.block is None and await self._is_blocked(carried)
+        )
         if is_blocked:
             message = "the bucket blocks public policies, so only the policy's Denies were stored"
             self.report.lost_setting("policy", message)
@@ -332,7 +337,7 @@ class SettingsImport:
         return await self._put(setting, policy, replaces=is_same) and is_whole
 
     async def _is_blocked(self, carried: BucketProtection) -> bool:
-        """Whether the block refuses the policy, as when the source got its block afterwards."""
+        """Whether the block that the bucket has in SOS refuses the policy."""
         policy = carried.documents.get(BucketSetting.POLICY)
         if not policy or self.has_client_objects or has_same_statements(carried, self.present):
             return False
@@ -372,7 +377,8 @@ class SettingsImport:
     async def _put(
         self, setting: BucketSetting, data: bytes, *, is_xml: bool = False, replaces: bool = False
     ) -> bool:
-        name, is_new = SETTINGS[setting].selector, setting.value not in dict(self.present.settings)
+        name = SETTINGS[setting].selector
+        is_new = setting.value not in dict(self.present.settings)
         if self.has_client_objects and is_new and setting not in _HARMLESS:
             self.report.problem(
                 Kind.CONFLICT,
@@ -380,12 +386,8 @@ class SettingsImport:
                 " that clients wrote to SOS: set it by hand if it should",
             )
             return False
-        outcome = await self.ingest.put_setting(
-            self.present.bucket,
-            Setting(setting=setting, document=data, is_stored=not is_xml),
-            replaces=replaces or self.before is None,
-            is_carried=True,
-        )
+        new = Setting(setting=setting, document=data, is_stored=not is_xml)
+        outcome = await self.writer.put(new, replaces=replaces or self.before is None)
         if outcome.status is Status.CLIENT_WROTE:
             self.report.problem(
                 Kind.CONFLICT,

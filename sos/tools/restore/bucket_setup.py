@@ -24,13 +24,11 @@ from sos.catalog.schema.feed.changes import FeedSetting
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.schema.protection import BucketProtection
 from sos.net.address import Address
-from sos.s3.access.acl import OWNER_ONLY_ACLS
-from sos.s3.access.bucket_settings import block_of, pack_block
-from sos.s3.protection.comparison import lacking_restriction
 from sos.s3.protocol.dates import format_iso_ms
-from sos.service.ingest.messages import BucketInfo, NewBucket, Outcome, Setting
+from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
 from sos.tools.restore.staging import Omission, OnOmission, decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.protection_writer import ProtectionWriter
 
 
 class BucketSetup:
@@ -113,7 +111,8 @@ class BucketSetup:
             return
         encryption = original.documents.get(BucketSetting.ENCRYPTION)
         if encryption and BucketEncryption.unpack(encryption).blocks_customer_keys:
-            outcome = await self._put(BucketSetting.ENCRYPTION, encryption)
+            stored = Setting(setting=BucketSetting.ENCRYPTION, document=encryption, is_stored=True)
+            outcome = await ProtectionWriter(self._ingest, original, self._name).put(stored)
             if not outcome.is_ok:
                 self.notes.append(f"{self._name} does not block SSE-C: {outcome.reason}")
         if keep_s := FeedSetting.unpack(original.documents.get(BucketSetting.CHANGES)).keep_s:
@@ -177,14 +176,9 @@ class BucketSetup:
         )
         with decoding_rows():
             steps = _first_settings(original, carried)
+        writer = ProtectionWriter(self._ingest, original, self._name)
         for setting, document in steps:
-            if setting is BucketSetting.ACL and document.decode() not in OWNER_ONLY_ACLS:
-                present = await self._ingest.protection(self._name)
-                if lacking := lacking_restriction(original, present):
-                    reason = f"the bucket's ACL was left private, because {lacking}"
-                    on_omission(Omission(bucket=original.bucket, reason=reason))
-                    continue
-            outcome = await self._put(setting, document)
+            outcome = await writer.put(Setting(setting=setting, document=document, is_stored=True))
             # A cluster's default that cannot be carried is only a difference.
             if not outcome.is_ok and not _is_inherited(original, setting):
                 reason = f"the setting {setting.name.lower()} was refused: {outcome.reason}"
@@ -192,10 +186,6 @@ class BucketSetup:
         for setting in original.documents:
             if setting not in RESTORED_SETTINGS:
                 self.notes.append(f"The {SETTINGS[setting].title} was not restored: set it again.")
-
-    async def _put(self, setting: BucketSetting, document: bytes) -> Outcome:
-        stored = Setting(setting=setting, document=document, is_stored=True)
-        return await self._ingest.put_setting(self._name, stored, replaces=True, is_carried=True)
 
     async def _has_backup_time(self) -> bool:
         with decoding_rows():
@@ -219,7 +209,6 @@ def _first_settings(
 ) -> list[tuple[BucketSetting, bytes]]:
     """Return the documents to store before the first version, in order."""
     steps: list[tuple[BucketSetting, bytes]] = []
-    last: list[tuple[BucketSetting, bytes]] = []
     for setting in RESTORED_SETTINGS:
         # An absent setting is stored too, because a new bucket of this cluster may be more open.
         document = carried.documents.get(setting, SETTINGS[setting].default)
@@ -228,9 +217,5 @@ def _first_settings(
             continue
         if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
             document = BucketEncryption.unpack(document)._replace(blocks_customer_keys=False).pack()
-        elif setting is BucketSetting.PUBLIC_ACCESS_BLOCK:
-            # The block may be newer than a public policy, which it would refuse with its Denies.
-            last.append((setting, document))
-            document = pack_block(block_of(document)._replace(block_policy=False, block_acls=False))
         steps.append((setting, document))
-    return steps + last
+    return steps

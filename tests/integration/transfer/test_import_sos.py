@@ -6,6 +6,7 @@ import os
 import pytest
 from botocore.exceptions import ClientError
 
+from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import http_status, run_json, s3_client
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
@@ -200,20 +201,57 @@ def test_allow_reaches_a_namesake_after_the_confirmation(source, node):
     assert account["canonical_id"] in str(s3_client(node).get_bucket_acl(Bucket="shared")["Grants"])
 
 
-def test_policy_that_the_block_refuses_keeps_its_deny(source, node):
-    old, bucket = s3_client(source), {"Bucket": "blocked"}
-    old.create_bucket(**bucket)
-    old.delete_public_access_block(**bucket)
+def publish_and_then_block(s3, name, block):
+    s3.create_bucket(Bucket=name, ObjectOwnership="ObjectWriter")
+    s3.delete_public_access_block(Bucket=name)
+    s3.put_object(Bucket=name, Key="k")
     denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
-    put_policy(old, "blocked", {"Effect": "Allow", "Principal": "*"}, denial)
-    block = {"BlockPublicPolicy": True}
-    old.put_public_access_block(**bucket, PublicAccessBlockConfiguration=block)
+    put_policy(s3, name, {"Effect": "Allow", "Principal": "*"}, denial)
+    s3.put_bucket_acl(Bucket=name, ACL="public-read")
+    s3.put_public_access_block(Bucket=name, PublicAccessBlockConfiguration=block)
+
+
+@pytest.mark.parametrize(("name", "status"), [("still-public", 200), ("suspended", 403)])
+def test_grants_that_predate_the_block_are_kept(source, node, monkeypatch, name, status):
+    block = {"BlockPublicPolicy": True, "BlockPublicAcls": True}
+    block |= dict.fromkeys(("RestrictPublicBuckets", "IgnorePublicAcls"), status == 403)
+    publish_and_then_block(s3_client(source), name, block)
+    put_setting = IngestClient.put_setting
+    blocks = []
+
+    async def watched(*arguments, **options):
+        outcome = await put_setting(*arguments, **options)
+        reply = s3_client(node).get_public_access_block(Bucket=name)
+        blocks.append(reply["PublicAccessBlockConfiguration"])
+        return outcome
+
+    monkeypatch.setattr(IngestClient, "put_setting", watched)
+    for _ in range(2):
+        report = import_report(node, source.endpoint, KEYS, name)
+        assert report["problems"] == differences(report) == []
+
+    assert http_status(f"{node.endpoint}/{name}/k") == status
+    assert http_status(f"{node.endpoint}/{name}") == status
+    assert blocks[-1] == block
+    for seen in blocks:
+        assert seen["RestrictPublicBuckets"] or (seen["BlockPublicPolicy"] and status == 200)
+        assert seen["IgnorePublicAcls"] or (seen["BlockPublicAcls"] and status == 200)
+
+
+def test_policy_that_the_targets_own_block_refuses_keeps_its_deny(source, node):
+    publish_and_then_block(s3_client(source), "blocked", {"BlockPublicPolicy": True})
+    new = s3_client(node)
+    new.create_bucket(Bucket="blocked")
+    block = {"BlockPublicPolicy": True, "BlockPublicAcls": True}
+    new.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration=block)
 
     report = import_report(node, source.endpoint, KEYS, "blocked")
 
-    assert (problems(report), differences(report)) == ([("setting", "")], [("policy", "stricter")])
+    assert ("setting", "") in problems(report)
+    assert ("policy", "stricter") in differences(report)
+    assert http_status(f"{node.endpoint}/blocked/k") == 403
     with pytest.raises(ClientError, match="AccessDenied"):
-        s3_client(node).delete_object(**bucket, Key="k")
+        new.delete_object(Bucket="blocked", Key="k")
 
 
 def test_import_from_and_into_0_6_0_carries_a_deny_or_reports_it(node, tmp_path):
