@@ -13,19 +13,15 @@ from aiohttp import web
 from sos.admin import console_calls
 from sos.admin.messages import JsonObject
 from sos.base.admin_actions import Admin
+from sos.base.errors import Conflict
+from sos.catalog.schema.model import BucketSetting
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller, read_json
 from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
-from sos.s3.access import public_read
-from sos.s3.access.bucket_settings import (
-    OPEN,
-    PublicAccessBlock,
-    block_of,
-    parse_block,
-    render_block,
-)
+from sos.s3.access import publishing
+from sos.s3.access.bucket_settings import OPEN, block_of, parse_block, render_block
 from sos.s3.auth.signer import Query
 from sos.s3.probes import UNCOUNTED_HEADER
 
@@ -68,8 +64,6 @@ class BucketRoutes:
         self._s3 = s3
         self._admin = admin
         self._logins = logins
-        # S3 has no conditional write of a policy, so two changes could overwrite each other.
-        self._changing_access = asyncio.Lock()
 
     async def list_buckets(self, call: Call) -> web.StreamResponse:
         """Return the buckets that the key may list, or only the one in the parameter ``name``."""
@@ -105,15 +99,16 @@ class BucketRoutes:
         wanted = await read_json(call.raw, _PublicAccess)
         if wanted.prefix and not wanted.is_public:
             raise ConsoleError(400, "A bucket becomes private as a whole: give no prefix.")
-        caller, bucket = call.caller, wanted.bucket
-        async with self._changing_access:
-            policy = await self._read_setting(caller, S3Request(bucket=bucket, query=_POLICY))
-            stored = await self._read_setting(caller, S3Request(bucket=bucket, query=_BLOCK))
-            block = OPEN if stored is None else block_of(parse_block(stored))
+        settings = _S3Access(self._s3, call.caller, wanted.bucket)
+        try:
             if wanted.is_public:
-                await self._make_public(caller, wanted, policy, block)
+                await publishing.make_public(settings, wanted.prefix, ConsoleError)
             else:
-                await self._make_private(caller, bucket, policy, block)
+                await publishing.make_private(settings)
+        except Conflict as error:
+            raise ConsoleError(409, str(error)) from error
+        except ValueError as error:
+            raise ConsoleError(400, str(error)) from error
         return respond_json({})
 
     async def _rows_with_usage(self, name: str) -> list[JsonObject]:
@@ -180,50 +175,41 @@ class BucketRoutes:
         reply = await self._s3.fetch(call.caller, request)
         return reply.status in (200, 404) and reply.text("Code") != "NoSuchBucket"
 
-    async def _make_public(
-        self, caller: Caller, wanted: _PublicAccess, policy: bytes | None, block: PublicAccessBlock
-    ) -> None:
-        bucket = wanted.bucket
-        try:
-            new_policy = public_read.with_public_read(policy, bucket, wanted.prefix, block)
-        except ValueError as error:
-            raise ConsoleError(400, str(error)) from error
-        new_block = public_read.allowing_public_policy(block)
-        await self._replace_block(caller, bucket, block, new_block)
-        try:
-            await self._replace_policy(caller, bucket, policy, new_policy)
-        except ConsoleError:
-            with suppress(ConsoleError):  # The first error is the one to report.
-                await self._replace_block(caller, bucket, new_block, block)
-            raise
 
-    async def _make_private(
-        self, caller: Caller, bucket: str, policy: bytes | None, block: PublicAccessBlock
-    ) -> None:
-        new_policy = public_read.without_public_read(policy)
-        await self._replace_policy(caller, bucket, policy, new_policy)
-        new_block = public_read.restored_block(block, new_policy, bucket)
-        await self._replace_block(caller, bucket, block, new_block)
+class _S3Access:
+    """Implements ``publishing.AccessSettings`` with S3 requests, which S3 authorizes and logs."""
 
-    async def _read_setting(self, caller: Caller, request: S3Request) -> bytes | None:
+    def __init__(self, s3: S3Client, caller: Caller, bucket: str) -> None:
+        self._s3 = s3
+        self._caller = caller
+        self.bucket = bucket
+
+    async def read(self) -> publishing.Access:
+        policy = await self._document(_POLICY)
+        document = await self._document(_BLOCK)
+        block = OPEN if document is None else block_of(parse_block(document))
+        self._seen = publishing.Access(policy, block)
+        return self._seen
+
+    async def write(self, setting: BucketSetting, document: bytes | None) -> bool:
+        is_policy = setting is BucketSetting.POLICY
+        stored = document or b""
+        request = S3Request(
+            method="PUT" if stored else "DELETE",
+            bucket=self.bucket,
+            query=_POLICY if is_policy else _BLOCK,
+            headers={publishing.IF_ACCESS_HEADER: self._seen.digest()},
+            body=stored if is_policy else render_block(stored),
+        )
+        reply = await self._s3.fetch(self._caller, request)
+        if reply.status == 412:
+            return False
+        reply.checked()
+        return True
+
+    async def _document(self, query: Query) -> bytes | None:
         """Return the setting's document, or None if the bucket exists and has none."""
-        reply = await self._s3.fetch(caller, request)
+        reply = await self._s3.fetch(self._caller, S3Request(bucket=self.bucket, query=query))
         if reply.status == 404 and reply.text("Code") != "NoSuchBucket":
             return None
         return reply.checked().body
-
-    async def _replace_policy(
-        self, caller: Caller, bucket: str, old: bytes | None, new: bytes | None
-    ) -> None:
-        if new != old:
-            method = "DELETE" if new is None else "PUT"
-            request = S3Request(method=method, bucket=bucket, query=_POLICY, body=new or b"")
-            (await self._s3.fetch(caller, request)).checked()
-
-    async def _replace_block(
-        self, caller: Caller, bucket: str, old: PublicAccessBlock, new: PublicAccessBlock
-    ) -> None:
-        if new != old:
-            body = render_block(b"".join(b"%d" % flag for flag in new))
-            request = S3Request(method="PUT", bucket=bucket, query=_BLOCK, body=body)
-            (await self._s3.fetch(caller, request)).checked()

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple, TypedDict
+from typing import Final, TypedDict
 
 from msgspec import structs
 
@@ -45,12 +44,8 @@ from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
-from sos.s3.access import public_read
-from sos.s3.access.bucket_settings import (
-    PublicAccessBlock,
-    block_of,
-    pack_block,
-)
+from sos.s3.access import public_read, publishing
+from sos.s3.access.bucket_settings import block_of
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import has_same_statements, unconfirmed_names
@@ -64,11 +59,29 @@ _QUOTA_ATTEMPTS: Final = 10
 _QUOTA_RETRY_S: Final = 0.5
 
 
-class _Access(NamedTuple):
-    """The two settings that `public` and `private` change."""
+class _CatalogAccess:
+    """Implements ``publishing.AccessSettings`` with commands that carry the access epoch."""
 
-    policy: bytes | None
-    block: PublicAccessBlock
+    def __init__(self, catalog: OperatorCatalog, bucket: str) -> None:
+        self._catalog = catalog
+        self.bucket = bucket
+
+    async def read(self) -> publishing.Access:
+        async with self._catalog.bucket(self.bucket) as (view, bucket):
+            self._signer = signer_for(view, bucket.owner)
+            self._epoch = bucket.access_epoch
+            block = block_of(view.setting(bucket.bucket_id, BucketSetting.PUBLIC_ACCESS_BLOCK))
+            return publishing.Access(view.setting(bucket.bucket_id, BucketSetting.POLICY), block)
+
+    async def write(self, setting: BucketSetting, document: bytes | None) -> bool:
+        command = PutBucketSetting(
+            access_key=self._signer,
+            bucket=self.bucket,
+            setting=setting,
+            document=document,
+            access_epoch=self._epoch,
+        )
+        return isinstance(await self._catalog.propose(self.bucket, command), Done)
 
 
 class QuotaChange(TypedDict, total=False):
@@ -178,29 +191,11 @@ class Buckets:
 
     async def make_public(self, name: str, prefix: str) -> None:
         """Let everyone read the keys that start with ``prefix``. Raises: ValueError."""
-
-        def opened(access: _Access) -> _Access:
-            policy = public_read.with_public_read(access.policy, name, prefix, access.block)
-            block = public_read.allowing_public_policy(access.block)
-            # The block is lifted first, because it would also suspend grants to other accounts.
-            return _Access(policy if block == access.block else access.policy, block)
-
-        async with self._catalog.bucket(name) as (view, bucket):
-            before = _access(view, bucket)
-        try:
-            await self._change_access(name, opened)
-        except FeatureNotEnabled:
-            await self._change_access(name, lambda access: access._replace(block=before.block))
-            raise
+        await publishing.make_public(_CatalogAccess(self._catalog, name), prefix, FeatureNotEnabled)
 
     async def make_private(self, name: str) -> None:
         """Undo ``make_public`` for every prefix."""
-
-        def closed(access: _Access) -> _Access:
-            policy = public_read.without_public_read(access.policy)
-            return _Access(policy, public_read.restored_block(access.block, policy, name))
-
-        await self._change_access(name, closed)
+        await publishing.make_private(_CatalogAccess(self._catalog, name))
 
     async def allow_namesakes(self, name: str) -> tuple[list[str], list[str]]:
         """Confirm the grants of a carried policy. Return the confirmed names, and those left."""
@@ -246,36 +241,6 @@ class Buckets:
                 )
         await self._catalog.propose("the cluster", SetDefaultEncryption(is_enabled=is_enabled))
         await asyncio.sleep(DEFAULT_WAIT_S)
-
-    async def _change_access(self, name: str, change: Callable[[_Access], _Access]) -> None:
-        """Apply ``change``, one setting at a time and the policy first, until it changes nothing.
-
-        Each command carries the access epoch that it was computed from. Apply rejects it after a
-        concurrent change, which is therefore never overwritten.
-        """
-        for _ in conflict_attempts():
-            async with self._catalog.bucket(name) as (view, bucket):
-                old, signer = _access(view, bucket), signer_for(view, bucket.owner)
-            new = change(old)
-            if new == old:
-                return
-            is_policy = new.policy != old.policy
-            command = PutBucketSetting(
-                access_key=signer,
-                bucket=name,
-                setting=BucketSetting.POLICY if is_policy else BucketSetting.PUBLIC_ACCESS_BLOCK,
-                document=new.policy if is_policy else pack_block(new.block),
-                access_epoch=bucket.access_epoch,
-            )
-            await self._catalog.propose(name, command)
-        raise Conflict(f"other clients keep changing the access settings of {name}: try again")
-
-
-def _access(view: View, bucket: BucketRecord) -> _Access:
-    return _Access(
-        view.setting(bucket.bucket_id, BucketSetting.POLICY),
-        block_of(view.setting(bucket.bucket_id, BucketSetting.PUBLIC_ACCESS_BLOCK)),
-    )
 
 
 def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:

@@ -62,6 +62,7 @@ class BucketRules(NamedTuple):
     has_mirrored_denies: bool = False  # Whether ``policy`` has more than the bucket stores.
     owner_number: str = ""
     drops_leading_slash: bool = False
+    access_epoch: int = 0
 
     @property
     def has_acls(self) -> bool:

@@ -54,6 +54,7 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
         block=block_of(stored(BucketSetting.PUBLIC_ACCESS_BLOCK)),
         acl=(stored(BucketSetting.ACL) or b"").decode(),
         drops_leading_slash=bucket.drops_leading_slash,
+        access_epoch=bucket.access_epoch,
         has_mirrored_denies=policy != own,
         owner_number=principal_of(bucket.owner, view.formation().owner_id).number,
     )

@@ -30,6 +30,7 @@ from sos.catalog.schema.website import pack_website
 from sos.s3.access.bucket_settings import (
     REMOVED,
     Ownership,
+    block_of,
     parse_block,
     parse_ownership,
     public_access_blocked,
@@ -42,6 +43,7 @@ from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.minio_bucket import from_minio
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.text import normalize_policy
+from sos.s3.access.publishing import IF_ACCESS_HEADER, Access
 from sos.s3.documents.cors import (
     CorsRule,
     allow_all_rule,
@@ -88,6 +90,7 @@ from sos.s3.errors import (
     NoSuchWebsiteConfiguration,
     ObjectLockConfigurationNotFoundError,
     OwnershipControlsNotFoundError,
+    PreconditionFailed,
     S3Error,
     ServerSideEncryptionConfigurationNotFoundError,
 )
@@ -319,6 +322,30 @@ async def _bound_policy(exchange: Exchange, bucket: str, document: bytes) -> byt
     return stored
 
 
+async def _require_seen_access(exchange: Exchange, bucket: str) -> None:
+    """Tie a request with ``IF_ACCESS_HEADER`` to the access epoch at which the header matches."""
+    if (digest := exchange.head.headers.get(IF_ACCESS_HEADER)) is None:
+        return
+
+    def matching_epoch(view: View) -> int:
+        if (record := view.bucket(bucket)) is None:
+            raise rejected(Rejection.NO_SUCH_BUCKET, exchange, bucket)
+        policy = view.setting(record.bucket_id, BucketSetting.POLICY)
+        if policy and _has_bindings(BucketSetting.POLICY, policy):
+            policy = shown_policy(view, policy.decode()).encode()
+        block = block_of(view.setting(record.bucket_id, BucketSetting.PUBLIC_ACCESS_BLOCK))
+        if Access(policy, block).digest() != digest:
+            raise PreconditionFailed(IF_ACCESS_HEADER)
+        return record.access_epoch
+
+    def check(_: Principal, rules: BucketRules) -> None:
+        if rules.access_epoch != epoch:
+            raise NotAllowed(PreconditionFailed(IF_ACCESS_HEADER))
+
+    epoch = await exchange.session.read(matching_epoch)
+    exchange.authorization.require(check)
+
+
 async def _protection(exchange: Exchange, bucket: str) -> Response:
     def query(view: View) -> bytes:
         if (record := view.bucket(bucket)) is None:
@@ -394,6 +421,7 @@ class SettingHandlers:
         data = await read_document(exchange, operation.body)
         # A policy's condition can hold a secret, such as a Referer, so no document is logged.
         exchange.audit.note_arguments(document=f"sha256:{hashlib.sha256(data).hexdigest()}")
+        await _require_seen_access(exchange, bucket)
         if operation.setting is BucketSetting.WEBSITE:
             await put_website(exchange, bucket, data)
             return Response(status=kind.put_status)
@@ -427,6 +455,7 @@ class SettingHandlers:
     async def delete(self, exchange: Exchange, operation: DeleteBucketSetting) -> Response:
         """Remove the document. This also succeeds if there is none."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        await _require_seen_access(exchange, operation.bucket)
         await self._remove(exchange, operation.bucket, operation.setting)
         return Response(status=204)
 

@@ -9,6 +9,7 @@ import json
 import os
 import urllib.request
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from email.header import decode_header, make_header
 from urllib.parse import quote
@@ -16,6 +17,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
+from tests.support.cluster.operator import run_json, s3_client
 from tests.support.console_client import ConsoleClient, s3_path
 
 MIB = 1024 * 1024
@@ -209,6 +211,37 @@ def test_public_and_private_preserve_other_statements(root):
     assert root.api("POST", "public", {"bucket": "site", "is_public": False}).status == 200
     assert root.s3("GET", "site", query="policy").json == policy
     assert root.s3("GET", "site", query="publicAccessBlock").body == block
+
+
+def test_publishing_never_overwrites_a_concurrent_change(root):
+    root.s3("PUT", "raced")
+    s3 = s3_client(root.node)
+    # A policy that names a user is stored in another form than the console reads.
+    user = run_json(root.node, "user", "create", "named")
+    deny = {"Effect": "Deny", "Principal": {"AWS": user["arn"]}, "Action": "s3:PutObject"}
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(30):
+            wanted = {"bucket": "raced", "is_public": number % 3 < 2}
+            statement = {**deny, "Resource": f"arn:aws:s3:::raced/{number}"}
+            publishing = pool.submit(root.api, "POST", "public", wanted)
+            s3.put_bucket_policy(Bucket="raced", Policy=json.dumps({"Statement": [statement]}))
+            assert publishing.result().status == 200
+            assert statement in root.s3("GET", "raced", query="policy").json["Statement"]
+
+
+@pytest.mark.parametrize("action", ["PutBucketPolicy", "PutBucketPublicAccessBlock"])
+def test_publishing_without_an_s3_permission_changes_nothing(root, action):
+    name = action.lower()
+    root.s3("PUT", name)
+    deny = {"Effect": "Deny", "Action": f"s3:{action}", "Resource": "*"}
+    allow = {"Effect": "Allow", "Action": "s3:*", "Resource": "*"}
+    user = ConsoleClient(root.node).sign_in(**root.new_user(name, allow, deny))
+    block = root.s3("GET", name, query="publicAccessBlock").body
+
+    assert user.api("POST", "public", {"bucket": name, "is_public": True}).status == 403
+
+    assert root.s3("GET", name, query="policy").status == 404
+    assert root.s3("GET", name, query="publicAccessBlock").body == block
 
 
 def test_interrupted_upload_stores_nothing(cluster, root):
