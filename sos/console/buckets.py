@@ -22,7 +22,10 @@ from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
 from sos.s3.access import publishing
 from sos.s3.access.bucket_settings import OPEN, block_of, parse_block, render_block
+from sos.s3.access.policy.parser import split_bindings
+from sos.s3.access.policy.text import normalize_policy
 from sos.s3.auth.signer import Query
+from sos.s3.errors import S3Error
 from sos.s3.probes import UNCOUNTED_HEADER
 
 _CONCURRENT_CHECKS_MAX: Final = 8
@@ -107,7 +110,7 @@ class BucketRoutes:
                 await publishing.make_private(settings)
         except Conflict as error:
             raise ConsoleError(409, str(error)) from error
-        except ValueError as error:
+        except (ValueError, S3Error) as error:
             raise ConsoleError(400, str(error)) from error
         return respond_json({})
 
@@ -188,8 +191,9 @@ class _S3Access:
         policy = await self._document(_POLICY)
         document = await self._document(_BLOCK)
         block = OPEN if document is None else block_of(parse_block(document))
-        self._seen = publishing.Access(policy, block)
-        return self._seen
+        self._digest = publishing.Access(policy, block).digest()
+        stored = policy and normalize_policy(policy, self.bucket, minio_compat=False)
+        return publishing.Access(stored, block)
 
     async def write(self, setting: BucketSetting, document: bytes | None) -> bool:
         is_policy = setting is BucketSetting.POLICY
@@ -198,8 +202,8 @@ class _S3Access:
             method="PUT" if stored else "DELETE",
             bucket=self.bucket,
             query=_POLICY if is_policy else _BLOCK,
-            headers={publishing.IF_ACCESS_HEADER: self._seen.digest()},
-            body=stored if is_policy else render_block(stored),
+            headers={publishing.IF_ACCESS_HEADER: self._digest},
+            body=split_bindings(stored)[1] if is_policy else render_block(stored),
         )
         reply = await self._s3.fetch(self._caller, request)
         if reply.status == 412:

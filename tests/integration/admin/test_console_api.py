@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
-from tests.support.cluster.operator import run_json, s3_client
+from tests.support.cluster.operator import s3_client
 from tests.support.console_client import ConsoleClient, s3_path
 
 MIB = 1024 * 1024
@@ -217,8 +217,8 @@ def test_publishing_never_overwrites_a_concurrent_change(root):
     root.s3("PUT", "raced")
     s3 = s3_client(root.node)
     # A policy that names a user is stored in another form than the console reads.
-    user = run_json(root.node, "user", "create", "named")
-    deny = {"Effect": "Deny", "Principal": {"AWS": user["arn"]}, "Action": "s3:PutObject"}
+    user = root.iam("CreateUser", UserName="named")["User"]
+    deny = {"Effect": "Deny", "Principal": {"AWS": user["Arn"]}, "Action": "s3:PutObject"}
     with ThreadPoolExecutor(1) as pool:
         for number in range(30):
             wanted = {"bucket": "raced", "is_public": number % 3 < 2}
