@@ -29,15 +29,15 @@ def checkout(commit, tree):
     if not package.exists():
         package.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
-            _unpack(commit, scratch)
+            unpack(commit, scratch, "sos")
             with suppress(OSError):  # A concurrent test run may have been first.
                 Path(scratch, "sos").rename(package)
     (tree / "sos").symlink_to(package.resolve(strict=True))
     return tree
 
 
-def _unpack(commit, tree):
-    archive = ["git", "-C", str(REPOSITORY), "archive", commit, "sos"]
+def unpack(commit, tree, *paths):
+    archive = ["git", "-C", str(REPOSITORY), "archive", commit, *paths]
     try:
         packed = subprocess.run(archive, capture_output=True, check=True)
         subprocess.run(["tar", "-x", "-C", str(tree)], input=packed.stdout, check=True)
