@@ -227,6 +227,13 @@ _RELEASES_FULL: Final = """
     integration/releases/test_upgrade_from_0_6_0.py
     integration/releases/test_upgrade_from_0_7_0.py
 """
+# Every route of both ports and of the console enforces its permission.
+_PERMISSIONS: Final = """
+    integration/access/test_identity_paths.py
+    integration/admin/test_administrators.py
+    integration/admin/test_console_guards.py
+    integration/admin/test_console_permissions.py
+"""
 
 
 def _names(*texts: str) -> list[str]:
@@ -241,6 +248,7 @@ QUICK: Final = _names(
 FULL: Final = QUICK + _names(
     *(feature.fault for feature in FEATURES.values()),
     _RELEASES_FULL,
+    _PERMISSIONS,
     "unit mutants/test_definitions.py",
     "integration/admin/test_audit_log.py",
 )

@@ -12,6 +12,7 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 from sos.catalog.schema.bucket_aspects import SETTINGS
+from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import post
 from tests.support.moves.callers import (
@@ -75,14 +76,25 @@ def _stored_fields(value):
     return {key: item for key, item in fields.items() if item}
 
 
-def _cluster_facts(site, session):
-    identities = {
-        f"{kind} {json.dumps(_stored_fields(row))}"
+def _identity_facts(site):
+    rows = [
+        (kind, row)
         for kind in ("account", "key", "user", "group", "role", "policy", "issuer")
         for row in site.run(kind, "list")
         # A release may add built-in policies.
         if row.get("AttachmentCount") or not row.get("Arn", "").startswith("arn:aws:iam::aws:")
-    }
+    ]
+    stored = {f"{kind} {json.dumps(_stored_fields(row))}" for kind, row in rows}
+    facts = {Fact(CLUSTER, "identities"): stored}
+    if site.program == REPOSITORY:  # The judge skips a fact that the site before an upgrade lacks.
+        assert any(row.get("Rights") for _, row in rows), "the listings show no rights"
+        whole = {f"{kind} {json.dumps(row)}" for kind, row in rows}
+        facts[Fact(CLUSTER, "identities", "with rights")] = whole
+    return facts
+
+
+def _cluster_facts(site, session):
+    identities = _identity_facts(site)
     webhooks = {  # A test event shows that the node can decrypt the webhook's secret.
         f"{row['name']}: {post(site.node, '/webhooks/test', name=row['name']).body}"
         for row in site.run("webhook", "list")
@@ -94,7 +106,7 @@ def _cluster_facts(site, session):
     return {
         Fact(CLUSTER, "sessions"): {"valid"} if has_session else set(),
         Fact(CLUSTER, "placement"): {f"erasure after {erasure_after_s} s"},
-        Fact(CLUSTER, "identities"): identities,
+        **identities,
         Fact(CLUSTER, "webhooks"): webhooks,
         Fact(CLUSTER, "mirroring"): mirrors,
     }
