@@ -15,10 +15,10 @@ from tests.support.check import portable_tests
 from tests.support.check.selection import select
 
 
-def print_parts(outcomes: list[Outcome]) -> None:
+def print_parts(outcomes: list[Outcome], seed: int) -> None:
     for part in PARTS:
         if own := [outcome for outcome in outcomes if outcome.job.part is part]:
-            _print_part(part, own)
+            _print_part(part, own, seed)
 
 
 def print_left_out(parts: list[Part]) -> None:
@@ -46,7 +46,7 @@ def print_totals(outcomes: list[Outcome]) -> None:
         say(f"{totals['passed']} passed, {failed} failed, {totals['skipped']} skipped")
 
 
-def _print_part(part: Part, outcomes: list[Outcome]) -> None:
+def _print_part(part: Part, outcomes: list[Outcome], seed: int) -> None:
     results = [result for outcome in outcomes for result in outcome.results]
     skipped = Counter(result.reason for result in results if result.outcome == "skipped")
     if not all(outcome.has_passed for outcome in outcomes):
@@ -63,13 +63,14 @@ def _print_part(part: Part, outcomes: list[Outcome]) -> None:
         say(f"        skipped {count}: {reason}")
     for result in results:
         if result.outcome == "failed":
-            _print_failure(result.reason, [result.file if result.fails_file else result.test])
+            _print_failure(result.reason, [result.file if result.fails_file else result.test], seed)
     for outcome in outcomes:
         if outcome.error:
-            _print_failure(outcome.error, outcome.job.files or [part.name])
+            _print_failure(outcome.error, outcome.job.files or [part.name], seed)
 
 
-def _print_failure(reason: str, arguments: list[str]) -> None:
+def _print_failure(reason: str, names: list[str], seed: int) -> None:
+    arguments = [*names, f"--seed={seed}"] if seed else names
     say(f"        {reason[:300]}")
     if sys.platform == "win32":
         say(f"          repeat: python scripts/check.py {subprocess.list2cmdline(arguments)}")

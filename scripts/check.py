@@ -3,7 +3,7 @@
     python3 scripts/check.py               lint, types, docs, and fixed tests of every feature
     python3 scripts/check.py --full        as CI does: also all unit and upgrade tests, a fault
                                            test for each feature, and a twelfth of all other tests
-    python3 scripts/check.py --all         everything; run it again to resume
+    python3 scripts/check.py --all         everything, with fresh seeds; run it again to resume
     python3 scripts/check.py --all sim     only this part of a check; --list names the parts
     python3 scripts/check.py tests/unit/raft tests/sim/test_nodes.py::NAME     only these tests
 
@@ -81,6 +81,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--shard", type=_shard, metavar="I/N", help="with --all: run the I-th of N equal parts"
     )
+    parser.add_argument("--seed", type=int, default=0, help="use the seed that --all has printed")
     add = parser.add_mutually_exclusive_group().add_argument
     add("--resume", action="store_true", help="with --all: resume although files have changed")
     add("--restart", action="store_true", help="with --all: discard the saved results")
@@ -106,6 +107,8 @@ def _parse_arguments() -> argparse.Namespace:
         parser.error("names of tests cannot be combined with parts, --full or --all")
     if arguments.names and (arguments.list or arguments.record_times):
         parser.error("--list and --record-times take no names")
+    if arguments.seed and arguments.all:
+        parser.error("--all draws its own seed; to repeat all tests, use `--seed SEED tests`")
     if arguments.share and not arguments.full:
         parser.error("--share needs --full")
     if (arguments.shard or arguments.resume or arguments.restart) and not arguments.all:
@@ -225,6 +228,11 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
     if _CALLERS_OPTIONS:
         title += f", as changed by PYTEST_ADDOPTS={shlex.quote(_CALLERS_OPTIONS)}"
     options = ("-m", "long") if arguments.long else ()
+    seed = saved.seed() if arguments.all else arguments.seed
+    os.environ["SOS_TEST_SEED"] = str(seed)
+    if seed:
+        title += f", with seed {seed}"
+        options += ("--hypothesis-profile=seeded", f"--hypothesis-seed={seed}")
     tests = _test_jobs(parts, selections, times, saved.passed(), options)
     static = _static_jobs(arguments, parts)
     if empty := set(arguments.parts) - {job.part.name for job in static + tests}:
@@ -244,7 +252,7 @@ def _check(arguments: argparse.Namespace, saved: SavedRun) -> bool:
         fail(f"no test belongs to {title}")
 
     say(f"--- summary of {title}")
-    print_parts(outcomes)
+    print_parts(outcomes, seed)
     if is_restricted:
         print_left_out(parts)
     if kept:

@@ -14,10 +14,11 @@ import pytest
 from tests.chaos.nemeses import NEMESES
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.faults.capabilities import missing, needs
+from tests.support.seeds import seed_of
 
 SECONDS: Final = float(os.environ.get("SOS_CHAOS_SECONDS", "20"))
 BIRTHS: Final = int(os.environ.get("SOS_CHAOS_BIRTHS", "1"))
-SEED: Final = int(os.environ.get("SOS_CHAOS_SEED", "1"))
+SEED: Final = int(os.environ.get("SOS_CHAOS_SEED", seed_of(1)))
 # Every run injects the most damaging faults, and SOME others that SOS_CHAOS_SEED selects.
 ALWAYS: Final = ("kill-leader", "pause-leader", "cut-leader", "blackout")
 SOME: Final = 2

@@ -17,9 +17,10 @@ from sos.s3.auth.sigv4 import Claim, SigningKeys, parse_authorization, verify
 from sos.s3.errors import S3Error
 from sos.s3.http.head import RequestHead
 from tests.support.s3.requests import ACCESS_KEY, HOST, REGION, SECRET_KEY, now_ms, sign
+from tests.support.seeds import seed_of
 
 COUNT: Final = int(os.environ.get("SOS_SIGNATURES", "1000"))
-SEED: Final = int(os.environ.get("SOS_SIGNATURES_SEED", "1"))
+SEED: Final = int(os.environ.get("SOS_SIGNATURES_SEED", seed_of(1)))
 _TEXTS: Final = (
     *("a", "B", "0", "-", "_", ".", "~", "/", "//", "../", "./", " ", "+", "%", "%2F", "&"),
     *("=", ";", ":", "@", "$", ",", "!", "'", "(", ")", "*", "[", "]", "|", '"', "\\", "^", "`"),

@@ -1,4 +1,4 @@
-"""Further seeds of the random simulations. Each case runs the same seeds every time.
+"""Further seeds of the random simulations. They are fixed, except in `check.py --all`.
 
 Every seed of whole nodes draws all of its features. ``scripts/simulate.py`` explores new seeds.
 """
@@ -14,26 +14,29 @@ from tests.support.node_sim import schedule as nodes
 from tests.support.raft_sim import schedule as engines
 from tests.support.raft_sim.reports import check_runs
 from tests.support.raft_sim.wiping import run_wiping_seed
+from tests.support.seeds import seed_of
 
 pytestmark = pytest.mark.timeout(600)
 
 
-@pytest.mark.parametrize("seed", range(100, 130))
-def test_nodes_in_a_random_configuration(seed, record_property):
+@pytest.mark.parametrize("case", range(100, 130))
+def test_nodes_in_a_random_configuration(case, record_property):
     """P1-P15 P17 P19 P22 P24-P32 P36 P37: most of these seeds draw a light load."""
-    check_runs([nodes.run_seed(seed)], record_property)
+    check_runs([nodes.run_seed(seed_of(case))], record_property)
 
 
-@pytest.mark.parametrize("seed", range(200, 218))
-def test_nodes_under_medium_load(seed, record_property):
+@pytest.mark.parametrize("case", range(200, 218))
+def test_nodes_under_medium_load(case, record_property):
     """P1-P15 P17 P19 P22 P24-P32 P36 P37: requests race with each other and with the faults."""
-    check_runs([nodes.run_seed(seed, load="medium", seconds=8.0)], record_property)
+    check_runs([nodes.run_seed(seed_of(case), load="medium", seconds=8.0)], record_property)
 
 
-@pytest.mark.parametrize("seed", range(300, 304))
-def test_nodes_under_heavy_load(seed, record_property):
+@pytest.mark.parametrize("case", range(300, 304))
+def test_nodes_under_heavy_load(case, record_property):
     """P1-P15 P17 P19 P22 P24-P32 P36 P37: Raft also ticks at its real rate."""
-    check_runs([nodes.run_seed(seed, load="heavy", timers="long", seconds=8.0)], record_property)
+    check_runs(
+        [nodes.run_seed(seed_of(case), load="heavy", timers="long", seconds=8.0)], record_property
+    )
 
 
 _RAFT_EVENTS: Final = (
@@ -56,7 +59,7 @@ _RAFT_MODES: Final = {
     ),
     "wipes": (run_wiping_seed, 10, ("disk_lost", "list_proposed", "snapshot_install", "election")),
 }
-_RAFT_SEEDS: Final = range(5, 500)  # About one seed in 55 has the rarest event.
+_RAFT_SEEDS: Final = range(seed_of(5), seed_of(500))  # About one seed in 55 has the rarest event.
 
 
 @pytest.mark.parametrize("mode", _RAFT_MODES)

@@ -21,6 +21,7 @@ from tests.support.faults.points import armed
 from tests.support.s3.conversion import Server, assert_serves
 from tests.support.s3.minio_volumes import record
 from tests.support.s3.used_volumes import LOST, LOST_DATA, Trait, UsedVolume, traits_of
+from tests.support.seeds import seed_of
 
 FIXED_SEEDS = (10, 124, 377)
 OBJECT_FILE = re.compile(r"([^/]+)/(.+)/(?:xl\.meta|[0-9a-f-]{36}/part\.\d+)")
@@ -152,8 +153,9 @@ def test_fixed_seeds_have_every_trait_and_a_volume_without_losses():
 
 @pytest.mark.timeout(900)
 @pytest.mark.long_except(str(FIXED_SEEDS[0]))
-@pytest.mark.parametrize("seed", seeds())
-def test_every_deleted_file_was_carried_and_every_other_is_unchanged(tmp_path, seed):
+@pytest.mark.parametrize("case", seeds())
+def test_every_deleted_file_was_carried_and_every_other_is_unchanged(tmp_path, case):
+    seed = seed_of(case)
     draw = random.Random(f"kills {seed}")
     with Receiver() as webhook:
         volume = UsedVolume(tmp_path, seed, webhook.url)

@@ -12,6 +12,7 @@ from tests.support.moves.callers import boto_client
 from tests.support.moves.chain import Chain, moves_of_seed
 from tests.support.moves.judge import Contract
 from tests.support.moves.moves import MOVES, Result
+from tests.support.seeds import seed_of
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -26,8 +27,8 @@ def parse_chains(text):
     for item in text.split(","):
         first, _, end = item.partition(":")
         if first.isdigit():
-            seeds = range(int(first), int(end or int(first) + 1))
-            yield from ("+".join(moves_of_seed(seed)) for seed in seeds)
+            for case in range(int(first), int(end or int(first) + 1)):
+                yield pytest.param("+".join(moves_of_seed(seed_of(case))), id=str(case))
         else:
             yield item
 

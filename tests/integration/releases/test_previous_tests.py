@@ -7,8 +7,8 @@ those that need a program from ``.clients/`` or a still older release skip thems
 import os
 import subprocess
 import sys
-from typing import NamedTuple
 from pathlib import Path
+from typing import NamedTuple
 from xml.etree import ElementTree
 
 import pytest

@@ -8,11 +8,15 @@ from collections.abc import Generator
 from pathlib import Path
 
 import pytest
+from hypothesis import settings
 
 from tests.support.check.cpu_meter import CPU_METER
 from tests.support.check.plan import must_run_whole
 from tests.support.check.results import Result, append_result
 from tests.support.check.selection import Selection, matches
+
+# The profile "ci" ignores --hypothesis-seed.
+settings.register_profile("seeded", settings.get_profile("ci"), derandomize=False)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import random
 import time
 from pathlib import Path
 from typing import Final
@@ -22,6 +23,14 @@ class SavedRun:
         self._folder = folder
         self._suffix = f"-{sources}.jsonl"
         self._last_ns = 0
+
+    def seed(self) -> int:
+        """Return the run's seed, which is drawn once and kept until ``clear``."""
+        if saved := next(self._folder.glob("*.seed"), None):
+            return int(saved.stem)
+        seed = random.randrange(1_000, 1_000_000_000, 1_000)  # The tests add their case numbers.
+        (self._folder / f"{seed}.seed").touch()
+        return seed
 
     def new_file(self) -> Path:
         self._last_ns = max(time.time_ns(), self._last_ns + 1)  # Windows' clock is coarse.
@@ -47,7 +56,7 @@ class SavedRun:
         return {test for test in self.passed() if not last_files[test].name.endswith(self._suffix)}
 
     def clear(self) -> None:
-        for path in self._files():
+        for path in (*self._files(), *self._folder.glob("*.seed")):
             path.unlink()
 
     def _files(self) -> list[Path]:

@@ -35,7 +35,7 @@ _PROMISE_FAILURE: Final = re.compile(
     r"^(?:AssertionError|assert |(?:[\w.]+\.)?Violation\b|Failed: DID NOT RAISE|"
     r"(?:hypothesis\.errors\.)?FlakyFailure|ExceptionGroup: Hypothesis)"
 )
-_PROMISE: Final = re.compile(r"\bP[1-3]?[0-9]\b")
+_PROMISE: Final = re.compile(r"\bP[1-4]?[0-9]\b")
 _PROVE_MINUTES: Final = "4"  # `sos prove` stops earlier, at its first finding.
 _PYTEST_OPTIONS: Final = (
     *("-q", "--tb=line", "--hypothesis-profile=ci"),
@@ -195,6 +195,7 @@ def _run_tests(
             "PYTHONPATH": str(tree),
             "SOS_PROVE_MINUTES": _PROVE_MINUTES,
             "SOS_TEST_PORTS": space.ports,
+            "SOS_TEST_SEED": "0",  # Other seeds may miss the bug.
         },
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

@@ -32,6 +32,18 @@ def test_planted(name, record_property, request):
     if "b" in name:
         exec(os.environ["FAULT"])
 """
+SEEDED = """
+from hypothesis import given, strategies
+from tests.support.seeds import seed_of
+
+def test_seeded():
+    drawn = []
+    given(strategies.integers())(lambda number: drawn.append(number))()
+    with open("ran", "a") as log:
+        print(seed_of(0), hash(tuple(drawn)), sep="\\n", file=log)
+    assert False
+"""
+SUPPORT_FILES = ("tests/support/ports.py", "tests/support/seeds.py")
 A, B, C = "a", "it's [b]", "c"
 
 
@@ -41,7 +53,7 @@ class Repository:
         for folder in ("scripts", "tests/support/check", "tests/support/faults"):
             ignored = shutil.ignore_patterns("javascript", "benchmarks")
             shutil.copytree(ROOT / folder, root / folder, ignore=ignored)
-        for file in ("pyproject.toml", "tests/__init__.py", "tests/support/ports.py"):
+        for file in ("pyproject.toml", "tests/__init__.py", *SUPPORT_FILES):
             shutil.copy(ROOT / file, root / file)
         self.planted = root / "tests/unit/test_planted.py"
         self.planted.parent.mkdir()
@@ -84,6 +96,20 @@ def test_failure_prints_the_command_that_repeats_it(repository):
     assert repository.check(*shlex.split(printed), fault="assert 0") == (1, [B])
 
 
+def test_all_draws_a_seed_that_resuming_and_repeating_keep(repository):
+    repository.planted.write_text(SEEDED)
+    _, (seed, examples) = repository.check("--all", "unit")
+    assert f"with seed {seed}\n" in repository.output
+    printed = repository.output.split("repeat: python3 scripts/check.py ")[1].splitlines()[0]
+
+    assert repository.check(*shlex.split(printed)) == (1, [seed, examples])
+    assert repository.check("--all", "unit") == (1, [seed, examples])
+    _, (next_seed, next_examples) = repository.check("--all", "unit", "--restart")
+    assert next_seed != seed
+    assert next_examples != examples
+    assert repository.check("tests/unit")[1][0] == "0"
+
+
 def test_stopped_run_resumes_with_the_interrupted_test(repository):
     with repository.start("--all", "unit", fault="time.sleep(200)") as process:
         until(lambda: B in repository.ran(), "the second test starts", 120)
@@ -117,7 +143,7 @@ def test_failed_teardown_repeats_the_whole_file(repository):
     fault = "request.node.parent.addfinalizer(pytest.fail)"
 
     assert repository.check("--all", "unit", fault=fault) == (1, [A, B, C])
-    assert "check.py tests/unit/test_planted.py\n" in repository.output
+    assert "check.py tests/unit/test_planted.py --seed=" in repository.output
     assert repository.check("--all", "unit", fault=fault) == (1, [A, B, C])
 
 
