@@ -52,14 +52,15 @@ _REQUIRED_LAYERS = {
     range(150, 154): [_CRASH],
     range(154, 156): [_UNIT],
     range(156, 160): [_SIM],
-    range(160, 162): [_UNIT],
+    range(160, 165): [_UNIT],
+    range(165, 170): [_CLUSTER],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 162)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 170)]
 
 
 @each_mutant

@@ -95,6 +95,7 @@ def test_routes_that_reach_the_clusters_secrets_or_hosts_have_no_action():
 
 @pytest.mark.parametrize("action", [*Admin, None])
 def test_every_route_refuses_a_caller_without_its_action(root, action):
+    """P43: on the admin port and through the console."""
     others = [each for each in Admin if each is not action]
     key = root.new_user(f"not-{action and action.name}", allow([*WILDCARDS, *others]))
     console = ConsoleClient(root.node).sign_in(**key)
@@ -197,6 +198,8 @@ def test_wrong_credentials_are_refused(root, alice, field, text):
 
 
 def test_conditions_limits_and_disabling_apply(root):
+    """P43: each restriction of a user also binds an administrator."""
+
     def when(name, **condition):
         return root.new_user(name, allow(Admin.BUCKETS) | {"Condition": condition})
 

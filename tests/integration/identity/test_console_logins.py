@@ -199,6 +199,7 @@ def test_each_refusal_of_a_token_names_its_check(root, issuer):
 
 
 def test_answer_must_belong_to_the_browser_and_its_issuer(root, issuer):
+    """P41: the code is not even redeemed."""
     other, _ = start(root, issuer)
     client, answer = start(root, issuer)
     for browser in (other, ConsoleClient(root.node, source=next(SOURCES))):

@@ -82,6 +82,7 @@ def site(server):
 
 
 def test_each_document_needs_permission(site):
+    """P42: also index, error and fallback documents."""
     assert site.get() == (200, "index.html")
     assert site.redirect("/news") == (302, "/news/")
     assert site.redirect("/news?q=a%20b") == (302, "/news/?q=a%20b")
@@ -167,6 +168,7 @@ def test_only_the_owner_chooses_a_redirects_host(site):
 
 
 def test_no_cached_copy_survives_an_undo(site):
+    """P42: visitors see only the pinned snapshot."""
     site.sos("snapshot create", "v1")
     site.put("index.html", "index.html", ContentType="text/html", CacheControl="max-age=600")
     site.put("new", "new")

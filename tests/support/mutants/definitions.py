@@ -1833,4 +1833,64 @@ MUTANTS: Final = (
             "unit": ["test_member_rejects_a_comparison_that_began_before_a_crash_of_its_gateway"]
         },
     ),
+    # Conversion of MinIO's volumes
+    Mutant(
+        name="M162",
+        bug="A drive that missed the end of a conversion starts it again.",
+        promises=("P40",),
+        edits=[Edit("needs_conversion", "not state.finished_drives(states)", "True")],
+        tests={"unit": ["test_only_a_store_that_cannot_have_served_converts"]},
+    ),
+    Mutant(
+        name="M163",
+        bug="A client's upload counts as the copy of a version of MinIO.",
+        promises=("P40",),
+        edits=[Edit("Checklist.confirm", "pair.copy.origin == ...", "True")],
+        tests={"unit": ["test_manifest_lists_only_unchanged_keys_with_a_copy_of_every_version"]},
+    ),
+    # Sign-on
+    Mutant(
+        name="M164",
+        bug="A token with a wrong signature is accepted.",
+        promises=("P41",),
+        edits=[Edit("_is_signed_by", "return False", "return True")],
+        tests={"unit": ["test_each_refusal_names_its_check"]},
+    ),
+    Mutant(
+        name="M165",
+        bug="A browser can finish the sign-in that another has started.",
+        promises=("P41",),
+        edits=[Edit("SingleSignOn._identify", "is_equal(answer.state, ...)", "True")],
+        tests={"integration": ["test_answer_must_belong_to_the_browser_and_its_issuer"]},
+    ),
+    # Websites
+    Mutant(
+        name="M166",
+        bug="A website serves private objects.",
+        promises=("P42",),
+        edits=[delete("PageFinder._find", "evaluator.check_operation(...)")],
+        tests={"integration": ["test_each_document_needs_permission"]},
+    ),
+    Mutant(
+        name="M167",
+        bug="A pinned website serves the bucket's current objects.",
+        promises=("P42",),
+        edits=[Edit("PageFinder.release", "site.pin is None", "True")],
+        tests={"integration": ["test_no_cached_copy_survives_an_undo"]},
+    ),
+    # Administrators
+    Mutant(
+        name="M168",
+        bug="A limited key has its user's administrative actions.",
+        promises=("P43",),
+        edits=[Edit("_denial", "key.read_only", "False", uses="read_only")],
+        tests={"integration": ["test_conditions_limits_and_disabling_apply"]},
+    ),
+    Mutant(
+        name="M169",
+        bug="Every user of the root account has every administrative action.",
+        promises=("P43",),
+        edits=[Edit("_denial", "decision.is_allowed", "True", uses="read_only")],
+        tests={"integration": ["test_every_route_refuses_a_caller_without_its_action"]},
+    ),
 )

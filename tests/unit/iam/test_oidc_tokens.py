@@ -73,6 +73,7 @@ def test_workload_tokens_are_accepted(verifier, algorithm):
 
 
 def test_each_refusal_names_its_check(verifier, issuer):
+    """P41: malformed, forged, foreign and expired tokens."""
     good = issuer.token()
     for token, reason in [
         ("", "not a signed JWT"),

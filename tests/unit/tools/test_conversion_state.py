@@ -29,6 +29,7 @@ WITHOUT_RECORD = DriveState(has_inner_store=True, store_id="a")
     ],
 )
 def test_only_a_store_that_cannot_have_served_converts(drives, converts):
+    """P40: a drive that returns cannot start the conversion again."""
     assert needs_conversion(dict(enumerate(drives))) == converts
 
 
