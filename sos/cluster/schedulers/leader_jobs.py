@@ -57,10 +57,9 @@ class LeaderJobScheduler:
         self._due_at_s = 0.0
 
     def _ended(self, outcome: object) -> None:
-        if self._is_cancelled:
-            return
         pause_s = self._pause_s
         if isinstance(outcome, JobFailed):
             log.info(self._declared.failure_event, why=str(outcome))
             pause_s = min(pause_s, _RETRY_S)
-        self._due_at_s = self._clock.monotonic() + pause_s
+        if not self._is_cancelled:
+            self._due_at_s = self._clock.monotonic() + pause_s
