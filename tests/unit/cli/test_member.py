@@ -10,7 +10,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-from sos.admin.client import AdminResponse, AdminUnreachable, WaitingForDiskSpace, send_request
+from sos.admin.client import AdminResponse, AdminUnreachable, WaitingForDiskSpace, attempt
 from sos.cli.operations import member as module
 from sos.cli.operations.member import member
 from sos.cli.operations.status import fetch, show
@@ -44,7 +44,7 @@ def run(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Result]:
                 raise step
             return step
 
-        monkeypatch.setattr(module, send_request.__name__, respond)
+        monkeypatch.setattr(module, attempt.__name__, respond)
         return CliRunner().invoke(member, arguments)
 
     return run

@@ -132,6 +132,7 @@ export function deleteBucketDialog(bucket) {
 
 /** Each request takes a few steps of the deletion. Closing the dialog stops it. */
 async function deleteInSteps(request, signal, onProgress) {
+  /** @type {ops.DeletionPosition | null} */
   let position = null;
   for (;;) {
     const body = { ...request, position };
