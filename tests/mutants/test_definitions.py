@@ -54,13 +54,14 @@ _REQUIRED_LAYERS = {
     range(156, 160): [_SIM],
     range(160, 165): [_UNIT],
     range(165, 170): [_CLUSTER],
+    range(170, 171): [_CLUSTER],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 170)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 171)]
 
 
 @each_mutant

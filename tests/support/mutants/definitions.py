@@ -1893,4 +1893,11 @@ MUTANTS: Final = (
         edits=[Edit("_denial", "decision.is_allowed", "True", uses="read_only")],
         tests={"integration": ["test_every_route_refuses_a_caller_without_its_action"]},
     ),
+    Mutant(
+        name="M170",
+        bug="A Deny on a bucket does not bind a named administrator.",
+        promises=("P43",),
+        edits=[Edit("bucket_denial", "decision.is_explicit_deny", "False")],
+        tests={"integration": ["test_identity_deny_of_each_declared_action_binds"]},
+    ),
 )
