@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sos.catalog.schema.all_tables import ALL_TABLES
-from sos.catalog.schema.bucket_aspects import ASPECTS, CARRIED, Treatment
+from sos.catalog.schema.buckets.bucket_aspects import ASPECTS, CARRIED, Treatment
 
 MOVE_COLUMNS = (
     *("Aspect", "Cluster restore", "Bucket restore", "Import", "Fork", "Promoted mirror"),

@@ -182,7 +182,9 @@ def _saved_run(arguments: argparse.Namespace) -> Iterator[SavedRun]:
         with tempfile.TemporaryDirectory(prefix="sos-results-") as scratch:
             yield SavedRun(Path(scratch))
         return
-    from sos.host import files  # Only the scripts' environment has the dependencies of SOS.
+    from sos.host.filesystem import (
+        files,  # Only the scripts' environment has the dependencies of SOS.
+    )
 
     _SAVED_RUN.mkdir(exist_ok=True)
     with (_SAVED_RUN / "lock").open("a+") as lock:

@@ -11,7 +11,7 @@ from typing import Final
 
 from sos.catalog.rules.view import AddInline, AddVersionRow, PutBucket, PutObjectRow
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.lifecycle import DAY_MS
+from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.store.blob_writer import BlobRowWriter

@@ -18,7 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from sos.base.clock import SystemIds
+from sos.base.timing.clock import SystemIds
 from sos.blob.ids import BlobIds
 from sos.blob.store.format import BlockChecksums, encode_tail
 from sos.blob.store.layout import blob_path
@@ -31,7 +31,7 @@ from sos.catalog.store.holder_index import HolderIndex
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
 from sos.cluster.bootstrap.identity import read_identity
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import open_journal
 from sos.service.replica_plan import Conditions, Planner

@@ -11,7 +11,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from benchmarks.fill_drives import change_drives
-from sos.base.clock import SystemIds
+from sos.base.timing.clock import SystemIds
 from sos.blob.ids import BlobIds
 from sos.blob.store.format import BlockChecksums, encode_tail
 from sos.blob.store.layout import blob_path

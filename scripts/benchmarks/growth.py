@@ -27,7 +27,7 @@ from benchmarks.figures import Figures, Options
 from benchmarks.fill import KEYS_PER_PREFIX, fill, key_of
 from benchmarks.usage import process_tree, proportional_anonymous_mib
 from sos.cluster.recovery.rebuild import declare_moved
-from sos.host.disk import OwnerPreservingDisk
+from sos.host.storage.disk import OwnerPreservingDisk
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.s3.load_client import Connection, Credentials
 

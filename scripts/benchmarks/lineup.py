@@ -19,7 +19,7 @@ from benchmarks.figures import Figures, Options
 from benchmarks.local_store import Layout, LocalStore, StartFailed
 from benchmarks.network import enter_private_network
 from sos.admin.client import AdminUnreachable
-from sos.host.allocator import reuse_large_buffers
+from sos.host.memory.allocator import reuse_large_buffers
 from sos.tools.bench.client import RequestFailed, WrongResponse
 from sos.tools.prove.processes import free_ports
 

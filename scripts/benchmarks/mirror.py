@@ -25,7 +25,7 @@ from benchmarks.figures import Figures, Options
 from benchmarks.fill import fill, key_of
 from benchmarks.usage import cpu_s, process_tree
 from sos.base.limits import KIB, MIB
-from sos.base.units import format_bytes
+from sos.base.text.units import format_bytes
 from tests.support.cluster import backups
 from tests.support.cluster.nodes import Cluster, TestNode
 from tests.support.cluster.objects import ROOT, request

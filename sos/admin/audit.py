@@ -9,10 +9,10 @@ from sos.admin.authentication import Caller, NotAuthenticated
 from sos.admin.messages import JsonObject, Request, Response
 from sos.admin.operations.declaration import Audit
 from sos.admin.operations.resources import Lookup, OnBuckets
-from sos.base.bucket_names import is_bucket_name
-from sos.base.clock import Clock
-from sos.base.telemetry import RateLimitedLog, log
-from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 
 _POLL_GAP_S_MAX: Final = 10.0
 _UNSIGNED_BODY_BYTES_MAX: Final = 4096  # The core parses no more for an unauthenticated client.

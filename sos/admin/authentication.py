@@ -23,7 +23,7 @@ from sos.admin.signing import (
     Challenges,
     RequestSignature,
 )
-from sos.base.admin_actions import ADMINISTRATOR_POLICY, Admin
+from sos.base.names.admin_actions import ADMINISTRATOR_POLICY, Admin
 from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:  # The command line imports this module, and must not load the cluster.

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response, error_response
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.net.listener import Listener, adopt
 from sos.net.private_socket import PrivateAddress, connect_now
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from sos.host import files
+from sos.host.filesystem import files
 
 _SECRET_CHARS: Final = 64
 

@@ -8,7 +8,7 @@ from dataclasses import field
 from typing import Final
 
 from sos.base.values import value
-from sos.host.user_files import clean_pem, read_file
+from sos.host.filesystem.user_files import clean_pem, read_file
 from sos.net.address import Address
 from sos.net.trust import verifying_context
 

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 
 from sos.admin.messages import Response
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.net.connection_limits import choose_evictions, connection_limit
 
 # A browser sends the cookies of every application on the host, whatever its port.

@@ -27,7 +27,7 @@ from sos.admin.http_connection import (
 from sos.admin.messages import READ_METHODS, Request, RequestHandler, Response, error_response
 from sos.admin.tls_acceptor import TlsAcceptor
 from sos.base.limits import GIB, LISTEN_BACKLOG
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.net.private_socket import PrivateAddress
 from sos.net.tls import Certificate
 

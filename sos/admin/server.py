@@ -31,8 +31,8 @@ from sos.admin.operations.declaration import Audit, Body, Reply
 from sos.admin.routes import ROUTES
 from sos.admin.routing import AdminBackend, Call, NotInCluster, PublicCall, PublicRoute, Route
 from sos.admin.signing import ACCESS_KEY_HEADER, SIGNATURE_HEADER, Challenges
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, OutcomeUnknown, Refusal, Unavailable, shortage_of
+from sos.base.timing.clock import Clock, IdSource
 
 if TYPE_CHECKING:
     from sos.admin.stores.logins import ConsoleLogins

@@ -21,8 +21,8 @@ from math import inf
 from typing import Final
 from urllib.parse import quote
 
-from sos.base.cipher import ChaCha20Poly1305, InvalidTag
-from sos.base.clock import Clock, IdSource
+from sos.base.crypto.cipher import ChaCha20Poly1305, InvalidTag
+from sos.base.timing.clock import Clock, IdSource
 
 CHALLENGE_PATH: Final = "/challenge"
 CHALLENGE_HEADER: Final = "x-sos-challenge"

@@ -6,7 +6,7 @@ import errno
 from collections.abc import Sequence
 from typing import ClassVar, Final
 
-from sos.base import advice
+from sos.base.text import advice
 
 # scripts/reference.py copies the docstring of each exit code to docs/operating/recovery.md.
 EXIT_USAGE: Final = 2

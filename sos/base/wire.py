@@ -11,8 +11,8 @@ from typing import Annotated, Any, Final
 
 from msgspec import DecodeError, Meta, Struct, msgpack
 
-from sos.base.node_id import NODE_ID
-from sos.base.validation import text_form
+from sos.base.names.node_id import NODE_ID
+from sos.base.text.validation import text_form
 
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 Id = Annotated[bytes, Meta(min_length=16, max_length=16)]  # Of a request or a cluster.

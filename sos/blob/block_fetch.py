@@ -15,7 +15,7 @@ from typing import Final
 
 from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.slowdown import disk_stretched
 from sos.blob.drive_caches import DriveCaches
 from sos.blob.location import Location, Stripe
 from sos.blob.rate_limit import Throttle

@@ -12,11 +12,11 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme
-from sos.base.clock import Clock
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
-from sos.base.slowdown import FACTOR_MAX, disk_factor, disk_stretched, slowdown, stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import FACTOR_MAX, disk_factor, disk_stretched, slowdown, stretched
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.model import BlobId
 
 if TYPE_CHECKING:
-    from sos.base.clock import IdSource
+    from sos.base.timing.clock import IdSource
 
 _RUN_BLOBS: Final = 128  # Blobs per directory run. The counter has more values than this.
 _DRAWN_BYTES: Final = 6

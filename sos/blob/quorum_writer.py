@@ -17,7 +17,6 @@ from functools import partial
 from typing import Final
 
 from sos.base.checksum import crc64nvme
-from sos.base.clock import Clock, SystemClock
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import (
@@ -29,7 +28,8 @@ from sos.base.limits import (
     PEER_BODY_IDLE_S_MAX,
     SMALL_BLOB_BYTES_MAX,
 )
-from sos.base.slowdown import stretched
+from sos.base.timing.clock import Clock, SystemClock
+from sos.base.timing.slowdown import stretched
 from sos.blob.fanout import FanOut, WrittenBlob
 from sos.blob.replica_deleter import ReplicaDeleter
 from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget

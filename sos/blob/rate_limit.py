@@ -17,7 +17,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from math import inf
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 
 # Waits until the given number of bytes may be transferred.
 Throttle = Callable[[int], Awaitable[None]]

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.errors import DiskFull, FatalStop, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.store.files import BlobFiles

@@ -8,8 +8,8 @@ from contextlib import AbstractAsyncContextManager
 from math import inf
 from typing import Protocol, Self
 
-from sos.base.clock import Clock
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.store.batch import SmallBlob

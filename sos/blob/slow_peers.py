@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from sos.base.clock import Clock
-from sos.base.slowdown import disk_stretched, stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import disk_stretched, stretched
 from sos.blob.fanout import FanOut
 from sos.blob.replica_stream import ReplicaStream
 from sos.catalog.schema.model import NodeId

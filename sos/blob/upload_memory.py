@@ -18,8 +18,8 @@ from typing import Final
 from sos.base.errors import QueueFull
 from sos.base.limits import BODY_IDLE_S_MAX, GIB, KIB, MIB
 from sos.blob.store.buffers import held_bytes
-from sos.host.memory_budget import MemoryBudget
-from sos.host.shared_usage import SharedUsage
+from sos.host.memory.memory_budget import MemoryBudget
+from sos.host.memory.shared_usage import SharedUsage
 
 # The memory of an upload that waits for a slot (``sos.s3.http.upload_admission``): one socket read
 # plus a leftover.

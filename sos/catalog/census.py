@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.schema.model import NodeId, Scheme
 from sos.catalog.schema.replicas.holder_sets import HolderSet

@@ -17,7 +17,7 @@ from collections.abc import Collection, Sequence
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy, write_quorum
 

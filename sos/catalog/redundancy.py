@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from itertools import accumulate
 
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import NodeId, Scheme
 from sos.catalog.schema.replicas.placement import ListedMember, PlacementPolicy, write_quorum
 

@@ -6,7 +6,7 @@ from typing import Final
 
 import click
 
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
 
 PIPE_CHECK_S: Final = 0.5
 

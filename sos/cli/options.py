@@ -9,11 +9,11 @@ from typing import Any, NoReturn, TypeVar, cast
 
 import click
 
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
 from sos.config.model import SETTINGS
 from sos.config.parsers import BOOLEAN
 from sos.config.rendering import flag_help
-from sos.host.user_files import resolve_path
+from sos.host.filesystem.user_files import resolve_path
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 

@@ -14,7 +14,7 @@ from rich.status import Status
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace, send_request
 from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.net.address import Address
 from sos.tools.transfer.meter import Meter
 

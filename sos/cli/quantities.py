@@ -10,9 +10,9 @@ from typing import Final, cast
 
 import click
 
-from sos.base.durations import YEAR_S, parse_duration_s
-from sos.base.text_input import trim
-from sos.base.times import parse_iso_time
+from sos.base.text.durations import YEAR_S, parse_duration_s
+from sos.base.text.text_input import trim
+from sos.base.text.times import parse_iso_time
 from sos.config.parsers import SIZE
 
 _LIMIT_MAX: Final = (1 << 63) - 1

@@ -9,9 +9,9 @@ from typing import Final
 from rich.cells import cell_len, set_cell_size
 
 from sos.admin.client import for_terminal
-from sos.base.text_input import decode_text, trim
+from sos.base.text.text_input import decode_text, trim
 from sos.cli.options import UserPath, fail, warn
-from sos.host.user_files import read_file, read_stream
+from sos.host.filesystem.user_files import read_file, read_stream
 
 TEXT_FILE: Final = UserPath(readable=False)
 _SECRET_CHARS_MAX: Final = 4096

@@ -14,14 +14,14 @@ from typing import Final
 import msgspec
 
 from sos.base.errors import DiskFull
-from sos.base.slowdown import stretched_timeout
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.slowdown import stretched_timeout
 from sos.blob.store.layout import FAN_OUT
 from sos.cluster.bootstrap.identity_file import Identity
 from sos.cluster.messages import Comparison
-from sos.host.atomic_file import decode_document, encode_document, read_file
-from sos.host.disk_interface import Disk
-from sos.host.volumes import location_if_inodes_change
+from sos.host.storage.atomic_file import decode_document, encode_document, read_file
+from sos.host.storage.disk_interface import Disk
+from sos.host.storage.volumes import location_if_inodes_change
 
 _NAME: Final = "clean"
 _VERSION: Final = 1

@@ -8,8 +8,8 @@ import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
-from sos.base.node_id import name_of
-from sos.base.slowdown import stretched
+from sos.base.names.node_id import name_of
+from sos.base.timing.slowdown import stretched
 from sos.cluster.messages import MetricsAnswer, MetricsQuestion
 from sos.raft.node import RaftNode
 

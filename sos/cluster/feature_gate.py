@@ -11,7 +11,7 @@ from sos.base.features import (
     LEVEL_PAGED_INLINE,
     LEVEL_QUOTAS,
 )
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.peer_state import PeerState

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from sos.base.packing import PackingError
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages as m
 from sos.cluster.drive_scrape import DriveScrape

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.features import LEVEL_BASE
-from sos.base.node_id import name_of
-from sos.base.roles import Role
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from sos.base.key_wrapping import MASTER_KEY_SETTING, WrappedKey
-from sos.catalog.schema.master_keys import MasterKeyState
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, WrappedKey
+from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.config.master_key import MasterKeys

@@ -10,8 +10,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
-from sos.base.node_id import name_of
-from sos.base.slowdown import DISK_WAIT_S, disk_stretched, slowdown, stretched, stretched_timeout
+from sos.base.names.node_id import name_of
+from sos.base.timing.slowdown import (
+    DISK_WAIT_S,
+    disk_stretched,
+    slowdown,
+    stretched,
+    stretched_timeout,
+)
 from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.schema.commands import Command

@@ -17,11 +17,11 @@ from msgspec.structs import asdict, astuple
 from sos.base import wire
 from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
+from sos.base.names.roles import Role
 from sos.base.packing import PackingError, unpack
-from sos.base.roles import Role
-from sos.base.snapshot_progress import SnapshotProgress
-from sos.base.trace import Batch, Poll
-from sos.base.validation import in_words
+from sos.base.reporting.snapshot_progress import SnapshotProgress
+from sos.base.reporting.trace import Batch, Poll
+from sos.base.text.validation import in_words
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import LeaderTable, to_released_document

@@ -7,13 +7,13 @@ from typing import Final, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from sos.base.clock import Clock
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
 from sos.base.limits import PEER_DEAD_S
-from sos.base.node_id import name_of
-from sos.base.slowdown import stretched
-from sos.base.snapshot_progress import SnapshotProgress
+from sos.base.names.node_id import name_of
+from sos.base.reporting.snapshot_progress import SnapshotProgress
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import stretched
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport

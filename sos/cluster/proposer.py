@@ -15,11 +15,11 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final, Protocol
 
-from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown
 from sos.base.features import LEVEL_BASE, LEVEL_RECOVERY_EPOCH
 from sos.base.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import disk_stretched
 from sos.catalog.schema.codec import (
     command_level,
     command_weight,

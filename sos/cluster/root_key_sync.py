@@ -11,22 +11,22 @@ import os
 from contextlib import suppress
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Unavailable
-from sos.base.key_wrapping import MasterKeyUnavailable
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock
 from sos.blob.store.disk_threads import await_uncancelled
-from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.cluster.bootstrap.formation_record import is_root_pair_of
 from sos.cluster.local_member import LocalMember
 from sos.config import root_keys_file
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
-from sos.host import files
-from sos.host.anchor import anchored
-from sos.host.disk import write_all
-from sos.host.io_errors import raising_disk_full
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored
+from sos.host.storage.disk import write_all
+from sos.host.storage.io_errors import raising_disk_full
 
 # Stands for the access key of a member change that the data directory signed. No key has this id.
 DIRECTORY_SIGNER: Final = "!data-directory"

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from sos.base.errors import Conflict
 from sos.base.features import LEVEL_IDENTITIES
-from sos.base.leases import Leases
 from sos.base.limits import MIB
-from sos.base.trace import LEASE_S, TRACES_MAX, Batch, Poll
+from sos.base.reporting.trace import LEASE_S, TRACES_MAX, Batch, Poll
+from sos.base.timing.leases import Leases
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.peer_state import PeerState

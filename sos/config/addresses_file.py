@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from sos.host.anchor import overwrite, remove_file
-from sos.host.atomic_file import decode_document, encode_document
-from sos.host.user_files import read_file
+from sos.host.filesystem.anchor import overwrite, remove_file
+from sos.host.filesystem.user_files import read_file
+from sos.host.storage.atomic_file import decode_document, encode_document
 
 FILE_NAME: Final = "addresses"
 

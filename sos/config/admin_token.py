@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from sos.base.text_input import decode_text
+from sos.base.text.text_input import decode_text
 from sos.config.parsers import parse_token
-from sos.host.user_files import read_file
+from sos.host.filesystem.user_files import read_file
 
 
 def read_token(path: str) -> str:

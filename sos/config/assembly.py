@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from sos.base.errors import StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
 from sos.config.admin_token import read_token
 from sos.config.blob_dirs import check_blob_dirs
 from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
@@ -38,10 +38,10 @@ from sos.config.parsers import NAME_PATTERN, Seed
 from sos.config.region_file import recorded_region
 from sos.config.rendering import toml_value
 from sos.config.secret_files import read_secret_file
-from sos.host.atomic_file import decode_document
-from sos.host.memory_budget import gateways_for, memory_bytes
+from sos.host.filesystem.user_files import read_file
+from sos.host.memory.memory_budget import gateways_for, memory_bytes
 from sos.host.platform import can_supervise, needs_linux, needs_supervisor
-from sos.host.user_files import read_file
+from sos.host.storage.atomic_file import decode_document
 from sos.net.address import ANY_HOSTS, Address, is_loopback
 
 NODE_PORT_DEFAULT: Final = 9300

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from sos.host import files
+from sos.host.filesystem import files
 
 BLOB_DIRS_MAX: Final = 64
 _INNER_LENGTH: Final = 110  # No path inside a data directory or a blob disk is longer.

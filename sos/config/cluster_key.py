@@ -12,7 +12,7 @@ import io
 from dataclasses import dataclass
 from typing import Final
 
-from sos.base.text_input import BYTE_ORDER_MARK, decode_text, trim
+from sos.base.text.text_input import BYTE_ORDER_MARK, decode_text, trim
 
 CLUSTER_KEY_CHARS_MIN: Final = 16
 _KEY_CHARS_MAX: Final = 4096  # The rest of a key file is ignored.

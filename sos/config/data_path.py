@@ -9,7 +9,7 @@ from typing import Final
 
 from sos.config.blob_dirs import unusable_name
 from sos.config.drive_paths import store_of
-from sos.host.volumes import existing_parent, missing_mount, volume_of
+from sos.host.storage.volumes import existing_parent, missing_mount, volume_of
 
 ONE_DIRECTORY: Final = (
     "a node has one data directory; for several drives, run `sos serve DIR1 DIR2 DIR3`, or in a "

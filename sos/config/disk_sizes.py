@@ -12,7 +12,7 @@ from sos.base.limits import (
     MIB,
 )
 from sos.config.model import Config, TestConfig
-from sos.host import files
+from sos.host.filesystem import files
 
 _DEFAULTS: Final = TestConfig()
 _BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # For catalog pages written while a segment fills.

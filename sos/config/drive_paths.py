@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from sos.base.errors import ConfigProblems
-from sos.host import files
+from sos.host.filesystem import files
 
 RECORD_NAME: Final = "drives.json"
 STORE_NAME: Final = ".sos"  # The data directory inside a converted MinIO volume.

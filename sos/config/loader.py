@@ -15,13 +15,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from sos.base.errors import ConfigProblems
-from sos.base.text_input import decode_text, trim
+from sos.base.text.text_input import decode_text, trim
 from sos.config.assembly import Draft, build_config
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.model import SETTINGS, Config
 from sos.config.settings import Setting
-from sos.host.cpu_count import usable_cpus
-from sos.host.user_files import read_file, resolve_path
+from sos.host.cpu.cpu_count import usable_cpus
+from sos.host.filesystem.user_files import read_file, resolve_path
 
 _BY_KEY: Final = {setting.key: setting for setting in SETTINGS}
 _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}

@@ -6,9 +6,14 @@ import os
 import re
 from typing import Final
 
-from sos.base.key_wrapping import MASTER_KEY_SETTING, MasterKey, MasterKeyUnavailable, WrappedKey
-from sos.base.text_input import BYTE_ORDER_MARK, decode_text, split_list
-from sos.host.user_files import read_file
+from sos.base.crypto.key_wrapping import (
+    MASTER_KEY_SETTING,
+    MasterKey,
+    MasterKeyUnavailable,
+    WrappedKey,
+)
+from sos.base.text.text_input import BYTE_ORDER_MARK, decode_text, split_list
+from sos.host.filesystem.user_files import read_file
 
 KEYS_MAX: Final = 64
 _KEY: Final = re.compile(r"[0-9a-fA-F]{64}")

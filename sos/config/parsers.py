@@ -12,9 +12,9 @@ from contextlib import suppress
 from fractions import Fraction
 from typing import Final
 
-from sos.base.bucket_names import check_bucket_name
 from sos.base.limits import JOURNAL_KEPT_BYTES_MAX, JOURNAL_SEGMENT_BYTES, MIB
-from sos.base.text_input import BYTE_ORDER_MARK, split_list, trim
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.text.text_input import BYTE_ORDER_MARK, split_list, trim
 from sos.base.values import value
 from sos.net.address import (
     Address,

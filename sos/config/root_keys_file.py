@@ -7,9 +7,9 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Final
 
-from sos.base.text_input import decode_text
+from sos.base.text.text_input import decode_text
 from sos.config.environment_file import parse_assignments, unquoted
-from sos.host import files
+from sos.host.filesystem import files
 
 FILE_NAME: Final = "root-keys"
 # This marker exists until the file is first written, so that a deletion can be recognized.

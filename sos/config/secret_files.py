@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from sos.base.text_input import decode_text
-from sos.host.user_files import read_file
+from sos.base.text.text_input import decode_text
+from sos.host.filesystem.user_files import read_file
 
 
 def read_secret_file(path: str) -> str:

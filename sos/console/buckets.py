@@ -12,8 +12,8 @@ from aiohttp import web
 
 from sos.admin import console_calls
 from sos.admin.messages import JsonObject
-from sos.base.admin_actions import Admin
 from sos.base.errors import Conflict
+from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.model import BucketSetting
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller, read_json

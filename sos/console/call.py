@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from sos.base.limits import KIB
-from sos.base.validation import in_words
+from sos.base.text.validation import in_words
 from sos.console.origin import Browser
 from sos.console.responses import ConsoleError
 from sos.console.sessions import Session

@@ -18,10 +18,10 @@ from sos.admin.messages import JsonObject
 from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.admin.operations.public import METRICS_PATH, SCRUB_PATH, STATUS_PATH
 from sos.admin.routes import ROUTES
-from sos.base.admin_actions import Admin
-from sos.base.clock import Clock
 from sos.base.errors import Unavailable
-from sos.base.validation import text_form
+from sos.base.names.admin_actions import Admin
+from sos.base.text.validation import text_form
+from sos.base.timing.clock import Clock
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Finding
 from sos.config.model import Config

@@ -12,9 +12,9 @@ from aiohttp import web
 
 from sos.admin import console_calls
 from sos.admin.console_messages import Profile
-from sos.base.admin_actions import Admin
-from sos.base.clock import Clock
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.names.admin_actions import Admin
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller, read_json
 from sos.console.origin import Browser

@@ -16,7 +16,7 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.console.backend import S3_HOST
 from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable

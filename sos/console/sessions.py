@@ -10,7 +10,7 @@ from ipaddress import ip_network
 from typing import Final
 
 from sos.admin.console_messages import SESSION_S_MAX
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.console.responses import ConsoleError
 from sos.s3.auth.signer import Credentials
 

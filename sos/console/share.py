@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from sos.admin.messages import JsonObject
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.config.https_files import generated_ca
 from sos.config.model import Config, S3Config
 from sos.console.call import Call, read_json

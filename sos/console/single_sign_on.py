@@ -18,10 +18,10 @@ from aiohttp import web
 from sos.admin import console_calls
 from sos.admin.console_messages import Person
 from sos.admin.messages import JsonObject
-from sos.base.clock import Clock
-from sos.base.metrics import Metrics
-from sos.base.telemetry import log
-from sos.base.validation import text_form
+from sos.base.reporting.metrics import Metrics
+from sos.base.reporting.telemetry import log
+from sos.base.text.validation import text_form
+from sos.base.timing.clock import Clock
 from sos.console.admin_client import AdminClient
 from sos.console.call import read_json
 from sos.console.logins import Logins, cookie_of, is_equal, require_privacy, set_cookie

@@ -16,14 +16,14 @@ from typing import Final, NamedTuple
 import msgspec
 
 from sos.admin import console_calls
-from sos.base.clock import Clock
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller
 from sos.console.responses import ConsoleError
 from sos.console.s3_client import S3Client, S3Request
 from sos.console.sessions import Session, Sessions
-from sos.host.anchor import anchored, overwrite, remove_file
+from sos.host.filesystem.anchor import anchored, overwrite, remove_file
 
 ABANDONED_AFTER_S: Final = 60.0
 SESSION_UPLOADS_MAX: Final = 256

@@ -20,8 +20,8 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
-from sos.base.clock import Clock
 from sos.base.limits import MIB
+from sos.base.timing.clock import Clock
 from sos.console.call import SILENCE_S_MAX, Call, read_json
 from sos.console.responses import SECURITY_HEADERS, ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Reply, S3Request

@@ -18,7 +18,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from sos.base.limits import KIB
-from sos.host.anchor import anchored
+from sos.host.filesystem.anchor import anchored
 
 _ZIP64_FROM: Final = 0xFFFFFFFF  # the first size or offset that needs a ZIP64 field
 _SEE_ZIP64: Final = 0xFFFFFFFF

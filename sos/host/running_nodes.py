@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from sos.host.user_files import read_file
+from sos.host.filesystem.user_files import read_file
 
 _DIRECTORY: Final = Path("/var/lib/sos-running")
 

@@ -10,7 +10,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
-from sos.base.bucket_names import is_bucket_name
+from sos.base.names.bucket_names import is_bucket_name
 from sos.iam.errors import InvalidInput
 from sos.iam.shapes import Text
 from sos.s3.access.policy.model import ARN_PREFIX

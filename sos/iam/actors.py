@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyId, AccountId
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.signers import operator_id
 from sos.s3.access.decisions import decide
 from sos.s3.errors import AccessDenied
 

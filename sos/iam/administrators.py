@@ -12,11 +12,16 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from sos.base.admin_actions import ADMIN_ACTIONS, ADMINISTRATOR_POLICY, Admin
+from sos.base.names.admin_actions import ADMIN_ACTIONS, ADMINISTRATOR_POLICY, Admin
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import AnyRecord, IdentityKind, IdentityRecord, PolicyRecord
 from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.security.identities import (
+    AnyRecord,
+    IdentityKind,
+    IdentityRecord,
+    PolicyRecord,
+)
 from sos.iam.actors import Actor, SignedCaller
 from sos.iam.errors import InvalidInput
 from sos.s3.access.administration import admin_denials

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar, assert_never
 
 from msgspec import NODEFAULT, Struct, defstruct, field, structs
 
-from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.iam.actors import SignedCaller
 from sos.iam.scope import Scope, noun
 from sos.iam.shapes import Paging, Shape, wire_name

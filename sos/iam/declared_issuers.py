@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.identities import ProviderRecord, SignInSettings, issuer_url
-from sos.catalog.schema.master_keys import plain_secret
+from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings, issuer_url
+from sos.catalog.schema.security.master_keys import plain_secret
 from sos.iam.actions import minio, providers
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.oidc.grants import EVERYONE

@@ -13,17 +13,17 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 
 from msgspec import Struct, to_builtins
 
-from sos.base.clock import Clock, IdSource
+from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.errors import FeatureNotEnabled, Unavailable
-from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import COMMAND_BYTES_MAX
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import Command
-from sos.catalog.schema.identities import ChangeIdentities, IdentityKind
 from sos.catalog.schema.model import account_number
 from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.schema.security.identities import ChangeIdentities, IdentityKind
 from sos.catalog.store.views import View
 from sos.iam.actors import Actor, SignedCaller
 from sos.iam.administrators import guard_administrators

@@ -8,16 +8,16 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final, Literal
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.model import AccountId
+from sos.catalog.schema.security.identities import (
     IdentityKind,
     IdentityRecord,
     ProviderRecord,
     SignInSettings,
     issuer_url,
 )
-from sos.catalog.schema.model import AccountId
 from sos.catalog.store.views import View
 from sos.iam.directory import Catalog
 from sos.iam.oidc import issuers, tokens

@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from sos.base.clock import IdSource
-from sos.base.key_wrapping import KeyWrapper
+from sos.base.crypto.key_wrapping import KeyWrapper
+from sos.base.timing.clock import IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.model import AccountId, account_number
+from sos.catalog.schema.security.identities import (
     LEVEL_16_POLICIES,
     IdentityKind,
     IdentityRecord,
@@ -21,7 +22,6 @@ from sos.catalog.schema.identities import (
     ProviderRecord,
     issuer_url,
 )
-from sos.catalog.schema.model import AccountId, account_number
 from sos.iam.actors import Actor, Operator, SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded, MalformedPolicyDocument, NoSuchEntity
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES

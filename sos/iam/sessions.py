@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable
 from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.schema.identities import ChangeIdentities, TokenSeal
-from sos.catalog.schema.master_keys import plain_secret
 from sos.catalog.schema.model import AccountId
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.identities import ChangeIdentities, TokenSeal
+from sos.catalog.schema.security.master_keys import plain_secret
+from sos.catalog.schema.security.signers import operator_id
 from sos.s3.auth.session_endings import with_last_ending
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, SessionClaims, seal_token
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sos.base.clock import IdSource
-    from sos.base.key_wrapping import KeyWrapper
+    from sos.base.crypto.key_wrapping import KeyWrapper
+    from sos.base.timing.clock import IdSource
     from sos.catalog.store.views import View
     from sos.iam.directory import Catalog
     from sos.s3.auth.signer import Credentials

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, Generic, TypeVar, cast
 
 from msgspec import Meta, Struct, defstruct, field, structs
 
-from sos.base.validation import text_form
+from sos.base.text.validation import text_form
 from sos.iam.errors import InvalidInput, LimitExceeded
 
 T = TypeVar("T")

@@ -7,7 +7,7 @@ import socket
 from contextlib import suppress
 from typing import Final, Protocol
 
-from sos.host.anchor import anchored
+from sos.host.filesystem.anchor import anchored
 from sos.net.in_process import InProcessListener
 from sos.net.private_socket import connect_now, descriptor_path, unix_socket
 

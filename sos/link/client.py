@@ -8,11 +8,11 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import Any, Final, cast
 
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, SlowDisk, Unavailable
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
-from sos.base.slowdown import DISK_WAIT_S, disk_stretched, slowdown, stretched_timeout
-from sos.base.trace import Batch, Poll
+from sos.base.reporting.trace import Batch, Poll
+from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.slowdown import DISK_WAIT_S, disk_stretched, slowdown, stretched_timeout
 from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobId

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 
 _Result = TypeVar("_Result")
 

@@ -12,7 +12,6 @@ from functools import cache
 from typing import Any, Final
 
 from sos import __version__
-from sos.base.clock import Clock
 from sos.base.errors import (
     FeatureNotEnabled,
     NodeUnavailable,
@@ -23,7 +22,8 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import disk_stretched
 from sos.link.protocol import DISKS_FULL, Answer, Barrier
 
 # After this long without a leader, the client gets 503.

@@ -19,7 +19,7 @@ from msgspec import Meta
 from sos.base import wire
 from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
-from sos.base.trace import Batch, Poll
+from sos.base.reporting.trace import Batch, Poll
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy

@@ -16,16 +16,16 @@ from typing import Final, Self, TypeVar
 import aiohttp
 from yarl import URL
 
-from sos.base.backoff import Backoff
-from sos.base.clock import Clock
+from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.errors import Conflict, SosError
-from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import KIB, MIB
-from sos.base.log_text import printable
 from sos.base.packing import PackingError
+from sos.base.reporting.log_text import printable
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import Clock
 from sos.blob.rate_limit import Throttle, unthrottled
-from sos.catalog.schema.master_keys import plain_secret
-from sos.catalog.schema.mirrors import MirrorRecord, MirrorSource
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource
+from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.store.views import View
 from sos.net.http_client import cause_of, open_session
 from sos.net.trust import context_trusting

@@ -5,8 +5,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import NodeFull, SosError, StorageFull, Unavailable
-from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.catalog.schema.results import Rejection
 from sos.mirror.client import MirrorError
 from sos.service.encryption.key_requests import NoMasterKey

@@ -6,7 +6,7 @@ import asyncio
 from typing import Final
 
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.schema.mirrors import MirrorRecord, MirrorSource
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource
 from sos.mirror.link import Link, Target
 from sos.mirror.puller import Puller
 

@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Final
 
-from sos.base.clock import Clock
-from sos.base.key_wrapping import KeyWrapper
+from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.limits import KIB, MIB
+from sos.base.timing.clock import Clock
 from sos.blob.rate_limit import average_throttle
-from sos.catalog.schema.mirrors import MirrorSource
+from sos.catalog.schema.mirroring.mirrors import MirrorSource
 from sos.mirror.client import SourceClient
 from sos.service.ingest.messages import WHOLE_BYTES_MAX
 from sos.service.services import Services

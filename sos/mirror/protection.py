@@ -9,17 +9,17 @@ from typing import Final, NamedTuple
 
 from sos.catalog.rules.leading_slash import slash_obstacle
 from sos.catalog.rules.mirror.settings import basis_of
-from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
-from sos.catalog.schema.differences import (
+from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.differences import (
     AspectDifference,
     Consequence,
     ProtectionDifference,
     describe_access,
     in_bucket,
 )
-from sos.catalog.schema.mirrors import Handover, MirrorAccess, MirrorRecord
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorRecord
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.access.public_read import public_access

@@ -13,13 +13,13 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import Final
 
-from sos.base.backoff import Backoff
-from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
-from sos.base.telemetry import log
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.reporting.telemetry import log
+from sos.base.timing.backoff import Backoff
 from sos.catalog.rules.mirror.reads import is_applying, mirrors
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import (
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import (
     ALL_BUCKETS,
     MIRRORS_MAX,
     AddMirror,

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from sos.base.bucket_names import is_bucket_name
+from sos.base.names.bucket_names import is_bucket_name
 from sos.base.values import value
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import MirrorRecord, SourceState
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord, SourceState
 from sos.catalog.store.views import View
 from sos.cluster.health.mirror_types import SkippedBucket
 from sos.mirror.client import quoted

@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.features import LEVEL_MIRRORS
-from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS, SETTINGS
-from sos.catalog.schema.mirrors import MirrorRecord, SourceState
-from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord, SourceState
 from sos.mirror.client import MirrorError, quoted
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_time, stored_form

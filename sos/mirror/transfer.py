@@ -18,16 +18,21 @@ from weakref import WeakValueDictionary
 
 from sos.base.checksum import crc64nvme
 from sos.base.concurrency import Batcher, task_group
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Corruption, Unavailable
-from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.encryption_default import requires_encryption
 from sos.catalog.rules.mirror.reads import find_body
-from sos.catalog.schema.encryption import stored_size
-from sos.catalog.schema.mirror_tables import RESENT_BYTES_MAX
-from sos.catalog.schema.mirrors import STAGED_MAX, MirrorRecord, SharedObject, StageChanges
+from sos.catalog.schema.mirroring.mirror_tables import RESENT_BYTES_MAX
+from sos.catalog.schema.mirroring.mirrors import (
+    STAGED_MAX,
+    MirrorRecord,
+    SharedObject,
+    StageChanges,
+)
 from sos.catalog.schema.model import EncryptionMode, ObjectRecord
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.encryption import stored_size
 from sos.catalog.store.views import View
 from sos.mirror.client import Arguments, MirrorError, mirror_name, quoted
 from sos.mirror.findings import Blocked, Finding, require_accepted

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
 from sos.base.values import value
 
 ANY_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104 - compared, not bound

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from sos.base.errors import StartRefused
 from sos.base.limits import LISTEN_BACKLOG
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.net.address import ANY_HOSTS, Address
 
 LOOKUP_INTERVAL_S: Final = 0.5  # Between DNS lookups while a node waits for its own name.

@@ -8,9 +8,9 @@ from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 
-from sos.base.certificate_authority import CertifiedKey, new_authority
-from sos.host.atomic_file import write_file
-from sos.host.disk import OwnerPreservingDisk
+from sos.base.crypto.certificate_authority import CertifiedKey, new_authority
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk import OwnerPreservingDisk
 
 
 class Authority:

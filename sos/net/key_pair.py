@@ -14,10 +14,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from sos.base.cipher import encrypt_private_key
+from sos.base.crypto.cipher import encrypt_private_key
 
 if sys.platform == "linux":
-    from sos.host.memory_file import new_memory_file
+    from sos.host.memory.memory_file import new_memory_file
 
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN [\w ]*CERTIFICATE-----[^-]*-----END [\w ]+-----")
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
 from sos.base.errors import SHORTAGE_ERRNOS
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 
 _ACCEPTS_PER_TURN: Final = 64
 _PAUSE_S: Final = 0.1

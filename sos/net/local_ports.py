@@ -18,7 +18,7 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-from sos.host.files import pread, pwrite
+from sos.host.filesystem.files import pread, pwrite
 from sos.net.private_socket import unix_socket
 
 _ENTRY: Final = struct.Struct("256pii")  # Host, process id and descriptor. The port is the index.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from contextlib import suppress
 
-from sos.host.user_files import clean_pem, read_file
+from sos.host.filesystem.user_files import clean_pem, read_file
 from sos.net.key_pair import load_key_pair
 from sos.net.tls_state import Certificates
 

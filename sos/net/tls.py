@@ -10,13 +10,13 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from sos.base.cipher import certificate_hosts, validity
-from sos.base.clock import Clock
+from sos.base.crypto.cipher import certificate_hosts, validity
 from sos.base.errors import StartRefused
-from sos.base.telemetry import log
-from sos.base.times import format_time
-from sos.host.files import changed_ns
-from sos.host.user_files import clean_pem, read_file
+from sos.base.reporting.telemetry import log
+from sos.base.text.times import format_time
+from sos.base.timing.clock import Clock
+from sos.host.filesystem.files import changed_ns
+from sos.host.filesystem.user_files import clean_pem, read_file
 from sos.net.key_pair import load_key_pair
 
 _POLL_S: Final = 2.0  # The interval between checks of the files, which cost two stat calls.

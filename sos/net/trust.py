@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from contextlib import suppress
 
-from sos.host.user_files import clean_pem, read_file
+from sos.host.filesystem.user_files import clean_pem, read_file
 
 
 def verifying_context(ca_path: str | None = None) -> ssl.SSLContext:

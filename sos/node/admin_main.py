@@ -22,9 +22,9 @@ from sos.admin.channel import ChannelClient
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Scheduling
 from sos.base.errors import EXIT_SHORT, is_shortage
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.config.model import Config
-from sos.host import event_loop
+from sos.host.cpu import event_loop
 from sos.host.imports import preload
 from sos.net.tls import Certificate
 from sos.node.drives.health import TICK_S

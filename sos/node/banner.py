@@ -11,15 +11,15 @@ from contextlib import suppress
 from typing import Final
 
 from sos import __version__
-from sos.base.cipher import certificate_hosts, is_self_signed
-from sos.base.log_text import printable
+from sos.base.crypto.cipher import certificate_hosts, is_self_signed
+from sos.base.reporting.log_text import printable
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.config import root_keys_file
 from sos.config.https_files import HttpsFiles, generated_ca
 from sos.config.model import Config
 from sos.config.root_keys_file import ACCESS_VARIABLE, SECRET_VARIABLE, RootPair
+from sos.host.filesystem.user_files import clean_pem, read_file
 from sos.host.shell import CAN_SOURCE, export_command, export_from_file, export_path, shell_path
-from sos.host.user_files import clean_pem, read_file
 from sos.net.address import ANY_HOSTS, Address, is_loopback, local_address
 
 _OWN_KEYS_LINE: Final = "  # Also export your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
@@ -102,7 +102,9 @@ def _drive_line(drive: DriveStatus) -> str:
 
 
 def _trust_lines(config: Config) -> list[str]:
-    from sos.base.certificate_authority import fingerprint  # Only nodes with --https load X.509.
+    from sos.base.crypto.certificate_authority import (
+        fingerprint,  # Only nodes with --https load X.509.
+    )
 
     ca = HttpsFiles.of(config.node.data).ca
     return [

@@ -12,8 +12,6 @@ from functools import partial
 from typing import Any, Final
 
 from sos.base import failpoints
-from sos.base.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, without_advice
-from sos.base.clock import SystemIds, node_clock
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_SHORT,
@@ -23,8 +21,10 @@ from sos.base.errors import (
     StartRefused,
     is_shortage,
 )
-from sos.base.slowdown import slowdown
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.text.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, without_advice
+from sos.base.timing.clock import SystemIds, node_clock
+from sos.base.timing.slowdown import slowdown
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.recovery.directory_checks import (
     OpenDirectory,
@@ -35,10 +35,10 @@ from sos.cluster.recovery.directory_checks import (
 from sos.cluster.recovery.force_recover import recall
 from sos.cluster.recovery.rebuild import note_damage
 from sos.config.model import Config
-from sos.host import event_loop
-from sos.host.cpu_wait import track_slowdown
-from sos.host.disk import SystemDisk
-from sos.host.io_errors import misplaced_path_refusal, start_refusal
+from sos.host.cpu import event_loop
+from sos.host.cpu.cpu_wait import track_slowdown
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.io_errors import misplaced_path_refusal, start_refusal
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
 from sos.node.core.watchdogs import watch_directory

@@ -9,17 +9,17 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.errors import EXIT_DISK, FatalStop, Shortage
 from sos.base.limits import SPIN_UP_S_MAX
-from sos.base.ticks import until_tick_s
+from sos.base.timing.clock import Clock
+from sos.base.timing.ticks import until_tick_s
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.disks.probe import in_thread, read_from_device
 from sos.cluster.disks.sleep import SleepSchedule
 from sos.config.drive_paths import RECORD_NAME
 from sos.config.model import Config
-from sos.host.io_errors import is_disk_fault
-from sos.host.volumes import request_count, volume_of
+from sos.host.storage.io_errors import is_disk_fault
+from sos.host.storage.volumes import request_count, volume_of
 
 _PROBE_S: Final = 5.0
 

@@ -18,8 +18,8 @@ from typing import Final
 from sos.base.errors import EXIT_DISK, StartRefused
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
-from sos.host.disk import free_bytes, preallocate
-from sos.host.io_errors import is_no_space
+from sos.host.storage.disk import free_bytes, preallocate
+from sos.host.storage.io_errors import is_no_space
 
 SCRUB_NAME: Final = "scrub"  # The scrub's state file in blobs/. Removing it starts a new pass.
 _NOTE_NAME: Final = "disk-errors"

@@ -17,18 +17,18 @@ from typing import Final
 from urllib.parse import quote
 
 from sos.admin.stores.catalog import signer_for
-from sos.base.clock import Clock
 from sos.base.errors import SosError
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.results import Rejection
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.blob_dirs import home_directory
 from sos.config.drive_paths import has_store, store_of
 from sos.config.model import Config
-from sos.host import files
-from sos.host.disk import SystemDisk
-from sos.host.path_events import folder_events
+from sos.host.filesystem import files
+from sos.host.filesystem.path_events import folder_events
+from sos.host.storage.disk import SystemDisk
 from sos.minio.volume.drives import is_ordinary_bucket
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.routing.target import Target

@@ -17,7 +17,6 @@ from functools import partial
 from typing import Final, TypeVar
 
 from sos.base import failpoints
-from sos.base.clock import SystemIds, node_clock
 from sos.base.errors import (
     EXIT_BUG,
     EXIT_DISK,
@@ -30,19 +29,20 @@ from sos.base.errors import (
     is_shortage,
 )
 from sos.base.limits import BLOB_DURABLE_S_MAX, DRAIN_S_MAX, MIB
-from sos.base.metrics import Metrics
-from sos.base.slowdown import slowdown
-from sos.base.telemetry import log
+from sos.base.reporting.metrics import Metrics
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import SystemIds, node_clock
+from sos.base.timing.slowdown import slowdown
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.store.reader import CatalogReader, StoreReader
-from sos.host import event_loop
-from sos.host.allocator import reuse_large_buffers
-from sos.host.cpu_wait import track_slowdown
-from sos.host.disk import SystemDisk
-from sos.host.io_errors import is_disk_fault, is_no_space, misplaced_path_refusal
-from sos.host.memory_monitor import MemoryMonitor
-from sos.host.thread_pool import ThreadPool
+from sos.host.cpu import event_loop
+from sos.host.cpu.cpu_wait import track_slowdown
+from sos.host.cpu.thread_pool import ThreadPool
+from sos.host.memory.allocator import reuse_large_buffers
+from sos.host.memory.memory_monitor import MemoryMonitor
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.io_errors import is_disk_fault, is_no_space, misplaced_path_refusal
 from sos.link import CoreLink
 from sos.link.disk_waits import DiskWaits
 from sos.net.tls import Certificate

@@ -14,15 +14,15 @@ import msgspec
 from sos.admin.bulk.export import ExportRoutes
 from sos.admin.bulk.server import BulkCall, BulkServer
 from sos.admin.bulk.snapshots import ExportSnapshots
-from sos.base.bucket_names import check_bucket_name
 from sos.base.errors import NotFound
-from sos.catalog.schema.master_keys import with_plain_secret
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.base.names.bucket_names import check_bucket_name
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.store.views import View
 from sos.config.disk_sizes import disk_sizes
 from sos.config.drive_paths import CONVERSION_RECORD
-from sos.host.atomic_file import decode_document, read_file
-from sos.host.disk import SystemDisk
+from sos.host.storage.atomic_file import decode_document, read_file
+from sos.host.storage.disk import SystemDisk
 from sos.node.gateway_jobs import run_in_background
 from sos.node.gateway_services import Gateway
 from sos.node.ingest_routes import IngestRoutes

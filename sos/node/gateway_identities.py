@@ -11,9 +11,9 @@ from sos.s3.auth.callers import Callers
 if TYPE_CHECKING:
     from msgspec import Struct
 
-    from sos.base.clock import Clock, IdSource
-    from sos.base.key_wrapping import KeyWrapper
-    from sos.base.metrics import Metrics
+    from sos.base.crypto.key_wrapping import KeyWrapper
+    from sos.base.reporting.metrics import Metrics
+    from sos.base.timing.clock import Clock, IdSource
     from sos.iam.declaration import Action
     from sos.iam.directory import Directory
     from sos.iam.sts.service import TokenService

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.limits import INVENTORY_PERIOD_S_MAX, SCRUB_PARALLEL
-from sos.base.metrics import Metrics
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
+from sos.base.reporting.metrics import Metrics
+from sos.base.reporting.telemetry import log
+from sos.base.timing.ticks import until_tick_s
 from sos.blob.disks.checker import AllDisksChecker
 from sos.blob.rate_limit import TokenBucket, resync_throttle
 from sos.blob.store.disk_threads import DiskThreads

@@ -11,16 +11,16 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from sos.base.clock import Clock, IdSource
+from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.errors import (
     EXIT_DAMAGE,
     Corruption,
     FatalStop,
 )
 from sos.base.free_space import EncodingRoom
-from sos.base.key_wrapping import KeyWrapper
 from sos.base.limits import BLOB_DURABLE_S_MAX
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import Clock, IdSource
 from sos.blob.disks.attached import AttachedDisks
 from sos.blob.ids import BlobIds
 from sos.blob.location import Location
@@ -43,11 +43,11 @@ from sos.catalog.store.reader import ViewSource
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config
-from sos.host.disk_interface import Disk
+from sos.host.cpu.thread_pool import ThreadPool
 from sos.host.gateway_locks import GatewayLocks
-from sos.host.memory_budget import MemorySizes, sizes_for
-from sos.host.shared_usage import SharedUsage
-from sos.host.thread_pool import ThreadPool
+from sos.host.memory.memory_budget import MemorySizes, sizes_for
+from sos.host.memory.shared_usage import SharedUsage
+from sos.host.storage.disk_interface import Disk
 from sos.iam.query.api import QueryApi
 from sos.link import CoreLink, NodeState
 from sos.link.protocol import InventoryTaken, LossesUnknown

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from sos.base.certificate_authority import CertifiedKey, fingerprint, new_authority
-from sos.base.clock import SystemClock
+from sos.base.crypto.certificate_authority import CertifiedKey, fingerprint, new_authority
 from sos.base.errors import FatalStop, StartRefused
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import SystemClock
 from sos.config.https_files import HttpsFiles
 from sos.config.model import Config
 from sos.config.parsers import parse_certificate_host

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.limits import KEY_BYTES_MAX
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.fields import bucket_name
 from sos.catalog.schema.model import AccessKeyId, VersionNumber
-from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.results import VersionPosition
 from sos.node.bulk_changes import BodyStream, changes_of, invalid, run_audited
 from sos.s3.errors import S3Error

@@ -18,12 +18,12 @@ from typing import Any, Final, NoReturn, TypeVar
 
 import msgspec
 
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.cluster.health.drive_types import DriveStatus
 from sos.config.model import Config
-from sos.host.anchor import anchor_directory
-from sos.host.files import pread
-from sos.host.memory_file import new_memory_file
+from sos.host.filesystem.anchor import anchor_directory
+from sos.host.filesystem.files import pread
+from sos.host.memory.memory_file import new_memory_file
 from sos.host.process.child import die_with_parent
 from sos.host.process.signals import on_stop_signal
 from sos.link.address import Address, LinkAddress
@@ -58,7 +58,7 @@ class Inheritance:
     - ``link_token`` authenticates a gateway to its core. The core thus rejects the gateways of a
       second supervisor that was started on the same directory.
     - ``siblings`` is the descriptor for ``sos.host.gateway_locks`` if there are several gateways.
-    - ``usage_file`` is the one for ``sos.host.shared_usage``, which spans all drives.
+    - ``usage_file`` is the one for ``sos.host.memory.shared_usage``, which spans all drives.
     - ``position_page`` and ``waits_memory`` are the memory that the core shares with its gateways.
     - ``drives`` is set with several drives. The admin process then also gets "shared-admin".
     - ``local_ports`` leads to the sockets "local-node" and "local-blob" of the other drives.

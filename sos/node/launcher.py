@@ -21,18 +21,18 @@ from contextlib import ExitStack, suppress
 from typing import Final, NamedTuple, Protocol
 
 from sos.base.errors import StartRefused
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap.identity import PARTS
 from sos.cluster.disks.enrolment import check_new_flags
 from sos.config.drive_paths import is_drive
 from sos.config.model import SETTINGS, Config
-from sos.host import files
+from sos.host.filesystem import files
 from sos.host.imports import preload
-from sos.host.io_errors import start_refusal
-from sos.host.memory_file import new_memory_file
+from sos.host.memory.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
-from sos.host.volumes import existing_parent, mount_id
+from sos.host.storage.io_errors import start_refusal
+from sos.host.storage.volumes import existing_parent, mount_id
 from sos.net.address import Address
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
 from sos.net.local_ports import LocalPorts

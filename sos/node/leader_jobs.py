@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.store.changes import list_deliveries
 from sos.cluster.schedulers.leader_jobs import LeaderJob
 from sos.link.jobs import Job

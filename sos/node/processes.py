@@ -8,7 +8,6 @@ from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from sos.base.clock import Clock
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
@@ -16,7 +15,8 @@ from sos.base.errors import (
     EXIT_USAGE,
 )
 from sos.base.limits import DRAIN_S_MAX
-from sos.base.progress_deadline import ProgressDeadline
+from sos.base.timing.clock import Clock
+from sos.base.timing.progress_deadline import ProgressDeadline
 from sos.catalog.integrity.check_markers import suspect
 from sos.config.model import Config
 from sos.host.process.fork import Process

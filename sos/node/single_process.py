@@ -22,18 +22,18 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 import msgspec
 
-from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_DISK, EXIT_FULL, EXIT_SHORT, EXIT_USAGE, StartRefused
 from sos.base.limits import DRAIN_S_MAX
-from sos.base.telemetry import log, make_lossy
+from sos.base.reporting.telemetry import log, make_lossy
+from sos.base.timing.clock import SystemClock
 from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.config.model import Config
-from sos.host.anchor import anchor_directory
-from sos.host.disk import DirectoryMark
+from sos.host.filesystem.anchor import anchor_directory
 from sos.host.imports import preload
 from sos.host.process.progress import written_bytes
 from sos.host.process.restart import Restart, resume
 from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
+from sos.host.storage.disk import DirectoryMark
 from sos.link.address import InProcessAddress
 from sos.net.in_process import InProcessListener
 from sos.node import admin_main, core_main, gateway

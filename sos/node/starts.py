@@ -7,12 +7,12 @@ import sys
 from typing import Final
 
 from sos.admin.fallback_server import FallbackServer, waiting_for_space
-from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_DAMAGE, StartRefused
-from sos.base.telemetry import log, make_lossy
+from sos.base.reporting.telemetry import log, make_lossy
+from sos.base.timing.clock import SystemClock
 from sos.config.drive_paths import UNFINISHED_CONVERSION
 from sos.config.model import Config
-from sos.host.allocator import use_one_arena
+from sos.host.memory.allocator import use_one_arena
 from sos.host.resources import raise_open_files_limit
 from sos.host.running_nodes import record_running_node
 from sos.host.terminal import enable_log_colors

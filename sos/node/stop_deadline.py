@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.limits import DRAIN_S_MAX
-from sos.base.progress_deadline import ProgressDeadline
+from sos.base.timing.progress_deadline import ProgressDeadline
 
 STOP_POLL_S: Final = 0.25
 STOP_S_MAX: Final = 50.0  # The files in deploy/ wait longer before they kill a node.

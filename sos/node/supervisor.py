@@ -14,7 +14,6 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from math import inf
 
-from sos.base.clock import SystemClock
 from sos.base.errors import (
     DAMAGE_NOTE_NAME,
     EXIT_DAMAGE,
@@ -23,11 +22,12 @@ from sos.base.errors import (
     EXIT_SHORT,
     StartRefused,
 )
+from sos.base.timing.clock import SystemClock
 from sos.config.drive_paths import is_drive
 from sos.config.model import Config
-from sos.host.disk import DirectoryMark
+from sos.host.filesystem.path_events import PathEvents
 from sos.host.imports import preload
-from sos.host.path_events import PathEvents
+from sos.host.storage.disk import DirectoryMark
 from sos.node.disk_errors import has_space_again, record_disk_error
 from sos.node.inheritance import from_plain, to_plain
 from sos.node.launcher import PORT_FLAGS, SharedPorts, SystemLauncher
@@ -139,8 +139,8 @@ def preload_node_tls() -> None:
     The libraries load modules and build their tables of algorithms on first use. The core and the
     gateways then share those, instead of each building its own.
     """
-    preload(["sos.base.certificates", "sos.net.mutual_tls"])
-    from sos.base.certificates import derive_certificates
+    preload(["sos.base.crypto.certificates", "sos.net.mutual_tls"])
+    from sos.base.crypto.certificates import derive_certificates
     from sos.net.mutual_tls import check_certificates
     from sos.net.tls_state import Certificates
 

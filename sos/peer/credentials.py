@@ -103,7 +103,9 @@ def tls_off_refusal() -> StartRefused:
 @lru_cache(maxsize=4)
 def _derived(key: bytes) -> Certificates:
     """The certificates of a cluster key. All spellings of a key give the same ones."""
-    from sos.base.certificates import derive_certificates  # Imported late, because it is large.
+    from sos.base.crypto.certificates import (
+        derive_certificates,  # Imported late, because it is large.
+    )
 
     return Certificates(*derive_certificates(_plain(key)))
 

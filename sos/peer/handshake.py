@@ -27,7 +27,7 @@ from msgspec import Meta, ValidationError, convert
 from msgspec.structs import astuple
 
 from sos.base.limits import KIB
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
 from sos.base.wire import Extensible, Id, Node

@@ -15,10 +15,10 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.errors import EXIT_BUG, FatalStop
 from sos.base.features import LEVEL_UNKNOWN, check_level
 from sos.base.limits import KIB
+from sos.base.timing.clock import Clock
 from sos.raft.api import Entry, EntryKind, Log, LogEntry, RaftSettings, StateMachine
 from sos.raft.engine import COMMAND, NO_OP, RaftEngine
 from sos.raft.membership import Membership

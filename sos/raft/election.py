@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 
-from sos.base.clock import Clock
-from sos.base.slowdown import stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import stretched
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId, RaftSettings
 from sos.raft.engine import RaftEngine

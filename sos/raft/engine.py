@@ -60,9 +60,9 @@ from pysyncobj import SyncObj, SyncObjConf, syncobj
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
-from sos.base.clock import Clock
 from sos.base.errors import EXIT_BUG, StartRefused
-from sos.base.slowdown import stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import stretched
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
 
 LIBRARY_VERSION: Final = "0.3.17"

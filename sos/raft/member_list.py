@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
-from sos.base.node_id import NODE_ID
-from sos.base.roles import Role
+from sos.base.names.node_id import NODE_ID
+from sos.base.names.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import Member
 

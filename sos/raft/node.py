@@ -24,9 +24,9 @@ from math import inf
 from random import Random
 from typing import Final, assert_never
 
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
-from sos.base.slowdown import stretched
+from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.slowdown import stretched
 from sos.raft import messages as m
 from sos.raft.api import (
     BarrierDone,

@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.failpoints import hit
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import disk_stretched
 from sos.base.values import value
 from sos.raft.api import (
     Applied,

@@ -16,8 +16,8 @@ from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 
-from sos.base.clock import Clock
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import disk_stretched
 from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import BarrierDone, RaftSettings

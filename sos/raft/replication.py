@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
 from sos.raft.engine import RaftEngine
 from sos.raft.messages import Append, AppendReply, NeedSnapshot, encode

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
-from sos.base.telemetry import REQUEST_ID, log
+from sos.base.reporting.telemetry import REQUEST_ID, log
 from sos.catalog.schema.model import ANONYMOUS
 from sos.s3.audit import ChangeAudit
 from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
@@ -50,8 +50,8 @@ from sos.service.encryption.key_requests import CustomerKeyError
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 
-    from sos.base.clock import Clock, IdSource
-    from sos.base.metrics import Metrics
+    from sos.base.reporting.metrics import Metrics
+    from sos.base.timing.clock import Clock, IdSource
     from sos.s3.auth.authenticate import Authenticator
     from sos.s3.exchange import RawBody
     from sos.s3.handlers.bucket_config import SettingHandlers

@@ -37,7 +37,7 @@ from sos.service.encryption.defaults import EncryptionDefaults
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Coroutine
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.store.views import View
     from sos.s3.auth.authenticate import Authenticator
     from sos.s3.exchange import Exchange, Response

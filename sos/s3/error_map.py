@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final, assert_never
 
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, MasterKeyUnavailable
 from sos.base.errors import (
     ExcessiveClockSkew,
     FeatureNotEnabled,
@@ -22,9 +23,8 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.features import StorageClassNotEnabled
-from sos.base.key_wrapping import MASTER_KEY_SETTING, MasterKeyUnavailable
-from sos.base.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
 from sos.base.limits import MULTIPART_BYTES_MAX
+from sos.base.names.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
 from sos.base.values import value
 from sos.catalog.schema.results import Rejection
 from sos.s3.errors import (

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 
-    from sos.base.clock import IdSource
+    from sos.base.timing.clock import IdSource
     from sos.catalog.schema.model import AccessKeyId
     from sos.s3.access.account import AccountAuthorization
     from sos.s3.access.authorize import RequestAuthorization

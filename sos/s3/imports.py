@@ -6,8 +6,7 @@ import re
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from sos.base.bucket_names import check_bucket_name
-from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.limits import (
     HEADER_BYTES_MAX,
     KEY_BYTES_MAX,
@@ -17,10 +16,12 @@ from sos.base.limits import (
     PARTS_MAX,
     XML_CONFIG_BYTES_MAX,
 )
+from sos.base.names.bucket_names import check_bucket_name
 from sos.catalog.rules.versions import has_lock
-from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS
+from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
+from sos.catalog.schema.buckets.object_lock import pack_retention
+from sos.catalog.schema.buckets.website import with_own_pin
 from sos.catalog.schema.commands import CreateBucket
-from sos.catalog.schema.encryption import SALT_BYTES
 from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, check_checksum_type
 from sos.catalog.schema.model import (
@@ -31,11 +32,10 @@ from sos.catalog.schema.model import (
     BucketSetting,
     Versioning,
 )
-from sos.catalog.schema.object_lock import pack_retention
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.encryption import SALT_BYTES
+from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.schema.website import with_own_pin
 from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.binding import bind_principals, find_account
@@ -55,7 +55,7 @@ from sos.service.ingest.outcomes import DONE, UNCHANGED, outcome_of
 from sos.service.ingest.records import settings_of
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, ObjectLock, StoredHeaders
     from sos.catalog.store.views import View
     from sos.service.buckets import BucketService

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.base.leading_slash import without_leading_slash
+from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.transaction import CopyKey
 from sos.s3.documents.transaction import refuse_repeated_writes
 from sos.s3.errors import InvalidArgument, InvalidRequest

@@ -1,4 +1,4 @@
-"""Keeps a gateway's finished requests until `sos trace` polls them. See ``sos.base.trace``."""
+"""Keeps a gateway's finished requests until `sos trace` polls them. See ``reporting.trace``."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from sos.base.clock import Clock, IdSource
-from sos.base.leases import Leases
 from sos.base.limits import KIB
-from sos.base.trace import LEASE_S, TRACES_MAX, Batch, Poll
+from sos.base.reporting.trace import LEASE_S, TRACES_MAX, Batch, Poll
+from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.leases import Leases
 from sos.s3.errors import SignatureDoesNotMatch
 from sos.s3.request_log import shortened_claim
 

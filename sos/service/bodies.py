@@ -22,7 +22,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import INLINE_BYTES_MAX
-from sos.base.slowdown import DISK_WAIT_S
+from sos.base.timing.slowdown import DISK_WAIT_S
 from sos.blob.ids import BlobIds
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, Scheme
@@ -33,7 +33,7 @@ from sos.service.write_window import WriteWindow
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
-    from sos.base.clock import IdSource
+    from sos.base.timing.clock import IdSource
     from sos.blob.fanout import WrittenBlob
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader

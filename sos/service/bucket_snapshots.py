@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION
-from sos.base.snapshot_names import alias_of
+from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.rules.versions import has_lock, lifecycle
-from sos.catalog.schema import bucket_tasks, history
-from sos.catalog.schema.bucket_tasks import (
+from sos.catalog.schema.results import Done, Rejection, TaskStarted
+from sos.catalog.schema.snapshots import bucket_tasks, history
+from sos.catalog.schema.snapshots.bucket_tasks import (
     AdvanceTask,
     BucketTask,
     SnapshotSchedule,
     TaskKind,
     TaskOptions,
 )
-from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.list_past import Cursor, PastPage, list_past
 from sos.service import invocations
@@ -31,10 +31,10 @@ from sos.service import invocations
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from sos.base.clock import Clock, IdSource
-    from sos.catalog.schema.history import BucketSnapshot
+    from sos.base.timing.clock import Clock, IdSource
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting
     from sos.catalog.schema.results import Result
+    from sos.catalog.schema.snapshots.history import BucketSnapshot
     from sos.catalog.store.views import View
     from sos.service.bodies import BodyStore
     from sos.service.requests import Invocation

@@ -15,7 +15,7 @@ from sos.catalog.schema.results import Rejection
 if TYPE_CHECKING:
     from collections.abc import Set
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
     from sos.catalog.schema.results import KeyPage, Result, VersionPage, VersionPosition
     from sos.catalog.store.views import View

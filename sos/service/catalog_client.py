@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import READ_BARRIER_S_MAX
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.slowdown import disk_stretched
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind, ViewSource

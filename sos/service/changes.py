@@ -11,7 +11,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.ticks import TIMER_RESOLUTION_S
+from sos.base.timing.ticks import TIMER_RESOLUTION_S
 from sos.base.values import value
 from sos.catalog.rules.feed.feed_state import feed_setting
 from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S, RenewFeedLease

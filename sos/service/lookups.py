@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from sos.catalog.rules.history.reads import snapshot_as_bucket
-from sos.catalog.schema.mirrors import is_staging
+from sos.catalog.schema.mirroring.mirrors import is_staging
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
 
 if TYPE_CHECKING:

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from sos.base.errors import Corruption
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.slowdown import disk_stretched
 from sos.catalog.rules.conditions import source_allows, without_future
 from sos.catalog.rules.multipart import whole_algorithm
 from sos.catalog.rules.quota import part_quota_refusal
 from sos.catalog.rules.versions import lifecycle
+from sos.catalog.schema.buckets.lifecycle import first_abort
 from sos.catalog.schema.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
-from sos.catalog.schema.lifecycle import first_abort
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import PartFault, PartRefused, Rejection
 from sos.service import invocations
@@ -26,7 +26,7 @@ from sos.service.object_reader import SOURCE_REJECTIONS, marker_rejection
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from sos.base.clock import Clock, IdSource
+    from sos.base.timing.clock import Clock, IdSource
     from sos.catalog.schema.model import (
         AccessKeyId,
         BlobRecord,

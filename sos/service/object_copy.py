@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
-from sos.base.slowdown import disk_stretched
-from sos.base.snapshot_names import split_window_alias
+from sos.base.names.snapshot_names import split_window_alias
+from sos.base.timing.slowdown import disk_stretched
 from sos.catalog.rules.conditions import without_future
 from sos.catalog.rules.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
@@ -34,7 +34,7 @@ from sos.service.object_reader import SOURCE_REJECTIONS, find_record, marker_rej
 from sos.service.requests import FoundObject, ObjectRef
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BlobRecord, Checksum, Encryption, ObjectRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
 from sos.catalog.rules.versions import has_lock, lifecycle
-from sos.catalog.schema.encryption import body_size, plain_size
-from sos.catalog.schema.lifecycle import first_expiry
+from sos.catalog.schema.buckets.lifecycle import first_expiry
 from sos.catalog.schema.model import NULL_VERSION, Versioning
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.encryption import body_size, plain_size
 from sos.service.encryption.blocks import stored_range
 from sos.service.parts import (
     PartsStream,

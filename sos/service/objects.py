@@ -33,7 +33,7 @@ from sos.service.unless_etag import UnlessETag
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.commands import DeleteEntry
     from sos.catalog.schema.model import AccessKeyId, ObjectRecord
     from sos.catalog.schema.results import Result

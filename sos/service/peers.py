@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.blob.location import Fragment, Location, Stripe
 from sos.blob.rpc.handshake import PeerAddress
 from sos.catalog.placement import Placement

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.limits import KIB
 from sos.base.packing import pack, unpack
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.rpc.errors import Damaged, NotHere
 from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import one_piece

@@ -25,8 +25,8 @@ from sos.service.transactions import TransactionService
 if TYPE_CHECKING:
     from concurrent.futures import Executor
 
-    from sos.base.clock import Clock, IdSource
-    from sos.base.key_wrapping import KeyWrapper
+    from sos.base.crypto.key_wrapping import KeyWrapper
+    from sos.base.timing.clock import Clock, IdSource
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader
     from sos.service.catalog_client import CatalogClient

@@ -19,7 +19,7 @@ from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, Q
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
-from sos.base.slowdown import disk_stretched, stretched_timeout
+from sos.base.timing.slowdown import disk_stretched, stretched_timeout
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.commands import (
     CompleteUpload,

@@ -10,7 +10,7 @@ from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema.model import BucketSetting
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.store.views import View
     from sos.service.session import CatalogSession
 

@@ -25,7 +25,7 @@ from sos.service.transaction_requests import PutData
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import AccessKeyId, BlobRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.schema.transaction import KeyOperation

@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 from typing import Any, Final
 
-from sos.host.files import pread
+from sos.host.filesystem.files import pread
 from sos.host.process.running import own_context
 from sos.testing._node import ClusterError
 

@@ -12,7 +12,7 @@ from typing import Final
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
-from sos.base.progress_deadline import STALL_S_MAX, ProgressDeadline
+from sos.base.timing.progress_deadline import STALL_S_MAX, ProgressDeadline
 from sos.cluster.health.status_types import ClusterStatus, parse_status, work_position
 from sos.host.process.fork import Process
 from sos.net.address import Address

@@ -8,10 +8,10 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sos.base.clock import Clock
-from sos.base.key_wrapping import KeyWrapper, MasterKeyUnavailable
-from sos.base.metrics import Metrics
-from sos.base.telemetry import log
+from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
+from sos.base.reporting.metrics import Metrics
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.feed.webhooks import WebhookRecord
 from sos.catalog.store.changes import list_deliveries
 from sos.link.jobs import Job, Report

@@ -19,13 +19,13 @@ from typing import Final
 
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.limits import RESYNC_BLOB_BYTES
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.disks.attached import OpenDisk
 from sos.blob.rate_limit import Throttle
 from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.layout import FAN_OUT
 from sos.catalog.schema.model import BlobId
-from sos.host.disk_usage import DiskState
+from sos.host.storage.disk_usage import DiskState
 from sos.link.jobs import Job, Report
 
 _STEP_S: Final = 1.0  # A step ends after this time, so that the core sees progress.

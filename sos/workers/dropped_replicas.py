@@ -16,8 +16,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
+from sos.base.reporting.telemetry import log
+from sos.base.timing.ticks import until_tick_s
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.drops import drop_progress, fenced
 from sos.catalog.rules.placement import placement_policy
@@ -28,7 +28,7 @@ from sos.catalog.schema.results import Rejection
 from sos.catalog.store.drops import list_dropped
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import BlobId, NodeId
     from sos.catalog.store.views import View

@@ -29,8 +29,8 @@ from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.free_space import AMPLE_BYTES
 from sos.base.limits import MIB
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
+from sos.base.reporting.telemetry import log
+from sos.base.timing.ticks import until_tick_s
 from sos.blob.ids import id_prefix, is_fragment_id
 from sos.catalog.rules.new_files import id_refusal
 from sos.catalog.rules.placement import placement_policy
@@ -41,7 +41,7 @@ from sos.catalog.schema.results import ForgottenBlob
 from sos.workers.inventory.listing import LocalListing
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.quarantine import QuarantinedFile
     from sos.catalog.schema.backups import GcHold

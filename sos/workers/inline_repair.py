@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import CorruptRow, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.integrity import check_markers
 from sos.service.catalog_client import CatalogClient
 

@@ -14,14 +14,14 @@ from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from sos.base.batch_size import batch_sizes
 from sos.base.features import LEVEL_LARGE_STORES
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.batch_size import batch_sizes
 from sos.catalog.rules.lifecycle import EXPIRED_MAX, is_paused
 from sos.catalog.rules.versions import lifecycle
+from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, is_due, pack_rules
+from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.commands import DueUpload, DueVersion, Expire, SetLifecycleProgress
-from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, is_due, pack_rules
-from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection, VersionPosition
 from sos.catalog.schema.tables import LIFECYCLE_SCANS
@@ -31,8 +31,8 @@ from sos.service.ingest.uploads import abort_idle_uploads
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Iterable, Iterator
 
-    from sos.base.clock import Clock
-    from sos.catalog.schema.lifecycle import Rules
+    from sos.base.timing.clock import Clock
+    from sos.catalog.schema.buckets.lifecycle import Rules
     from sos.catalog.schema.model import BucketRecord, UploadId
     from sos.catalog.schema.results import ListedObject
     from sos.catalog.store.views import View

@@ -6,8 +6,8 @@ from collections.abc import Callable, Set
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import LOST_BLOBS_LISTED_MAX
-from sos.base.snapshot_names import history_note
-from sos.base.telemetry import log
+from sos.base.names.snapshot_names import history_note
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import Versioning, VersionNumber
 from sos.service.missing_blobs import AffectedObject, affected_objects
 

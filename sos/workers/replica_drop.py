@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.rpc.errors import Damaged, NotHere
 from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import receive_ids
@@ -27,7 +27,7 @@ from sos.link.protocol import LossesUnknown, Message
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from sos.base.metrics import Metrics
+    from sos.base.reporting.metrics import Metrics
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress

@@ -29,7 +29,7 @@ from sos.base.limits import (
     RESYNC_PARALLEL_BUNDLES,
     RESYNC_PARALLEL_LARGE,
 )
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.rpc.batch_fetch import WantedBlob
 from sos.blob.rpc.server import receive_ids, split_ids
 from sos.catalog.schema.model import BlobId, NodeId
@@ -37,7 +37,7 @@ from sos.catalog.store.drops import read_fences
 from sos.workers.pull_protocol import ROUTE, VERIFY_ROUTE, Outcomes, Pulled, as_pieces
 
 if TYPE_CHECKING:
-    from sos.base.metrics import Metrics
+    from sos.base.reporting.metrics import Metrics
     from sos.blob.rate_limit import Throttle
     from sos.blob.replica_pull import ReplicaPuller
     from sos.blob.rpc.batch_fetch import BatchReader

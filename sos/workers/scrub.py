@@ -26,7 +26,7 @@ from sos.base.limits import (
     SCRUB_REPAIR_S_MAX,
     SCRUB_START_S,
 )
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.rate_limit import DiskBudget, TokenBucket
 from sos.catalog.schema.model import BlobId
 from sos.link.jobs import Job, Report
@@ -34,7 +34,7 @@ from sos.workers.lost_blobs import VersionId
 from sos.workers.scrub_state import Position
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from sos.workers.pull_protocol import Outcomes
     from sos.workers.scrub_state import ScrubStateFile
 
-from sos.base.scrub_figures import ScrubFigures
+from sos.base.reporting.scrub_figures import ScrubFigures
 from sos.workers.scrub_progress import ScrubProgress
 from sos.workers.scrub_repair import ScrubRepairer
 from sos.workers.scrub_scan import ScrubScanner

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from sos.base.scrub_figures import ScrubFigures
-from sos.base.telemetry import log
+from sos.base.reporting.scrub_figures import ScrubFigures
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.workers.lost_blobs import LostBlobs
 from sos.workers.scrub_state import Position
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_client import CatalogClient

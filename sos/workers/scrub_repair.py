@@ -14,15 +14,15 @@ from sos.base.limits import (
     MIB,
     RESYNC_BATCH_BLOBS,
 )
-from sos.base.progress_deadline import progress_timeout
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.progress_deadline import progress_timeout
 from sos.blob.store.verify import Checked, Expected, ReplicaState
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.workers.lost_blobs import LostBlobs, VersionId
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId

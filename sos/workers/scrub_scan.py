@@ -13,7 +13,7 @@ from sos.base.limits import (
     SCRUB_FILE_BYTES_MIN,
     SCRUB_PARALLEL,
 )
-from sos.base.telemetry import RateLimitedLog
+from sos.base.reporting.telemetry import RateLimitedLog
 from sos.blob.rate_limit import DiskBudget, TokenBucket
 from sos.blob.store.reader import Unreadable
 from sos.blob.store.verify import (
@@ -29,7 +29,7 @@ from sos.catalog.schema.model import BlobRecord
 from sos.workers.scrub_state import Position
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View

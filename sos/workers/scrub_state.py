@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.host.anchor import overwrite
+from sos.host.filesystem.anchor import overwrite
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -19,23 +19,23 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOCK_BYTES, COPY_SYNC_BYTES, MIB, SNAPSHOT_COPIES_MAX, SNAPSHOT_KEPT_S
-from sos.base.node_id import name_of
-from sos.base.snapshot_progress import OWN_DISK_WORDS
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.reporting.snapshot_progress import OWN_DISK_WORDS
+from sos.base.reporting.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.messages import Status
 from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.scan import scan_copy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.environment import INCOMING, LmdbError
-from sos.host import files
-from sos.host.anchor import anchored, ensure_directory, remove_file
-from sos.host.disk import free_bytes, write_all
-from sos.host.io_errors import is_disk_fault
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored, ensure_directory, remove_file
+from sos.host.storage.disk import free_bytes, write_all
+from sos.host.storage.io_errors import is_disk_fault
 from sos.link.jobs import Job, Report
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock, IdSource
+    from sos.base.timing.clock import Clock, IdSource
     from sos.blob.rate_limit import Throttle
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange

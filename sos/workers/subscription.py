@@ -16,10 +16,10 @@ from contextlib import suppress
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from sos.base.backoff import Backoff
-from sos.base.clock import Clock
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.feed.changes import EventPosition, FeedEntry
 from sos.catalog.schema.feed.minio_rules import REJECTION_STATUSES, matching_minio_rule
 from sos.catalog.schema.feed.notifications import (

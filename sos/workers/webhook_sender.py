@@ -14,7 +14,7 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.feed.webhooks import WebhookTarget
 from sos.net.http_client import cause_of, open_session
 from sos.net.trust import verifying_context

@@ -19,7 +19,7 @@ from typing import Final
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.schema.model import BlobRecord, Fragment
 from sos.cluster.bootstrap.identity import read_identity
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft.log.journal import open_journal
 from sos.tools.verify.directory import verify_directory
 from sos.tools.verify.readonly import ReadOnlyDisk

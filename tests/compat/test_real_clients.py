@@ -18,7 +18,7 @@ from pathlib import Path
 import boto3
 import pytest
 
-from sos.base.bucket_names import is_bucket_name
+from sos.base.names.bucket_names import is_bucket_name
 from tests.support.cluster.encryption import encrypt_by_default
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
-from sos.host.disk import free_bytes
+from sos.host.storage.disk import free_bytes
 from tests.support.cluster.nodes import READY_S, Cluster, TestNode
 from tests.support.cluster.objects import (
     KIB,

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from sos.base.errors import EXIT_DISK
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft.log.journal import FileJournal, open_journal
 from tests.support.faults.points import armed
 
@@ -19,7 +19,7 @@ INCARNATION = "00112233445566ff"
 WRITER = """
 import sys
 from sos.base import failpoints
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.base.errors import FatalStop
 from sos.raft.log.journal import open_journal
 journal = open_journal(

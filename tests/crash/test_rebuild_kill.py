@@ -12,15 +12,15 @@ from pathlib import Path
 import pytest
 
 from sos.base import failpoints
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import FatalStop
 from sos.base.failpoints import NAMES
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.catalog.schema.codec import encode_formation
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.recovery.rebuild import rejoin_empty
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from tests.support.clock import ManualIds
 from tests.support.faults.points import armed
 from tests.support.samples.catalog import formation
@@ -29,10 +29,10 @@ from tests.support.samples.catalog import formation
 STARTER = """
 import sys
 from sos.base import failpoints
-from sos.base.clock import SystemClock, SystemIds
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.config.loader import load
 from sos.cluster.recovery.rebuild import load_or_rebuild, replace_damaged
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 flags = {"data": sys.argv[1], "name": "n1", "seeds": "n1=127.0.0.1:9300,n2=127.0.0.1:9400"}
 config = load(flags, environment={"SOS_CLUSTER_KEY": "k" * 32})
 failpoints.arm(sys.argv[2], test_mode=True)

@@ -17,9 +17,9 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from sos.base.clock import SystemIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
 from sos.base.limits import MIB
+from sos.base.timing.clock import SystemIds
 from sos.blob.store.layout import blob_path, prepare_directories
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
@@ -41,7 +41,7 @@ from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.cluster.recovery.force_recover import Survey, listed_members, recover
 from sos.cluster.recovery.salvage import SalvageMode, journal_of
 from sos.cluster.schedulers.snapshot_install import encode_point
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft.api import EntryKind, LogEntry
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.epochs import count_of
@@ -648,7 +648,7 @@ def test_unreadable_sector_gives_no_member_list(
     def read(*_: object) -> bytes:
         raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr("sos.host.disk.SystemFile.pread", read)
+    monkeypatch.setattr("sos.host.storage.disk.SystemFile.pread", read)
     assert listed_members(SystemDisk(), str(tmp_path), ManualClock()) is None
 
 

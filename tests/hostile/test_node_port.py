@@ -19,8 +19,8 @@ from typing import ClassVar
 import pytest
 import uvloop
 
-from sos.base.clock import SystemClock
 from sos.base.limits import MIB
+from sos.base.timing.clock import SystemClock
 from sos.cluster.bootstrap import formation_messages
 from sos.peer import handshake as messages
 from sos.peer.compat.node_frames import SealedFrameWriter

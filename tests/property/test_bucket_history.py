@@ -15,21 +15,11 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from sos.base.key_wrapping import WrappedKey
-from sos.base.snapshot_names import alias_of
+from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.task_state import find_task
 from sos.catalog.schema import commands
-from sos.catalog.schema.bucket_tasks import (
-    AdvanceTask,
-    CancelTask,
-    StartFork,
-    StartRollback,
-    TaskOptions,
-    TaskPhase,
-)
-from sos.catalog.schema.encryption import plain_size
-from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow, TrimHistory
 from sos.catalog.schema.model import (
     Encryption,
     EncryptionMode,
@@ -38,6 +28,21 @@ from sos.catalog.schema.model import (
     Versioning,
 )
 from sos.catalog.schema.results import Done, Rejection, TransactionRefused
+from sos.catalog.schema.security.encryption import plain_size
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    AdvanceTask,
+    CancelTask,
+    StartFork,
+    StartRollback,
+    TaskOptions,
+    TaskPhase,
+)
+from sos.catalog.schema.snapshots.history import (
+    CreateSnapshot,
+    DeleteSnapshot,
+    SetHistoryWindow,
+    TrimHistory,
+)
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.schema.transaction import CopyKey, Transact
 from sos.catalog.store.changes import read_changes

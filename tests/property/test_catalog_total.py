@@ -10,21 +10,15 @@ from tempfile import TemporaryDirectory
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL
-from sos.base.key_wrapping import WrappedKey
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
-from sos.catalog.schema import mirrors
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
-from sos.catalog.schema.bucket_tasks import (
-    AdvanceTask,
-    CancelTask,
-    RunSchedule,
-    SetSnapshotSchedule,
-    StartFork,
-    StartRollback,
-    TaskOptions,
-)
+from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
+from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
+from sos.catalog.schema.buckets.website import Pin, SetWebsite, Website
 from sos.catalog.schema.codec import (
     command_level,
     decode_command,
@@ -97,14 +91,9 @@ from sos.catalog.schema.feed.webhooks import (
     RemoveWebhook,
     WebhookRecord,
 )
-from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow, TrimHistory
-from sos.catalog.schema.identities import ChangeIdentities, DeletedRow, SeenRows
-from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES
 from sos.catalog.schema.keys import access_key_key
-from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
-from sos.catalog.schema.lifecycle_progress import LifecycleProgress
-from sos.catalog.schema.master_keys import RewrappedRow
-from sos.catalog.schema.mirror_leases import EndMirrorLeases, SetMirrorLease
+from sos.catalog.schema.mirroring import mirrors
+from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases, SetMirrorLease
 from sos.catalog.schema.model import (
     ANONYMOUS,
     NULL_VERSION,
@@ -132,8 +121,6 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
-from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
-from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.erasure import (
     AbandonFragments,
@@ -160,9 +147,27 @@ from sos.catalog.schema.replicas.placement import (
     SetRetiring,
 )
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.identities import ChangeIdentities, DeletedRow, SeenRows
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES
+from sos.catalog.schema.security.master_keys import RewrappedRow
+from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
+from sos.catalog.schema.security.signers import operator_id
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    AdvanceTask,
+    CancelTask,
+    RunSchedule,
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+    TaskOptions,
+)
+from sos.catalog.schema.snapshots.history import (
+    CreateSnapshot,
+    DeleteSnapshot,
+    SetHistoryWindow,
+    TrimHistory,
+)
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
-from sos.catalog.schema.website import Pin, SetWebsite, Website
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 from tests.support.samples.erasure import encoded_body

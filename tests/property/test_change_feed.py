@@ -7,6 +7,7 @@ from tempfile import TemporaryDirectory
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.commands import (
     DeleteEntry,
     DeleteImported,
@@ -20,7 +21,6 @@ from sos.catalog.schema.commands import (
     SetVersioning,
     WholeContent,
 )
-from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.model import NULL_VERSION, BucketSetting, Versioning
 from sos.catalog.schema.transaction import CopyKey, DeleteKey
 from tests.support.samples.catalog import MD5, ROOT, copy, move_key, put, put_key, transact

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sos.base.errors import Corruption
-from sos.catalog.schema.encryption import plain_size, stored_size
 from sos.catalog.schema.model import Encryption, EncryptionMode
+from sos.catalog.schema.security.encryption import plain_size, stored_size
 from sos.service.encryption.blocks import BodyCipher, Decryptor, Encryptor, stored_range
 from sos.service.encryption.key_requests import CustomerKey, check_customer_key
 from sos.service.encryption.keys import DataKey

@@ -12,8 +12,8 @@ from sos.catalog.rules.history.reads import bucket_at, snapshots_of, state_at
 from sos.catalog.rules.mirror import staging
 from sos.catalog.rules.mirror.reads import find_body
 from sos.catalog.schema.commands import DeleteBucket, SetVersioning
-from sos.catalog.schema.mirror_tables import HELD_BODIES, LEFTOVERS
-from sos.catalog.schema.mirrors import SweepMirror
+from sos.catalog.schema.mirroring.mirror_tables import HELD_BODIES, LEFTOVERS
+from sos.catalog.schema.mirroring.mirrors import SweepMirror
 from sos.catalog.schema.model import Versioning
 from sos.catalog.schema.results import Done
 from tests.support.samples.catalog import ROOT

@@ -4,7 +4,7 @@ import itertools
 import json
 import random
 
-from sos.catalog.schema.condition_keys import context_of_client
+from sos.catalog.schema.security.condition_keys import context_of_client
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy

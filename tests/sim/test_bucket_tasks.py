@@ -5,8 +5,13 @@ import pytest
 from sos.catalog.rules.history import task_steps
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.task_state import find_task
-from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule, StartFork, StartRollback, TaskPhase
-from sos.catalog.schema.history import CreateSnapshot
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+    TaskPhase,
+)
+from sos.catalog.schema.snapshots.history import CreateSnapshot
 from sos.catalog.schema.transaction import DeleteKey, Transact
 from tests.support.crash.calls import ACCESS_KEY, BUCKET
 from tests.support.samples.catalog import put_key

@@ -32,7 +32,7 @@ from sos.admin.bulk.server import BulkCall, BulkServer
 from sos.admin.bulk.snapshots import ExportSnapshots
 from sos.base.errors import Conflict, Corruption, CorruptRow, Unavailable
 from sos.base.limits import MIB
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.reader import BlobReader
 from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.row_repair import inline_body_error

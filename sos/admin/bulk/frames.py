@@ -29,7 +29,7 @@ from typing import Any, Final
 
 from sos.admin.operations.backups import OPEN_SESSION
 from sos.admin.signing import RequestSignature
-from sos.base.cipher import AESGCM, InvalidTag
+from sos.base.crypto.cipher import AESGCM, InvalidTag
 from sos.base.limits import MIB
 from sos.base.packing import PackingError, unpack
 

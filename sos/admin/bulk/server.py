@@ -30,7 +30,7 @@ from sos.admin.channel import open_stream
 from sos.admin.signing import RequestSignature
 from sos.base.errors import NotFound, OutcomeUnknown, Refusal, Unavailable, is_shortage
 from sos.base.packing import pack
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.net.listener import Listener
 

@@ -21,14 +21,14 @@ from typing import Final
 
 from sos.base.errors import Refusal, Unavailable
 from sos.base.limits import MIB
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
+from sos.base.reporting.telemetry import log
+from sos.base.timing.ticks import until_tick_s
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.export import SnapshotFile, open_snapshot_file
 from sos.catalog.store.reader import ViewSource
-from sos.host.anchor import anchored, ensure_directory, remove_file
-from sos.host.disk import free_bytes
+from sos.host.filesystem.anchor import anchored, ensure_directory, remove_file
 from sos.host.gateway_locks import GatewayLocks
+from sos.host.storage.disk import free_bytes
 
 DIRECTORY: Final = "exports"  # A subdirectory of DATA/catalog.
 _LEASE_S: Final = 30.0

@@ -19,8 +19,8 @@ from sos.admin.operations.resources import (
     Lookup,
     OnBuckets,
 )
-from sos.base.admin_actions import Admin
-from sos.base.validation import text_form
+from sos.base.names.admin_actions import Admin
+from sos.base.text.validation import text_form
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import KEEP_MAX_S
 

@@ -9,8 +9,8 @@ from msgspec import Struct
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation, Started
-from sos.base.admin_actions import Admin
-from sos.base.validation import text_form
+from sos.base.names.admin_actions import Admin
+from sos.base.text.validation import text_form
 from sos.base.values import value
 
 # A compacting node applies no entries, so it may be unable to pass a read barrier.

@@ -13,8 +13,8 @@ from msgspec import Meta, Struct
 from sos.admin.messages import OperationFailed
 from sos.admin.operations.codes import Code
 from sos.admin.operations.resources import OnBuckets
-from sos.base.admin_actions import Admin
-from sos.base.validation import in_words
+from sos.base.names.admin_actions import Admin
+from sos.base.text.validation import in_words
 
 Body = TypeVar("Body")
 Reply = TypeVar("Reply")

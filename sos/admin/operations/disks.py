@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, NoArguments, Operation
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.cluster.health.capacity_types import DiskRow
 
 # The list helps to diagnose a cluster that has no leader.

@@ -10,7 +10,7 @@ from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
 from sos.admin.messages import ROOT_ACCOUNT, JsonObject
 from sos.admin.operations.codes import IAM_CODES, Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Operation
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 
 # The actions of a request run without a pause, in the event loop that Raft shares.
 _ACTIONS_MAX: Final = 100

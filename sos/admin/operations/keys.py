@@ -21,7 +21,7 @@ from sos.admin.operations.declaration import (
     Operation,
     Page,
 )
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.base.values import value
 
 _NAME_CHARS_MAX: Final = 64

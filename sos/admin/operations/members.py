@@ -16,7 +16,7 @@ from sos.admin.operations.declaration import (
     NoArguments,
     Operation,
 )
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.base.values import value
 from sos.catalog.schema.replicas.placement import AWAY_MAX_S, ERASURE_AFTER_DEFAULT_S
 

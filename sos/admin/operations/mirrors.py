@@ -15,10 +15,10 @@ from sos.admin.operations.resources import (
     Lookup,
     OnBuckets,
 )
-from sos.base.admin_actions import Admin
-from sos.base.bucket_names import check_bucket_name
-from sos.base.validation import text_form
-from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
+from sos.base.names.admin_actions import Admin
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.text.validation import text_form
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 
 _AccessKey = Annotated[str, text_form("[!-~]{1,128}", "1 to 128 ASCII characters without spaces")]
 _Secret = Annotated[str, Meta(min_length=1, max_length=1024)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.cluster.doctor.findings import FindingRow
 
 

@@ -14,8 +14,8 @@ from sos.admin.operations.declaration import (
     Operation,
     Started,
 )
-from sos.base.admin_actions import Admin
-from sos.base.validation import text_form
+from sos.base.names.admin_actions import Admin
+from sos.base.text.validation import text_form
 
 
 class StartScrub(Struct, frozen=True):

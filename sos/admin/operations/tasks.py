@@ -13,7 +13,7 @@ from sos.admin.operations.resources import (
     Lookup,
     OnBuckets,
 )
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.cluster.health.status_types import Pending
 
 

@@ -13,8 +13,8 @@ from sos.admin.operations.resources import (
     Lookup,
     OnBuckets,
 )
-from sos.base.admin_actions import Admin
-from sos.base.trace import Poll
+from sos.base.names.admin_actions import Admin
+from sos.base.reporting.trace import Poll
 
 
 class StrictPoll(Poll, frozen=True, forbid_unknown_fields=True):
@@ -22,7 +22,7 @@ class StrictPoll(Poll, frozen=True, forbid_unknown_fields=True):
 
 
 class GatewayBatch(Struct, frozen=True, kw_only=True):
-    """A ``sos.base.trace.Batch`` as the admin port returns it."""
+    """A ``sos.base.reporting.trace.Batch`` as the admin port returns it."""
 
     node: str
     gateway: int

@@ -17,7 +17,7 @@ from sos.admin.operations.resources import (
     Lookup,
     OnBuckets,
 )
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.base.values import value
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
 

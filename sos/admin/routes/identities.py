@@ -7,7 +7,7 @@ from sos.admin.operations import identities as ops
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
-from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.security.identities import IdentityKind
 
 
 @ROUTES.serves(ops.RUN_ACTIONS)

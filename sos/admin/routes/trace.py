@@ -9,7 +9,7 @@ from sos.admin.messages import Response
 from sos.admin.operations import trace as ops
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 
 
 @ROUTES.serves(ops.POLL_TRACE)

@@ -7,9 +7,9 @@ from typing import Final
 
 from sos.admin.operations.backups import HoldRow, PauseRow
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound
 from sos.base.features import LEVEL_LARGE_STORES
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.backups import HOLDS_MAX, CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
     BeginHold,

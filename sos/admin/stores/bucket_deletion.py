@@ -7,25 +7,25 @@ from typing import Final
 
 from sos.admin.operations.buckets import DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
-from sos.base.batch_size import batch_sizes
-from sos.base.clock import Clock
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
-from sos.base.times import format_time
+from sos.base.text.times import format_time
+from sos.base.timing.batch_size import batch_sizes
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.history.leased_snapshots import has_own_history, leases_of
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.website_pin import website_of
 from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.versions import has_lock
-from sos.catalog.schema.bucket_tasks import SetSnapshotSchedule
+from sos.catalog.schema.buckets.object_lock import is_locked
+from sos.catalog.schema.buckets.website import SetWebsite
 from sos.catalog.schema.commands import Command, DeleteBucket, DeleteEntry, DeleteObjects
-from sos.catalog.schema.history import DeleteSnapshot, SetHistoryWindow
-from sos.catalog.schema.mirror_leases import EndMirrorLeases
+from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases
 from sos.catalog.schema.model import BucketRecord, ObjectLock, VersionNumber
-from sos.catalog.schema.object_lock import is_locked
 from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
+from sos.catalog.schema.snapshots.bucket_tasks import SetSnapshotSchedule
+from sos.catalog.schema.snapshots.history import DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.tables import SCHEDULES
-from sos.catalog.schema.website import SetWebsite
 from sos.catalog.store.views import View
 from sos.cluster.clocks import ClusterClock
 

@@ -19,10 +19,10 @@ from sos.admin.operations.buckets import (
 from sos.admin.stores.bucket_deletion import BucketDeletion
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.admin.stores.keys import AccessKeys
-from sos.base.bucket_names import check_bucket_name
-from sos.base.clock import Clock
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
-from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.encryption_default import default_scope, has_cluster_default
 from sos.catalog.rules.feed.feed_state import feed_setting, has_notifications, retention_s
 from sos.catalog.rules.lifecycle import pause_scope
@@ -34,11 +34,11 @@ from sos.catalog.schema.commands import (
     SetBucketQuota,
     SetDefaultEncryption,
 )
-from sos.catalog.schema.encryption_default import DEFAULT_WAIT_S
 from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, SetFeed, is_recording
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.security.encryption_default import DEFAULT_WAIT_S
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View

@@ -12,11 +12,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.stored_policies import StoredPolicy, bucket_policies, identity_policies
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorAccess
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, MirrorAccess
 from sos.catalog.schema.model import account_number
 from sos.catalog.store.views import View
 from sos.cluster.doctor.findings import Finding, strict_note

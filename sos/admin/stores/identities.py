@@ -14,13 +14,13 @@ from sos.admin.signing import unseal_secret
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
 from sos.admin.stores.rights import RulesIndexer, rights_of
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import NotFound
-from sos.base.validation import readable
+from sos.base.text.validation import readable
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command
-from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.results import Result
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.iam.actions import ACTIONS

@@ -8,8 +8,8 @@ from typing import NamedTuple, TypedDict
 
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.keys import AccountRow
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
 from sos.catalog.schema.commands import (
     CreateAccessKey,
@@ -18,7 +18,6 @@ from sos.catalog.schema.commands import (
     RotateRootKey,
     SetKeyLimits,
 )
-from sos.catalog.schema.identity_tables import IDENTITIES
 from sos.catalog.schema.model import (
     CANONICAL_ID,
     AccessKeyId,
@@ -28,6 +27,7 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.schema.security.identity_tables import IDENTITIES
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember

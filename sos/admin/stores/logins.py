@@ -13,14 +13,14 @@ from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
 from sos.admin.stores.bucket_denies import BucketDenies
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.rights import RulesIndexer, granted_buckets
-from sos.base.admin_actions import Admin
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import Conflict, NotFound, Refusal
 from sos.base.limits import KEY_BYTES_MAX
+from sos.base.names.admin_actions import Admin
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import ProviderRecord, SignInSettings
-from sos.catalog.schema.master_keys import plain_secret
 from sos.catalog.schema.model import AccountId
+from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings
+from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember

@@ -8,9 +8,9 @@ from sos.admin.operations.mirrors import MirrorRow, Preview
 from sos.base.errors import Conflict
 from sos.catalog.rules.mirror.settings import names_identities
 from sos.catalog.schema.commands import PutBucketSetting
-from sos.catalog.schema.mirrors import ALL_BUCKETS, Handover, MirrorRecord
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, Handover, MirrorRecord
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
 from sos.mirror import protection

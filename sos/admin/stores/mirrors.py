@@ -18,16 +18,16 @@ import msgspec
 from sos.admin.operations.mirrors import Connection, MirrorReply, MirrorRow, Preview
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.mirror_plans import merge_former_denies, plan_for, promotion_warnings
-from sos.base.bucket_names import is_bucket_name
-from sos.base.clock import Clock
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.features import LEVEL_PROTECTION
-from sos.base.key_wrapping import WrappedKey
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import PauseLifecycle
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import (
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import (
     ALL_BUCKETS,
     MIRRORS_MAX,
     AddMirror,

@@ -9,9 +9,9 @@ from typing import Final
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
-from sos.catalog.schema.signers import NO_KEY
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
 from sos.s3.access import stored_principals

@@ -8,8 +8,8 @@ from heapq import nlargest
 from typing import Final, NamedTuple
 
 from sos.base.limits import MIB
-from sos.base.log_text import printable
-from sos.base.units import format_bytes
+from sos.base.reporting.log_text import printable
+from sos.base.text.units import format_bytes
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.store.views import View
 from sos.cluster.doctor.findings import Finding, Severity

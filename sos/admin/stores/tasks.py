@@ -8,9 +8,9 @@ from collections.abc import Callable
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, NotFound
 from sos.catalog.rules.task_state import find_task
-from sos.catalog.schema.bucket_tasks import BucketTask, CancelTask, TaskKind
 from sos.catalog.schema.model import ANONYMOUS
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, CancelTask, TaskKind
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import Pending
 from sos.cluster.local_member import LocalMember

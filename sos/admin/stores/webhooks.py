@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.admin.operations.webhooks import AddedWebhook, WebhookRow
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.clock import Clock
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.errors import Conflict, NotFound, Unavailable
-from sos.base.key_wrapping import WrappedKey
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.schema.feed.minio_rules import never_fires
 from sos.catalog.schema.feed.notifications import unpack_notifications

@@ -11,11 +11,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar
 
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import BLOB_DURABLE_S_MAX, SCRUB_PARALLEL
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.ticks import until_tick_s
 from sos.base.values import value
 from sos.blob.disks.record import (
     DiskRecord,
@@ -28,10 +28,10 @@ from sos.blob.disks.record import (
 from sos.blob.store.directory import BlobDirectory
 from sos.blob.store.disk_threads import DiskLost, DiskThreads
 from sos.blob.store.verify import ReplicaChecker
-from sos.host.anchor import overwrite
-from sos.host.disk_interface import Disk
-from sos.host.disk_usage import DiskState
-from sos.host.io_errors import is_no_space
+from sos.host.filesystem.anchor import overwrite
+from sos.host.storage.disk_interface import Disk
+from sos.host.storage.disk_usage import DiskState
+from sos.host.storage.io_errors import is_no_space
 
 FOLLOW_S: Final = 0.5
 # Jobs also queue on a busy disk, so a gateway waits longer than the core's probe does.

@@ -16,7 +16,7 @@ from sos.base.limits import GIB
 from sos.blob.disks.attached import OpenDisk
 from sos.blob.store.directory import BlobDirectory
 from sos.catalog.schema.model import BlobId
-from sos.host.disk_usage import DiskState
+from sos.host.storage.disk_usage import DiskState
 
 _LAGGING_S: Final = 2.0  # A disk with a job this old may hang, so it is used last.
 # A client's blob has no known size yet. It avoids a disk that has room neither for the largest blob

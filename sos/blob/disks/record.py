@@ -19,11 +19,11 @@ import msgspec
 from sos.base.errors import Corruption
 from sos.base.features import check_version
 from sos.base.values import value
-from sos.host import files
-from sos.host.anchor import anchored
-from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
-from sos.host.disk import SystemDisk
-from sos.host.disk_usage import DiskState
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored
+from sos.host.storage.atomic_file import decode_document, encode_document, read_file, write_file
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk_usage import DiskState
 
 RECORD_NAME: Final = "disks"
 MARKER_NAME: Final = "sos-disk"

@@ -23,7 +23,7 @@ from sos.blob.block_fetch import BlobRead, BlockFetcher, Blocks
 from sos.blob.erasure.rows import RowReader, Source
 from sos.blob.location import Stripe
 from sos.blob.store.format import piece_stop
-from sos.host.memory_budget import MemoryBudget
+from sos.host.memory.memory_budget import MemoryBudget
 
 Rows = AsyncGenerator[list[memoryview], None]
 _ONE_PASS_BYTES_MAX: Final = 17 * MIB  # A part of 16 MiB fits, also when it is encrypted.

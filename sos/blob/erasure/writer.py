@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Final
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import BLOCK_BYTES
-from sos.base.node_id import name_of
-from sos.base.slowdown import disk_stretched, stretched_timeout
+from sos.base.names.node_id import name_of
+from sos.base.timing.slowdown import disk_stretched, stretched_timeout
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.store.writer import QUEUED_BYTES_MAX
 from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.rpc.handshake import PeerAddress
 

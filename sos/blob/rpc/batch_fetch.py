@@ -24,7 +24,7 @@ from sos.base.limits import (
     RESYNC_BUNDLE_BLOB_BYTES,
     RESYNC_BUNDLE_BLOBS,
 )
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.replica_pull import least_busy_first
 from sos.blob.rpc.client import PeerClient

@@ -16,7 +16,6 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
-from sos.base.clock import IdSource, SystemIds
 from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import (
     BLOB_DURABLE_S_MAX,
@@ -26,6 +25,7 @@ from sos.base.limits import (
     PEER_DEAD_S,
     PEER_PING_S,
 )
+from sos.base.timing.clock import IdSource, SystemIds
 from sos.blob.rpc import put_channel
 from sos.blob.rpc.body import IncomingBody
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline

@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
-from sos.base.slowdown import disk_stretched, stretched_timeout
+from sos.base.timing.slowdown import disk_stretched, stretched_timeout
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, encode_end, length_max
 from sos.blob.store.buffers import aligned_buffer

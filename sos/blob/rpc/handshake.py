@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from sos.base.clock import IdSource
+from sos.base.timing.clock import IdSource
 from sos.blob.rpc.connection import BlobConnection
 from sos.catalog.schema.model import NodeId
 from sos.config.cluster_key import KeyRing

@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.errors import Unavailable
+from sos.base.timing.clock import Clock
 from sos.blob.store.layout import PINS, blob_id_of_name, blob_path
 from sos.catalog.schema.model import BlobId
-from sos.host import files
-from sos.host.anchor import anchored
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored
 
 PIN_S: Final = 30.0  # The reader renews its pins every 5 s.
 _NS: Final = 1_000_000_000

@@ -20,7 +20,7 @@ from typing import Final
 from sos.base.checksum import crc64nvme
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import BLOB_DURABLE_S_MAX, KIB, PEER_DEAD_S
-from sos.base.slowdown import disk_stretched
+from sos.base.timing.slowdown import disk_stretched
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import (

@@ -31,11 +31,11 @@ from operator import attrgetter
 from typing import Final
 
 from sos.base.checksum import crc64nvme
-from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.free_space import Claim, Purpose
 from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc import put_channel
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline

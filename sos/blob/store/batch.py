@@ -12,11 +12,11 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from time import perf_counter
 from typing import Final, Self
 
-from sos.base.clock import Clock
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim, Purpose
 from sos.base.limits import BLOCK_BYTES
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.blob.store.buffers import is_aligned
 from sos.blob.store.format import BlockChecksums, Buffer, decode_small, encode_tail, file_bytes
@@ -25,8 +25,8 @@ from sos.blob.store.partial import download_name
 from sos.blob.store.reader import read_pooled
 from sos.blob.store.writer import DirectDisk, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
-from sos.host.disk_interface import Disk, File
-from sos.host.scheduling import sched_yield, set_batch_scheduling
+from sos.host.cpu.scheduling import sched_yield, set_batch_scheduling
+from sos.host.storage.disk_interface import Disk, File
 
 # The total time that one job may yield. Without a bound, resync runs at a fifth of its speed on a
 # machine whose cores are saturated.

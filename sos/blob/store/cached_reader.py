@@ -19,12 +19,12 @@ from typing import Final, NamedTuple
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.store.format import BlobLayout, block_size, piece_stop
 from sos.blob.store.layout import blob_path
 from sos.blob.store.reader import OpenedFile
 from sos.catalog.schema.model import BlobId
-from sos.host.cached_disk import CachedDisk, cached_read_obstacle
+from sos.host.storage.cached_disk import CachedDisk, cached_read_obstacle
 
 _SECTION_BYTES: Final = 64 * KIB
 _BLOCKS_MAX: Final = 2048  # The checksums of this many blocks take about 1 MiB.

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from sos.base.errors import DiskFull, FatalStop, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.model import BlobId
 

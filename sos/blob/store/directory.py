@@ -12,11 +12,11 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from typing import Final
 
-from sos.base.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, StartRefused, shortage_of
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOB_RESERVE_BYTES
+from sos.base.timing.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.blob.rpc.pins import Pins
 from sos.blob.store.batch import SmallBlob, read_batch, store_batch
 from sos.blob.store.cached_reader import CachedRange, cached_reader_for
@@ -36,9 +36,9 @@ from sos.blob.store.quarantine import Quarantine, QuarantinedFile
 from sos.blob.store.reader import DISK_BUSY_S, BlobFile, OpenedFile
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import SystemDisk, free_bytes
-from sos.host.disk_interface import Disk, Lock
-from sos.host.io_errors import is_no_space
+from sos.host.storage.disk import SystemDisk, free_bytes
+from sos.host.storage.disk_interface import Disk, Lock
+from sos.host.storage.io_errors import is_no_space
 
 THREADS: Final = 8  # The threads wait for the disk, so there may be more of them than cores.
 BULK_THREADS: Final = 2  # One fsync covers many files, and more threads would delay clients.

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import ParamSpec, TypeVar
 
 from sos.base.errors import FatalStop, Unavailable, shortage_of
-from sos.host.thread_pool import ThreadPool
+from sos.host.cpu.thread_pool import ThreadPool
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")

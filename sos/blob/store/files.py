@@ -13,10 +13,10 @@ from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import Final, TypeVar
 
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import DiskFull, FatalStop, Unavailable
 from sos.base.free_space import AMPLE_BYTES, UPLOAD, Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOB_RESERVE_BYTES, BLOCK_BYTES
+from sos.base.timing.clock import Clock, IdSource
 from sos.blob.disks.attached import AttachedDisks, OpenDisk
 from sos.blob.disks.choice import read_order, write_order
 from sos.blob.store.batch import SmallBlob
@@ -29,9 +29,9 @@ from sos.blob.store.quarantine import QuarantinedFile
 from sos.blob.store.reader import BlobFile
 from sos.blob.store.writer import BlobSink, StoredBlob
 from sos.catalog.schema.model import BlobId
-from sos.host.disk_interface import Disk
-from sos.host.disk_usage import DiskState
 from sos.host.gateway_locks import GatewayLocks
+from sos.host.storage.disk_interface import Disk
+from sos.host.storage.disk_usage import DiskState
 
 __all__ = ["BlobFile", "BlobFiles", "BlobSink", "StoredBlob", "prepare_directories"]
 

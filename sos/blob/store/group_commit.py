@@ -17,9 +17,9 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import MIB
+from sos.base.timing.clock import Clock
 from sos.blob.store.batch import SmallBlob, store_group
 from sos.blob.store.writer import Spool
 

@@ -17,8 +17,8 @@ from typing import Final
 
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import SystemDisk
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk_interface import Disk
 
 TEMPORARY: Final = "tmp"
 QUARANTINE: Final = "quarantine"

@@ -12,7 +12,7 @@ from contextlib import suppress
 from sos.base.errors import Corruption
 from sos.blob.store.layout import BEGUN, TEMPORARY, blob_id_of_name, blob_path
 from sos.catalog.schema.model import BlobId
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 
 
 class CorruptPartialDownload(Corruption):

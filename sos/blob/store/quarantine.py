@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from sos.blob.store.layout import QUARANTINE, blob_id_of_name, blob_path
 from sos.catalog.schema.model import BlobId
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 
 
 class QuarantinedFile(NamedTuple):

@@ -21,10 +21,10 @@ from sos.blob.store.format import (
     file_bytes,
 )
 from sos.catalog.schema.model import BlobId
-from sos.host.cached_disk import CachedFile
-from sos.host.disk import SystemFile
-from sos.host.disk_interface import Disk, File
-from sos.host.io_errors import is_disk_fault
+from sos.host.storage.cached_disk import CachedFile
+from sos.host.storage.disk import SystemFile
+from sos.host.storage.disk_interface import Disk, File
+from sos.host.storage.io_errors import is_disk_fault
 
 # A file of at most one block is read completely by the job that opens it.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)

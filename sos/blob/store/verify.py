@@ -20,8 +20,8 @@ from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import blob_path
 from sos.blob.store.reader import OpenedFile, Unreadable
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import SystemDisk
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk_interface import Disk
 
 SLICE_BYTES: Final = 4 * MIB  # The most that is read without a pause: 40 ms on a slow disk.
 # The most small replicas per thread job. Each job has an overhead of 0.1 ms.

@@ -24,7 +24,7 @@ from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_siz
 from sos.blob.store.layout import blob_directory, blob_path
 from sos.blob.store.partial import CorruptPartialDownload, PartialDownloads, download_name
 from sos.catalog.schema.model import BlobId
-from sos.host.disk_interface import Disk, File
+from sos.host.storage.disk_interface import Disk, File
 
 FLUSH_BYTES: Final = 1 * MIB  # A smaller body is written, synced and renamed in one thread job.
 _LATER_FLUSH_BYTES: Final = 3 * MIB  # After the first block, blocks share a thread job.

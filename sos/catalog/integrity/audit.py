@@ -22,12 +22,12 @@ from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.all_tables import OBJECT_TABLES
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import is_recording
-from sos.catalog.schema.history_tables import IMAGES
 from sos.catalog.schema.keys import is_pointer
-from sos.catalog.schema.mirrors import is_staging
+from sos.catalog.schema.mirroring.mirrors import is_staging
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, ObjectRecord, UploadId
 from sos.catalog.schema.records import SUM_MODULUS, CatalogState, record_hash
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE_BLOBS
+from sos.catalog.schema.snapshots.history_tables import IMAGES
 from sos.catalog.schema.tables import (
     BUCKET_PART_BYTES,
     MANIFEST_REFERENCES,

@@ -13,8 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from sos.host.anchor import anchored, overwrite
-from sos.host.files import open_file
+from sos.host.filesystem.anchor import anchored, overwrite
+from sos.host.filesystem.files import open_file
 
 MARK_NAME: Final = "suspect"
 _CRASH_NAME: Final = "crash"  # It counts only if it is not empty.

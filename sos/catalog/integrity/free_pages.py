@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 from sos.base.errors import Corruption
 from sos.base.limits import MIB
 from sos.catalog.store.checkpoints import pending_roll_back
-from sos.host.files import pread
+from sos.host.filesystem.files import pread
 
 WINDOW_BYTES: Final = MIB  # A hard disk reads this much in the time of one seek.
 PAGES_PER_PASS: Final = 150_000  # The list of pages to read takes about 30 MiB.

@@ -6,19 +6,20 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from sos.catalog.schema import history_tables, keys, records
-from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
-from sos.catalog.schema.history_tables import (
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.keys import is_pointer
+from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS, MIRRORS
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, destination_of, is_staging
+from sos.catalog.schema.model import BucketRecord, History, ObjectRecord
+from sos.catalog.schema.snapshots import history_tables
+from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
+from sos.catalog.schema.snapshots.history_tables import (
     HISTORIES,
     IMAGE_KEYS,
     IMAGE_LOG,
     SNAPSHOT_ORDER,
     SNAPSHOTS,
 )
-from sos.catalog.schema.keys import is_pointer
-from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS
-from sos.catalog.schema.mirrors import ALL_BUCKETS, destination_of, is_staging
-from sos.catalog.schema.model import BucketRecord, History, ObjectRecord
 from sos.catalog.schema.tables import RUNNING_TASKS
 from sos.catalog.store.row_reader import RowReader
 

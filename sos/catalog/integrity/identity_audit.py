@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.catalog.schema.identities import AnyRecord, IndexEntry, id_of
-from sos.catalog.schema.identity_tables import IDENTITIES, IDENTITY_INDEX, TABLE_OF, index_keys
 from sos.catalog.schema.keys import PREFIX_BYTES
 from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.security.identities import AnyRecord, IndexEntry, id_of
+from sos.catalog.schema.security.identity_tables import (
+    IDENTITIES,
+    IDENTITY_INDEX,
+    TABLE_OF,
+    index_keys,
+)
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
 from sos.catalog.store.row_reader import RowReader
 

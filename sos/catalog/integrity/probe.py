@@ -58,11 +58,11 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.reader import CatalogReader
 from sos.catalog.store.seek import is_inline_body
 from sos.catalog.store.views import View
-from sos.host.anchor import anchor_to
-from sos.host.cpu_count import usable_cpus
-from sos.host.io_errors import misplaced_path_refusal
+from sos.host.cpu.cpu_count import usable_cpus
+from sos.host.cpu.scheduling import lower_priority
+from sos.host.filesystem.anchor import anchor_to
 from sos.host.process.progress import ProgressSender
-from sos.host.scheduling import lower_priority
+from sos.host.storage.io_errors import misplaced_path_refusal
 
 PARALLEL_BYTES_MIN: Final = 16 * MIB  # A smaller catalog stays cached, even in little memory.
 _PROCESSES_MAX: Final = 4  # One process walks the pages for all, so more would gain little.

@@ -28,11 +28,11 @@ from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import AddBlob, AddInline, AddMissingReplica, SetInlineCount
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.all_tables import OBJECT_TABLES
-from sos.catalog.schema.encryption import body_size
 from sos.catalog.schema.keys import is_pointer
 from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import CatalogRepairResult
+from sos.catalog.schema.security.encryption import body_size
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.catalog_store import check_format
 from sos.catalog.store.environment import (

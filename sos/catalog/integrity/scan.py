@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, Corruption, Unavailable
-from sos.base.progress_deadline import STALL_S_MAX, ProgressDeadline
-from sos.host.anchor import anchored
-from sos.host.files import open_directory
+from sos.base.timing.progress_deadline import STALL_S_MAX, ProgressDeadline
+from sos.host.filesystem.anchor import anchored
+from sos.host.filesystem.files import open_directory
 from sos.host.platform import can_supervise
 from sos.host.process.child import child_command
 from sos.host.process.progress import receive_answer

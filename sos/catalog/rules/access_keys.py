@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (

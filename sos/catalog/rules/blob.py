@@ -30,8 +30,7 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.commands import Position, RaiseGcWatermark, ReportHolders
-from sos.catalog.schema.encryption import plain_size
-from sos.catalog.schema.mirrors import destination_of
+from sos.catalog.schema.mirroring.mirrors import destination_of
 from sos.catalog.schema.model import (
     BlobBody,
     BlobId,
@@ -45,6 +44,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.security.encryption import plain_size
 from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
 
 

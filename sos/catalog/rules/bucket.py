@@ -26,7 +26,7 @@ from sos.catalog.rules.view import (
 )
 from sos.catalog.schema.all_tables import REMOVED_WITH_BUCKET
 from sos.catalog.schema.backups import PauseReason
-from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS, Owner
+from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS, Owner
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -38,8 +38,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
 )
 from sos.catalog.schema.feed.changes import RECORDING_BITS, is_recording
-from sos.catalog.schema.history_tables import MIRROR_LEASES
-from sos.catalog.schema.mirrors import is_staging
+from sos.catalog.schema.mirroring.mirrors import is_staging
 from sos.catalog.schema.model import (
     NOBODY,
     AccessKeyId,
@@ -50,7 +49,8 @@ from sos.catalog.schema.model import (
     Versioning,
 )
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.signers import operator_account
+from sos.catalog.schema.security.signers import operator_account
+from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS
 
 

@@ -11,7 +11,6 @@ from typing import Final, Literal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Rows
 from sos.catalog.schema.commands import Position, SetDefaultEncryption
-from sos.catalog.schema.encryption_default import BucketEncryption, ClusterEncryption
 from sos.catalog.schema.model import (
     BucketRecord,
     BucketSetting,
@@ -20,6 +19,7 @@ from sos.catalog.schema.model import (
     UploadRecord,
 )
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.security.encryption_default import BucketEncryption, ClusterEncryption
 from sos.catalog.schema.tables import CLUSTER_ENCRYPTION
 
 _CONFIGURED: Final = 1 << BucketSetting.ENCRYPTION.value

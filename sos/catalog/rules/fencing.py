@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from sos.catalog.rules.identity_reader import identity_state
 from sos.catalog.rules.view import CatalogView
-from sos.catalog.schema.identity_tables import IDENTITIES
 from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccountId
-from sos.catalog.schema.signers import (
+from sos.catalog.schema.security.identity_tables import IDENTITIES
+from sos.catalog.schema.security.signers import (
     NO_KEY,
     operator_account,
     parse_identity_id,

@@ -15,7 +15,11 @@ from sos.catalog.rules.identity_reader import identity_state
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Rows, Write
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.keys import PREFIX_BYTES
+from sos.catalog.schema.model import NOBODY, AccessKeyRecord, account_number
+from sos.catalog.schema.records import CHECKSUM_BYTES, unseal
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.security.identities import (
     AnyRecord,
     ChangeIdentities,
     IdentityKind,
@@ -24,17 +28,13 @@ from sos.catalog.schema.identities import (
     IndexEntry,
     id_of,
 )
-from sos.catalog.schema.identity_tables import (
+from sos.catalog.schema.security.identity_tables import (
     IDENTITY_INDEX,
     IDENTITY_STATE,
     TABLE_OF,
     index_keys,
     secret_of,
 )
-from sos.catalog.schema.keys import PREFIX_BYTES
-from sos.catalog.schema.model import NOBODY, AccessKeyRecord, account_number
-from sos.catalog.schema.records import CHECKSUM_BYTES, unseal
-from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import ACCOUNTS, MASTER_KEYS, Table
 
 _RECORD_TABLES: Final = {table.prefix: table for table in TABLE_OF.values()}

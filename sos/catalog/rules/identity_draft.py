@@ -6,11 +6,13 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any, cast
 
-from sos.base.key_wrapping import KeyWrapper, WrappedKey
+from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.catalog.rules.identities import digest_of_rows
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.rules.view import CatalogView
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.keys import PREFIX_BYTES
+from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+from sos.catalog.schema.security.identities import (
     AnyRecord,
     ChangeIdentities,
     DeletedRow,
@@ -22,9 +24,7 @@ from sos.catalog.schema.identities import (
     TokenSeal,
     id_of,
 )
-from sos.catalog.schema.identity_tables import IDENTITY_INDEX, TABLE_OF, index_keys
-from sos.catalog.schema.keys import PREFIX_BYTES
-from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+from sos.catalog.schema.security.identity_tables import IDENTITY_INDEX, TABLE_OF, index_keys
 from sos.catalog.schema.tables import MASTER_KEYS, Key, Record, Table
 
 

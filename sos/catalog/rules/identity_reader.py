@@ -7,8 +7,9 @@ from itertools import islice
 from typing import Final
 
 from sos.catalog.rules.view import Rows
-from sos.catalog.schema import identity_tables as tables
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.model import AccessKeyRecord, AccountId
+from sos.catalog.schema.security import identity_tables as tables
+from sos.catalog.schema.security.identities import (
     IdentityKind,
     IdentityRecord,
     IdentityState,
@@ -17,8 +18,7 @@ from sos.catalog.schema.identities import (
     TokenSeal,
     provider_name,
 )
-from sos.catalog.schema.identity_tables import IDENTITIES, IDENTITY_INDEX, folded
-from sos.catalog.schema.model import AccessKeyRecord, AccountId
+from sos.catalog.schema.security.identity_tables import IDENTITIES, IDENTITY_INDEX, folded
 from sos.catalog.schema.tables import Key, Record, Table
 
 ROW_KEY_BYTES_MAX: Final = 500  # No identity row has a longer key, and LMDB refuses 512 bytes.

@@ -26,6 +26,7 @@ from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import key_refusal
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker
 from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, PutRow, Write
+from sos.catalog.schema.buckets.object_lock import is_locked, may_retain
 from sos.catalog.schema.commands import (
     CompleteUpload,
     DeleteImported,
@@ -36,7 +37,7 @@ from sos.catalog.schema.commands import (
     WholeContent,
 )
 from sos.catalog.schema.feed.changes import Cause
-from sos.catalog.schema.mirrors import is_staging
+from sos.catalog.schema.mirroring.mirrors import is_staging
 from sos.catalog.schema.model import (
     ANONYMOUS,
     NULL_VERSION,
@@ -48,7 +49,6 @@ from sos.catalog.schema.model import (
     Origin,
     Versioning,
 )
-from sos.catalog.schema.object_lock import is_locked, may_retain
 from sos.catalog.schema.results import Done, PartRefused, Rejection
 from sos.catalog.schema.tables import MANIFESTS
 

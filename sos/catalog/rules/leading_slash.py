@@ -15,12 +15,12 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
 
-from sos.base.leading_slash import names_slash_key, split_resource
+from sos.base.names.leading_slash import names_slash_key, split_resource
 from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema import keys
-from sos.catalog.schema.history_tables import IMAGE_KEYS
 from sos.catalog.schema.model import AccountId, BucketRecord, BucketSetting
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 
 if TYPE_CHECKING:
     from sos.catalog.rules.view import CatalogView, Rows

@@ -13,13 +13,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, RewrapRows, SetMasterKeys
 from sos.catalog.schema.commands import AdoptMasterKey, Position, RewrapKeys
-from sos.catalog.schema.master_keys import RETIRED_KEYS_KEPT, MasterKeyState
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.security.master_keys import RETIRED_KEYS_KEPT, MasterKeyState
 from sos.catalog.schema.tables import MASTER_KEYS
 
 

@@ -63,6 +63,7 @@ from sos.catalog.rules.view import (
     ReleaseParts,
     Write,
 )
+from sos.catalog.schema.buckets.lifecycle import first_abort
 from sos.catalog.schema.commands import (
     AbortUpload,
     CompleteUpload,
@@ -73,7 +74,6 @@ from sos.catalog.schema.commands import (
     listed_fields,
 )
 from sos.catalog.schema.feed.changes import Cause
-from sos.catalog.schema.lifecycle import first_abort
 from sos.catalog.schema.model import (
     AccountId,
     BucketRecord,

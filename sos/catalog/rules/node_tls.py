@@ -5,8 +5,8 @@ from __future__ import annotations
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow
 from sos.catalog.schema.commands import AdvanceKeyRotation, Position, RequireTls
-from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.results import Done
+from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.tables import NODE_TLS
 
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from sos.base.limits import OBJECT_BYTES_MAX
-from sos.base.snapshot_names import split_window_alias
+from sos.base.names.snapshot_names import split_window_alias
 from sos.catalog.rules.access_keys import owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket, is_still_authorized
@@ -28,6 +28,7 @@ from sos.catalog.rules.view import (
     Decision,
     Write,
 )
+from sos.catalog.schema.buckets.object_lock import is_locked, may_retain
 from sos.catalog.schema.commands import (
     CopyObject,
     DeleteEntry,
@@ -40,7 +41,7 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
 )
 from sos.catalog.schema.feed.changes import Cause, is_recording
-from sos.catalog.schema.mirrors import is_staging
+from sos.catalog.schema.mirroring.mirrors import is_staging
 from sos.catalog.schema.model import (
     NULL_VERSION,
     BlobId,
@@ -53,7 +54,6 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
-from sos.catalog.schema.object_lock import is_locked, may_retain
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
 
 

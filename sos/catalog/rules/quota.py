@@ -10,10 +10,10 @@ from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket
-from sos.catalog.schema.bucket_tasks import TaskPhase
 from sos.catalog.schema.commands import Position, SetBucketQuota
 from sos.catalog.schema.model import BucketRecord, Quota, UploadId
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import TaskPhase
 from sos.catalog.schema.tables import PARTS, RUNNING_TASKS
 
 

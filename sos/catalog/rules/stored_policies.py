@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.model import AccountId, BucketSetting
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.tables import Record, Table
 
 

@@ -7,9 +7,9 @@ from typing import Final
 
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema import commands
-from sos.catalog.schema.bucket_tasks import BucketTask, StartRollback
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, StartRollback
 from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS
 from sos.catalog.schema.transaction import CopyKey, Transact
 

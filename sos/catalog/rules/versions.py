@@ -31,9 +31,10 @@ from sos.catalog.rules.view import (
     RemoveVersionRow,
     Write,
 )
+from sos.catalog.schema.buckets.lifecycle import NO_RULES, Rules, first_expiry, unpack_rules
+from sos.catalog.schema.buckets.object_lock import DefaultRetention, unpack_retention
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import RECORDING_BITS, Cause
-from sos.catalog.schema.lifecycle import NO_RULES, Rules, first_expiry, unpack_rules
 from sos.catalog.schema.model import (
     ANONYMOUS,
     AccessKeyId,
@@ -49,7 +50,6 @@ from sos.catalog.schema.model import (
     Versioning,
     VersionNumber,
 )
-from sos.catalog.schema.object_lock import DefaultRetention, unpack_retention
 from sos.catalog.schema.results import Deleted, Rejection
 
 _NO_CHECKSUM: Final = Checksum(algorithm=ChecksumAlgorithm.CRC64NVME, digest=bytes(8))

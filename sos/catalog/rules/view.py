@@ -11,8 +11,6 @@ from typing import Any, Generic, Protocol
 
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
-from sos.catalog.schema.history import ImageSpan
-from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -31,6 +29,8 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.results import BucketUsage, Result, SavedResult
+from sos.catalog.schema.security.master_keys import MasterKeyState, RewrappedRow
+from sos.catalog.schema.snapshots.history import ImageSpan
 from sos.catalog.schema.tables import Key, Record, Table
 
 

@@ -103,11 +103,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.catalog.schema import identity_tables, keys, mirror_tables, records  # noqa: F401
-from sos.catalog.schema.bucket_aspects import Deletion
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.buckets.bucket_aspects import Deletion
 from sos.catalog.schema.feed import change_tables  # noqa: F401
+from sos.catalog.schema.mirroring import mirror_tables  # noqa: F401
 from sos.catalog.schema.replicas import drop_tables, erasure_tables, holder_sets  # noqa: F401
-from sos.catalog.schema.secret_fields import DATA_KEY
+from sos.catalog.schema.security import identity_tables  # noqa: F401
+from sos.catalog.schema.security.secret_fields import DATA_KEY
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
 
 ALL_TABLES: Final = tuple(keys.TABLES[number] for number in sorted(keys.TABLES))

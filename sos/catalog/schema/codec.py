@@ -13,9 +13,9 @@ from dataclasses import replace
 from typing import Any, Final
 
 from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN, check_version
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
-from sos.base.roles import Role
 from sos.catalog.schema.commands import (
     BYPASS_TAG,
     COMMAND_REGISTRY,
@@ -44,7 +44,6 @@ from sos.catalog.schema.fields import (
     version_or_none,
 )
 from sos.catalog.schema.layout import Layout, decode_versioned
-from sos.catalog.schema.master_keys import wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.model import (
     Checksum,
     EncryptionMode,
@@ -69,6 +68,7 @@ from sos.catalog.schema.results import (
     TransactionRefused,
     UploadCreated,
 )
+from sos.catalog.schema.security.master_keys import wrapped_key_fields, wrapped_key_from
 
 OPERATIONS: Final = 0x01  # The first byte of a log entry's payload gives its kind.
 MEMBERS: Final = 0x02

@@ -21,6 +21,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Annotated, Any, Final, NamedTuple, get_args
 
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import (
     LEVEL_ACCESS_CONTROL,
     LEVEL_BASE,
@@ -42,22 +43,11 @@ from sos.base.features import (
     LEVEL_SNAPSHOTS,
     LEVEL_TRANSACTIONS,
 )
-from sos.base.key_wrapping import WrappedKey
 from sos.base.values import value
-from sos.catalog.schema import mirrors
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
-from sos.catalog.schema.bucket_aspects import SETTINGS
-from sos.catalog.schema.bucket_tasks import (
-    AdvanceTask,
-    CancelTask,
-    RunSchedule,
-    SetSnapshotSchedule,
-    StartFork,
-    StartRollback,
-    TaskCommand,
-)
-from sos.catalog.schema.condition_keys import policy_level
-from sos.catalog.schema.encryption import SALT_BYTES, encryption_fields, encryption_from
+from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
+from sos.catalog.schema.buckets.website import SetWebsite
 from sos.catalog.schema.feed.changes import (
     EndFeedLease,
     FeedCommand,
@@ -97,18 +87,9 @@ from sos.catalog.schema.fields import (
     refuse,
     text,
 )
-from sos.catalog.schema.history import (
-    CreateSnapshot,
-    DeleteSnapshot,
-    HistoryCommand,
-    SetHistoryWindow,
-    TrimHistory,
-)
-from sos.catalog.schema.identities import ChangeIdentities, stored_id
 from sos.catalog.schema.layout import Computed, Layout, Registry, Version, codec_of
-from sos.catalog.schema.lifecycle_progress import LifecycleProgress
-from sos.catalog.schema.master_keys import RewrappedRow, wrapped_key_fields, wrapped_key_from
-from sos.catalog.schema.mirror_leases import EndMirrorLeases, LeaseCommand, SetMirrorLease
+from sos.catalog.schema.mirroring import mirrors
+from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases, LeaseCommand, SetMirrorLease
 from sos.catalog.schema.model import (
     ALWAYS,
     ANONYMOUS,
@@ -139,7 +120,6 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
-from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.replicas.drops import ClearDropped, DropCommand, DropReplicas
 from sos.catalog.schema.replicas.erasure import (
     AbandonFragments,
@@ -162,9 +142,33 @@ from sos.catalog.schema.replicas.placement import (
     SetReplicas,
     SetRetiring,
 )
-from sos.catalog.schema.signers import operator_account, operator_id, parse_identity_id
+from sos.catalog.schema.security.condition_keys import policy_level
+from sos.catalog.schema.security.encryption import SALT_BYTES, encryption_fields, encryption_from
+from sos.catalog.schema.security.identities import ChangeIdentities, stored_id
+from sos.catalog.schema.security.master_keys import (
+    RewrappedRow,
+    wrapped_key_fields,
+    wrapped_key_from,
+)
+from sos.catalog.schema.security.node_tls import NodeTlsRecord
+from sos.catalog.schema.security.signers import operator_account, operator_id, parse_identity_id
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    AdvanceTask,
+    CancelTask,
+    RunSchedule,
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+    TaskCommand,
+)
+from sos.catalog.schema.snapshots.history import (
+    CreateSnapshot,
+    DeleteSnapshot,
+    HistoryCommand,
+    SetHistoryWindow,
+    TrimHistory,
+)
 from sos.catalog.schema.transaction import PutKey, Transact, check_limits
-from sos.catalog.schema.website import SetWebsite
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare

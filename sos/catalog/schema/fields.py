@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Annotated, Any, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX, PARTS_MAX
-from sos.base.node_id import NODE_ID
+from sos.base.names.node_id import NODE_ID
 from sos.base.packing import PackingError
 from sos.catalog.schema.model import (
     ALWAYS,

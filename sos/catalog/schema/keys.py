@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 
 from sos.catalog.schema import lives
 from sos.catalog.schema.model import AccessKeyId, BlobId, BucketSetting, NodeId, RequestId, UploadId
-from sos.catalog.schema.secret_fields import DATA_KEY, SECRET_KEY, Secret
+from sos.catalog.schema.security.secret_fields import DATA_KEY, SECRET_KEY, Secret
 
 PIECE: Final = 400
 POINTER_BYTES: Final = PIECE + 1

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from sos.catalog.schema.bucket_aspects import (
+from sos.catalog.schema.buckets.bucket_aspects import (
     ASPECTS,
     CARRIED,
     Deletion,
@@ -16,7 +16,7 @@ from sos.catalog.schema.bucket_aspects import (
     carried,
     omitted,
 )
-from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.buckets.differences import Consequence
 
 
 class Life(NamedTuple):

@@ -8,10 +8,10 @@ from dataclasses import replace
 from enum import Enum
 from typing import Final, NamedTuple, NewType
 
-from sos.base.key_wrapping import WrappedKey
-from sos.base.leading_slash import without_leading_slash
-from sos.base.node_id import name_of
-from sos.base.roles import Role
+from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.names.leading_slash import without_leading_slash
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
 from sos.base.values import value
 
 # 16 bytes: the applied index when the upload began (8, big-endian), then 8 more. See

@@ -15,12 +15,11 @@ from functools import partial
 from typing import Any, Final
 
 from sos.base.checksum import crc64nvme
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.errors import Corruption, CorruptRow
 from sos.base.features import check_version
-from sos.base.key_wrapping import WrappedKey
+from sos.base.names.roles import Role
 from sos.base.packing import PackingError, pack, unpack, unpack_each
-from sos.base.roles import Role
-from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -56,6 +55,7 @@ from sos.catalog.schema.model import (
     Window,
 )
 from sos.catalog.schema.results import ListedObject, MemberReplicas
+from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
 
 CHECKSUM_BYTES: Final = 8
 _JOINED_BYTES_MAX: Final = 1024  # Below this size, one copy is cheaper than a second CRC call.

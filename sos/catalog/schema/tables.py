@@ -25,17 +25,17 @@ from sos.base.packing import pack
 from sos.base.values import value
 from sos.catalog.schema import keys, lives, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
-from sos.catalog.schema.bucket_tasks import BucketTask, SnapshotSchedule
-from sos.catalog.schema.encryption_default import ClusterEncryption
+from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, WebhookNames, WebhookRecord
 from sos.catalog.schema.layout import Layout
-from sos.catalog.schema.lifecycle_progress import LifecycleProgress
-from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
-from sos.catalog.schema.node_tls import NodeTlsRecord
 from sos.catalog.schema.records import decode_object, encode_object, unseal_fields
 from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass, RetirementRecord
-from sos.catalog.schema.secret_fields import Secret
+from sos.catalog.schema.security.encryption_default import ClusterEncryption
+from sos.catalog.schema.security.master_keys import MasterKeyState
+from sos.catalog.schema.security.node_tls import NodeTlsRecord
+from sos.catalog.schema.security.secret_fields import Secret
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, SnapshotSchedule
 
 Key = TypeVar("Key")
 Record = TypeVar("Record")

@@ -9,7 +9,6 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from sos.base.limits import TRANSACTION_OPERATIONS_MAX
 from sos.base.values import value
-from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     NO_HEADERS,
     BucketName,
@@ -32,6 +31,7 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     StoredHeaders,
 )
+from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
 
 REQUEST_DIGEST_BYTES_MAX: Final = 32
 

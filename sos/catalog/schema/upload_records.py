@@ -12,7 +12,6 @@ from typing import Final
 
 from sos.base.packing import pack
 from sos.catalog.schema.codec import decode_result, encode_result
-from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
     ALGORITHMS,
@@ -34,6 +33,7 @@ from sos.catalog.schema.model import (
     UploadRecord,
 )
 from sos.catalog.schema.records import unseal_fields
+from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
 
 _ID_BYTES: Final = 16
 

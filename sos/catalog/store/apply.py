@@ -21,8 +21,8 @@ from sos.base.features import (
     LEVEL_UNKNOWN,
     check_level,
 )
+from sos.base.names.roles import Role
 from sos.base.packing import PackingError
-from sos.base.roles import Role
 from sos.catalog.rules import decide
 from sos.catalog.rules.view import PutAccessKey, ReplaceBlob, SetMasterKeys
 from sos.catalog.schema import keys, records
@@ -38,10 +38,10 @@ from sos.catalog.schema.codec import (
     encode_result,
 )
 from sos.catalog.schema.commands import Position, ReportHolders
-from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.history_writer import HistoryWriter

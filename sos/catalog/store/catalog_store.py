@@ -67,9 +67,9 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.idle_readers import IdleReaders
 from sos.catalog.store.views import View, open_view
 from sos.catalog.store.writer import RowWriter
-from sos.host import files
-from sos.host.anchor import anchored, ensure_directory, overwrite, remove_file
-from sos.host.io_errors import raising_disk_full
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored, ensure_directory, overwrite, remove_file
+from sos.host.storage.io_errors import raising_disk_full
 
 SCANNED_BYTES_MAX: Final = GIB  # About a million small objects, which take six seconds to scan.
 _FIRST_GENERATION: Final = 1

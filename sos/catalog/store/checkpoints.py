@@ -24,10 +24,10 @@ from typing import Final, NamedTuple, Protocol
 
 from sos.base.errors import EXIT_BUG, Corruption, FatalStop
 from sos.base.limits import KIB, MIB
-from sos.host import files
-from sos.host.anchor import anchored
-from sos.host.disk import write_all
-from sos.host.mapped_files import hold_writer_lock, is_writer_locked
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored
+from sos.host.filesystem.mapped_files import hold_writer_lock, is_writer_locked
+from sos.host.storage.disk import write_all
 
 # The pin stops the reuse of pages, so the file grows by what is written between checkpoints.
 UNSYNCED_BYTES_MAX: Final = 64 * MIB

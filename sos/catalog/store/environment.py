@@ -35,17 +35,17 @@ from sos.base.errors import (
 from sos.base.limits import COPY_SYNC_BYTES, MIB
 from sos.catalog.integrity.free_pages import highest_page, lacks_only_free_pages
 from sos.catalog.store.checkpoints import Record, pending_roll_back, read_records
-from sos.host import files
-from sos.host.address_space import (
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored
+from sos.host.filesystem.mapped_files import can_overlay, overlaying
+from sos.host.memory.address_space import (
     MAPS_EXTEND_FILES,
     are_large_maps_free,
     can_map,
     describe_exhaustion,
 )
-from sos.host.anchor import anchored
-from sos.host.disk import name_exists, preallocate, write_all
-from sos.host.io_errors import is_no_space, raising_disk_full
-from sos.host.mapped_files import can_overlay, overlaying
+from sos.host.storage.disk import name_exists, preallocate, write_all
+from sos.host.storage.io_errors import is_no_space, raising_disk_full
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, RemoveImage
-from sos.catalog.schema.history_tables import (
+from sos.catalog.schema.keys import PIECE, tree_key
+from sos.catalog.schema.snapshots.history_tables import (
     IMAGE_KEYS,
     IMAGE_LOG,
     IMAGES,
@@ -15,7 +16,6 @@ from sos.catalog.schema.history_tables import (
     key_digest,
     packed,
 )
-from sos.catalog.schema.keys import PIECE, tree_key
 from sos.catalog.store.writer import Handlers, RowWriter
 
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sos.catalog.schema.history_tables import IMAGE_KEYS
 from sos.catalog.schema.keys import OBJECTS, PIECE, Tree, deep_node, root_node, seek_key, successor
 from sos.catalog.schema.model import Switch
 from sos.catalog.schema.records import decode_listed, is_marker_row, unseal
 from sos.catalog.schema.results import KeyPage
+from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.past_rows import merge_past
 from sos.catalog.store.seek import rows_of

@@ -6,13 +6,13 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from sos.base.snapshot_names import window_alias
+from sos.base.names.snapshot_names import window_alias
 from sos.catalog.rules.history.reads import bucket_rows, is_in_window, is_same_object
-from sos.catalog.schema import history_tables as tables
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.history_tables import IMAGE_LOG, IMAGES, SNAPSHOT_ORDER, packed
 from sos.catalog.schema.keys import successor
 from sos.catalog.schema.model import BucketRecord, ObjectRecord, Window
+from sos.catalog.schema.snapshots import history_tables as tables
+from sos.catalog.schema.snapshots.history_tables import IMAGE_LOG, IMAGES, SNAPSHOT_ORDER, packed
 from sos.catalog.store.list_objects import common_prefix, rows_under
 from sos.catalog.store.row_reader import RowReader
 

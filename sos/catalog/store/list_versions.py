@@ -10,10 +10,10 @@ from dataclasses import replace
 from itertools import islice
 
 from sos.catalog.schema import keys
-from sos.catalog.schema.history_tables import IMAGE_KEYS
 from sos.catalog.schema.model import NULL_VERSION, Switch
 from sos.catalog.schema.records import decode_listed, decode_object, is_marker_row
 from sos.catalog.schema.results import ListedObject, VersionPage, VersionPosition
+from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.list_objects import MARKERS_MAX, common_prefix, first_target, visible_rows
 from sos.catalog.store.seek import rows_of

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from sos.base.errors import Corruption
-from sos.catalog.schema.history_tables import IMAGES, decode_newest_image, key_digest
 from sos.catalog.schema.keys import describe
 from sos.catalog.schema.model import Switch
 from sos.catalog.schema.records import unseal
+from sos.catalog.schema.snapshots.history_tables import IMAGES, decode_newest_image, key_digest
 from sos.catalog.store.environment import Cursor
 from sos.catalog.store.seek import seek
 

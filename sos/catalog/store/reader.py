@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 from sos.base.errors import NodeUnavailable, Shortage, SosError, shortage_of
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.store.catalog_store import CatalogStore, open_stores
 from sos.catalog.store.environment import (
     MAP_BYTES,

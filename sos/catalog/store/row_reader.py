@@ -13,12 +13,10 @@ from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
-from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import decode_formation, decode_member_list, decode_result
 from sos.catalog.schema.feed.change_tables import event_position, events_prefix
 from sos.catalog.schema.feed.changes import EventPosition
-from sos.catalog.schema.history_tables import IMAGE_KEYS, decode_newest_image
-from sos.catalog.schema.mirrors import STAGING_PREFIX
+from sos.catalog.schema.mirroring.mirrors import STAGING_PREFIX
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -45,6 +43,8 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.records import unseal
 from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX, HolderIndexState
 from sos.catalog.schema.results import BucketUsage, MemberList, MemberReplicas, SavedResult
+from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
+from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS, decode_newest_image
 from sos.catalog.schema.tables import (
     ACCOUNTS,
     BACKUPS,

@@ -10,10 +10,9 @@ from typing import Final
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import CorruptRow
-from sos.base.snapshot_names import REPORTED_MAX
+from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records, upload_records
-from sos.catalog.schema.history_tables import IMAGE_LOG, IMAGES, image_id, packed
 from sos.catalog.schema.model import (
     BlobId,
     ObjectRecord,
@@ -21,6 +20,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, record_hash, unseal
+from sos.catalog.schema.snapshots.history_tables import IMAGE_LOG, IMAGES, image_id, packed
 from sos.catalog.store.list_objects import rows_from
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_row, seek

@@ -9,13 +9,13 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final
 
-from sos.base.key_wrapping import KeyWrapper, WrappedKey
+from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys
 from sos.catalog.schema.all_tables import CREDENTIAL_TABLES, SECRETS
 from sos.catalog.schema.commands import RewrapKeys
-from sos.catalog.schema.master_keys import MasterKeyState, RewrappedRow, plain_secret
-from sos.catalog.schema.secret_fields import DATA_KEY, SECRET_KEY, Secret
+from sos.catalog.schema.security.master_keys import MasterKeyState, RewrappedRow, plain_secret
+from sos.catalog.schema.security.secret_fields import DATA_KEY, SECRET_KEY, Secret
 from sos.catalog.schema.tables import MASTER_KEYS, TABLES_BY_PREFIX
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.writer import Handlers, RowWriter

@@ -18,9 +18,8 @@ from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import encode_result
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
-from sos.catalog.schema.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.keys import PIECE
-from sos.catalog.schema.mirrors import is_staging
+from sos.catalog.schema.mirroring.mirrors import is_staging
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -38,6 +37,7 @@ from sos.catalog.schema.records import (
     seal,
 )
 from sos.catalog.schema.results import MemberReplicas
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.tables import Key, Record, Table
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader

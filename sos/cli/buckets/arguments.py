@@ -7,8 +7,8 @@ from typing import Final
 
 import click
 
-from sos.base.bucket_names import check_bucket_name
-from sos.base.text_input import trim
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.text.text_input import trim
 
 
 class _Text(click.ParamType[str]):

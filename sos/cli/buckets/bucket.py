@@ -26,12 +26,12 @@ from sos.admin.operations.buckets import (
     DeletionProgress,
     FeedRow,
 )
-from sos.base.bucket_names import check_bucket_name
-from sos.base.durations import format_duration
 from sos.base.errors import SosError
-from sos.base.times import format_iso_time
-from sos.base.units import format_bytes
-from sos.catalog.schema.differences import describe_access
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.text.durations import format_duration
+from sos.base.text.times import format_iso_time
+from sos.base.text.units import format_bytes
+from sos.catalog.schema.buckets.differences import describe_access
 from sos.cli.buckets import losses
 from sos.cli.buckets.leading_slash import describe_slash, drop_leading_slash
 from sos.cli.buckets.retention import expiry, versioning

@@ -11,8 +11,8 @@ from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.backups import LIST_PAUSES, PAUSE_LIFECYCLE, RESUME_LIFECYCLE, PauseRow
 from sos.admin.operations.buckets import DESCRIBE_BUCKET, LIST_BUCKETS, BucketRow
-from sos.base.times import format_iso_time
-from sos.base.units import format_bytes
+from sos.base.text.times import format_iso_time
+from sos.base.text.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import BucketRow, FeedRow
-from sos.base.durations import describe_duration
-from sos.base.units import format_bytes
+from sos.base.text.durations import describe_duration
+from sos.base.text.units import format_bytes
 
 
 def shorter_history(bucket: str, listing: JsonObject | None, keep_s: int) -> str | None:

@@ -8,9 +8,9 @@ from typing import Final
 
 import click
 
-from sos.base.times import format_time
-from sos.base.units import format_bytes
-from sos.catalog.schema.lifecycle import LifecycleRule, Rules
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
+from sos.catalog.schema.buckets.lifecycle import LifecycleRule, Rules
 from sos.cli.buckets.snapshot import Output, on_bucket, prefix_option
 from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line
 from sos.cli.confirmation import confirm, yes_option

@@ -14,10 +14,10 @@ from rich.console import Console
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
-from sos.base.durations import format_duration
-from sos.base.times import format_time
-from sos.base.units import format_bytes
-from sos.catalog.schema.differences import ProtectionDifference
+from sos.base.text.durations import format_duration
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
+from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.cli.buckets import losses
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
 from sos.cli.buckets.snapshot_api import SnapshotApi, command_line, connect, describe_task

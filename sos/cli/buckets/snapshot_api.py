@@ -15,8 +15,8 @@ from rich.console import Console
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
-from sos.base.backoff import Backoff
 from sos.base.errors import SosError
+from sos.base.timing.backoff import Backoff
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
 from sos.cli.target.resolver import current_target

@@ -10,10 +10,10 @@ from typing import Final
 import click
 import msgspec
 
-from sos.base.backoff import Backoff
-from sos.base.bucket_names import check_bucket_name
-from sos.base.log_text import printable
-from sos.base.times import format_iso_time
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.reporting.log_text import printable
+from sos.base.text.times import format_iso_time
+from sos.base.timing.backoff import Backoff
 from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED, fail
 from sos.cli.target.flags import endpoint_options

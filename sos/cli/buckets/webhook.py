@@ -10,8 +10,8 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.operations.webhooks import ADD_WEBHOOK, LIST_WEBHOOKS, REMOVE_WEBHOOK, WebhookRow
-from sos.base.durations import approximate_duration
-from sos.base.text_input import decode_text, trim
+from sos.base.text.durations import approximate_duration
+from sos.base.text.text_input import decode_text, trim
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, seal_for_node
 from sos.cli.options import TRIMMED, UserPath, fail
@@ -19,7 +19,7 @@ from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.host.user_files import read_file
+from sos.host.filesystem.user_files import read_file
 from sos.net.address import Address
 
 _LINE_BYTES_MAX: Final = 4096

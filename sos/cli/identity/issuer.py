@@ -11,15 +11,15 @@ import click
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.identities import CHECK_ISSUER
-from sos.base.text_input import trim
-from sos.catalog.schema.identities import issuer_url
+from sos.base.text.text_input import trim
+from sos.catalog.schema.security.identities import issuer_url
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
 from sos.cli.options import TRIMMED, fail
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
-from sos.host.user_files import clean_pem
+from sos.host.filesystem.user_files import clean_pem
 from sos.iam.oidc.issuers import parse_keys
 from sos.iam.oidc.tokens import TOKEN_CHARS_MAX
 from sos.iam.results import NewProvider, Options, Provider

@@ -13,8 +13,8 @@ import click
 from sos.admin.client import decode
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
-from sos.base.durations import format_duration
-from sos.base.times import format_datetime
+from sos.base.text.durations import format_duration
+from sos.base.text.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,

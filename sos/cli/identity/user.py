@@ -11,7 +11,7 @@ import click
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.identities import MANAGE_OWN_KEYS, RUN_ACTIONS
-from sos.base.times import format_datetime
+from sos.base.text.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import has_root_secret
 from sos.cli.identity.client import Client, action, name_argument, pass_client, results_of, rows_of

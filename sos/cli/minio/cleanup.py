@@ -11,8 +11,8 @@ import click
 
 from sos.admin.client import AdminUnreachable
 from sos.base.errors import StartRefused
-from sos.base.log_text import printable
-from sos.base.units import format_bytes, format_count
+from sos.base.reporting.log_text import printable
+from sos.base.text.units import format_bytes, format_count
 from sos.cli.confirmation import confirm
 from sos.cli.credentials import root_secret
 from sos.cli.target.directories import cluster_of, is_listening

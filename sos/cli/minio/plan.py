@@ -14,8 +14,8 @@ from pathlib import Path
 import click
 
 from sos.base.errors import StartRefused
-from sos.base.log_text import printable
-from sos.base.units import format_bytes, format_count
+from sos.base.reporting.log_text import printable
+from sos.base.text.units import format_bytes, format_count
 from sos.cli.minio.translation import ServerFlags, translate
 from sos.cli.minio.variables import Variables, root_login
 from sos.config.model import Config

@@ -11,8 +11,8 @@ from typing import Final
 from urllib.parse import quote
 
 from sos.admin.operations.webhooks import NewWebhook
-from sos.base.bucket_names import check_bucket_name
-from sos.base.text_input import split_list
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.text.text_input import split_list
 from sos.cli.minio.variables import Variables, parse_switch
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.drive_paths import has_store

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.errors import ConfigProblems
-from sos.base.text_input import split_list, trim
+from sos.base.text.text_input import split_list, trim
 from sos.base.values import value
 from sos.cli.minio import certificates, resources
 from sos.cli.minio.addresses import listen_address, moved_defaults

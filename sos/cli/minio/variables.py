@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from sos.base.errors import ConfigProblems
-from sos.base.text_input import decode_text
+from sos.base.text.text_input import decode_text
 from sos.config.environment_file import doubtful_lines, parse_assignments
 from sos.config.loader import is_service_variable
 from sos.config.secret_files import read_secret_file
-from sos.host.user_files import read_file
+from sos.host.filesystem.user_files import read_file
 
 _ON: Final = ("on", "true", "t", "yes", "1", "enabled")
 _OFF: Final = ("off", "false", "f", "no", "0", "disabled")

@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
 from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.config.drive_paths import expand_paths
 from sos.tools.conversion.request import Request

@@ -20,9 +20,9 @@ from sos.admin.operations.mirrors import (
     MirrorReply,
     MirrorRow,
 )
-from sos.base.backoff import Backoff
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
-from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.base.timing.backoff import Backoff
+from sos.catalog.schema.buckets.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
 from sos.cli.replies import ask, checked

@@ -24,12 +24,12 @@ from sos.admin.operations.mirrors import (
     MirrorReply,
     MirrorRow,
 )
-from sos.base.durations import approximate_duration
-from sos.base.text_input import trim
-from sos.base.times import format_time
-from sos.base.units import format_bytes
-from sos.catalog.schema.differences import ProtectionDifference
-from sos.catalog.schema.mirrors import ALL_BUCKETS, CA_CHARS_MAX
+from sos.base.text.durations import approximate_duration
+from sos.base.text.text_input import trim
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
+from sos.catalog.schema.buckets.differences import ProtectionDifference
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 from sos.cli.buckets.arguments import BUCKET
 from sos.cli.confirmation import confirm
 from sos.cli.credentials import (

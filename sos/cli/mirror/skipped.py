@@ -8,7 +8,7 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.operations.mirrors import MirrorRow
-from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cli.options import fail, warn
 from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE, SkippedBucket
 

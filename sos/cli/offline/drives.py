@@ -7,15 +7,15 @@ from contextlib import closing
 
 import click
 
-from sos.base.clock import SystemClock
 from sos.base.errors import FatalStop, NewerFormat, StartRefused, is_shortage
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
+from sos.base.timing.clock import SystemClock
 from sos.cli.options import warn
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.recovery.force_recover import Survey, survey_directory
 from sos.config.drive_paths import expand_paths, store_of
-from sos.host.disk import OwnerPreservingDisk
 from sos.host.platform import require_linux
+from sos.host.storage.disk import OwnerPreservingDisk
 from sos.node.drives.files import Inspector
 from sos.node.drives.layout import recorded_layout, refusal
 from sos.node.drives.returning import StoredNode, read_node

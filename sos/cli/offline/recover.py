@@ -10,11 +10,11 @@ from functools import partial
 
 import click
 
-from sos.base.clock import SystemClock
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
-from sos.base.node_id import name_of
-from sos.base.roles import Role
-from sos.base.text_input import split_list
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
+from sos.base.text.text_input import split_list
+from sos.base.timing.clock import SystemClock
 from sos.cli.confirmation import confirm
 from sos.cli.offline.drives import choose_survivors, data_paths, survey_drives
 from sos.cli.options import DIRECTORY, UserPath, fail
@@ -22,7 +22,7 @@ from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
 from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
 from sos.cluster.recovery.force_recover import recover as recover_directory
-from sos.host.disk import OwnerPreservingDisk
+from sos.host.storage.disk import OwnerPreservingDisk
 from sos.net.address import parse_address
 from sos.raft.epochs import count_of
 

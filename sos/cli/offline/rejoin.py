@@ -11,8 +11,8 @@ from shlex import quote
 
 import click
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.limits import READ_BARRIER_S_MAX
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.catalog.schema.model import Member, NodeId
 from sos.cli.confirmation import confirm
 from sos.cli.offline.drives import data_paths, stored_nodes
@@ -23,7 +23,7 @@ from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.disks.ownership import disown_if_copied
 from sos.cluster.recovery.force_recover import member_list
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
-from sos.host.disk import OwnerPreservingDisk
+from sos.host.storage.disk import OwnerPreservingDisk
 from sos.net.address import parse_address, reachable_address
 from sos.node.drives.returning import newest_roster
 from sos.raft.member_list import MemberList

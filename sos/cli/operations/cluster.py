@@ -25,7 +25,7 @@ from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import check_new_key
-from sos.host import files
+from sos.host.filesystem import files
 
 _POLL_S: Final = 0.3
 _NO_CHANGE: Final = (

@@ -20,9 +20,9 @@ from sos.admin.operations.members import (
     ErasureChange,
     Replication,
 )
-from sos.base.durations import format_duration
-from sos.base.text_input import trim
-from sos.base.units import format_bytes
+from sos.base.text.durations import format_duration
+from sos.base.text.text_input import trim
+from sos.base.text.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option

@@ -11,8 +11,8 @@ from rich.console import Console
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.disks import ADD_DISK, DRAIN_DISK, LIST_DISKS, REMOVE_DISK
-from sos.base.durations import approximate_duration
-from sos.base.units import format_bytes
+from sos.base.text.durations import approximate_duration
+from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option
 from sos.cli.operations.drive_table import disk_row, drive_table
 from sos.cli.operations.retire import retire

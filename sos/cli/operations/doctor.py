@@ -9,7 +9,7 @@ from rich.console import Console
 
 from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
 from sos.admin.operations.monitoring import LIST_FINDINGS
-from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cli.credentials import data_option
 from sos.cli.operations.status import fetch, tolerance_lines
 from sos.cli.options import CommandFailed

@@ -9,9 +9,9 @@ from rich.table import Table
 from rich.text import Text
 
 from sos.admin.messages import JsonObject
-from sos.base.log_text import printable
-from sos.base.times import format_time
-from sos.base.units import format_bytes
+from sos.base.reporting.log_text import printable
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 
 

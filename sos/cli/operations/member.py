@@ -23,10 +23,10 @@ from sos.admin.client import AdminUnreachable, attempt, decode, send_signed
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
 from sos.admin.operations.members import CHANGE_MEMBERS, MemberProgress
-from sos.base.durations import approximate_duration
 from sos.base.features import LEVEL_TRANSACTIONS
-from sos.base.node_id import name_of
-from sos.base.roles import Role
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
+from sos.base.text.durations import approximate_duration
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.status import fetch, s3_address

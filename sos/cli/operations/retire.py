@@ -18,7 +18,7 @@ from sos.admin.operations.declaration import Operation
 from sos.admin.operations.disks import SET_RETIRING
 from sos.admin.operations.members import SET_ERASURE, SET_REPLICAS
 from sos.base.errors import Conflict
-from sos.base.progress_deadline import ProgressDeadline
+from sos.base.timing.progress_deadline import ProgressDeadline
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.cluster_settings import parse_erasure

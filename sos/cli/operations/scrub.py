@@ -25,11 +25,11 @@ from sos.admin.client import (
 )
 from sos.admin.operations.public import SCRUB_PATH
 from sos.admin.operations.scrub import DAMAGED_OBJECTS, START_SCRUB
-from sos.base.advice import OTHER_REPLICAS_ADVICE
-from sos.base.durations import approximate_duration
-from sos.base.scrub_figures import ScrubReply, ScrubRow
-from sos.base.times import format_time
-from sos.base.units import format_bytes
+from sos.base.reporting.scrub_figures import ScrubReply, ScrubRow
+from sos.base.text.advice import OTHER_REPLICAS_ADVICE
+from sos.base.text.durations import approximate_duration
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option, has_root_secret, own_signer, signing_secret
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine

@@ -15,11 +15,11 @@ from rich.text import Text
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
 from sos.admin.operations.public import STATUS_PATH
-from sos.base.durations import approximate_duration
-from sos.base.log_text import printable
-from sos.base.node_id import name_of
-from sos.base.times import format_time
-from sos.base.units import format_bytes
+from sos.base.names.node_id import name_of
+from sos.base.reporting.log_text import printable
+from sos.base.text.durations import approximate_duration
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option
 from sos.cli.operations.drive_table import drive_table, last_check
 from sos.cli.progress import keep_cursor

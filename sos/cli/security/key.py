@@ -33,9 +33,9 @@ from sos.admin.operations.keys import (
     ROTATE_ROOT_KEY,
     KeyReply,
 )
-from sos.base.bucket_names import is_bucket_name
 from sos.base.errors import SosError
-from sos.base.times import format_iso_time
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.text.times import format_iso_time
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import (
     cluster_key,

@@ -13,7 +13,7 @@ from rich.console import Console
 from sos.admin.client import AdminUnreachable
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.encryption import ROTATE_MASTER_KEY
-from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.cli.credentials import data_option
 from sos.cli.operations.status import fetch
 from sos.cli.options import fail

@@ -10,15 +10,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from sos.base.errors import ConfigProblems
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
 from sos.cli.minio.variables import Variables
 from sos.config.addresses_file import FILE_NAME as ADDRESSES_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.drive_paths import RECORD_NAME, expand_paths, store_of
 from sos.config.root_keys_file import FILE_NAME as ROOT_KEYS_NAME
-from sos.host.atomic_file import decode_document
+from sos.host.filesystem.user_files import read_file
 from sos.host.running_nodes import running_directories
-from sos.host.user_files import read_file
+from sos.host.storage.atomic_file import decode_document
 from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_address
 
 DEMO_STATE_FILE: Final = "demo.json"

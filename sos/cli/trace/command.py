@@ -19,12 +19,12 @@ from msgspec import Struct
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.trace import TracePage
-from sos.base.bucket_names import check_bucket_name
-from sos.base.durations import parse_duration_s
-from sos.base.log_text import printable
-from sos.base.times import format_iso_time
-from sos.base.trace import Poll
-from sos.base.units import format_bytes
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.reporting.log_text import printable
+from sos.base.reporting.trace import Poll
+from sos.base.text.durations import parse_duration_s
+from sos.base.text.times import format_iso_time
+from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option, signing_secret
 from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from sos.base.trace import TRACES_MAX
+from sos.base.reporting.trace import TRACES_MAX
 
 if TYPE_CHECKING:
     from sos.admin.operations.trace import GatewayBatch, TracePage

@@ -20,9 +20,9 @@ from sos.admin.client import (
 )
 from sos.admin.operations.codes import Code
 from sos.admin.operations.trace import POLL_TRACE, TracePage
-from sos.base.backoff import Backoff
 from sos.base.errors import SosError
-from sos.base.trace import LEASE_S, Poll
+from sos.base.reporting.trace import LEASE_S, Poll
+from sos.base.timing.backoff import Backoff
 from sos.host.imports import preload
 from sos.net.address import Address
 

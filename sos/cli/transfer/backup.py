@@ -11,10 +11,10 @@ from typing import Any
 
 import click
 
-from sos.base.log_text import printable
-from sos.base.snapshot_names import history_note
-from sos.base.times import format_time
-from sos.base.units import format_bytes
+from sos.base.names.snapshot_names import history_note
+from sos.base.reporting.log_text import printable
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress

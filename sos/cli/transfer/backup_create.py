@@ -8,9 +8,9 @@ import time
 import click
 
 from sos.admin.client import for_terminal
-from sos.base.durations import approximate_duration
-from sos.base.snapshot_names import history_note
-from sos.base.units import format_bytes
+from sos.base.names.snapshot_names import history_note
+from sos.base.text.durations import approximate_duration
+from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.progress import TransferProgress

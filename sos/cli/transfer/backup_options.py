@@ -8,10 +8,10 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from sos.base.text_input import decode_text
+from sos.base.text.text_input import decode_text
 from sos.cli.credentials import from_environment
 from sos.cli.options import TRIMMED, UserPath, fail
-from sos.host.user_files import read_file
+from sos.host.filesystem.user_files import read_file
 from sos.tools.backup.repository import Repository
 from sos.tools.transfer.locations import open_destination
 

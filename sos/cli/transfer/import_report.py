@@ -9,8 +9,8 @@ from typing import TypeVar
 
 import click
 
-from sos.base.log_text import printable
-from sos.base.units import format_bytes, format_count
+from sos.base.reporting.log_text import printable
+from sos.base.text.units import format_bytes, format_count
 from sos.tools.importer.bucket import Options
 from sos.tools.importer.report import ComparisonCounts, Counts, Problem, Report
 

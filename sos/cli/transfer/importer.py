@@ -11,9 +11,9 @@ from typing import Final
 import click
 
 from sos.admin.operations.keys import LIST_ACCOUNTS
-from sos.base.bucket_names import NAMING_RULE, is_bucket_name
 from sos.base.errors import StartRefused
-from sos.base.text_input import trim
+from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
+from sos.base.text.text_input import trim
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.minio.variables import Variables, kms_key, root_login

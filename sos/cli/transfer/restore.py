@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import click
 from click.core import ParameterSource
 
-from sos.base.bucket_names import check_bucket_name
 from sos.base.errors import ConfigProblems
 from sos.base.limits import KEY_BYTES_MAX
-from sos.base.units import format_count
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.text.units import format_count
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.operations.scrub import scrub_reachable

@@ -9,12 +9,12 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.features import LEVEL_SNAPSHOTS
-from sos.base.key_wrapping import MASTER_KEY_SETTING
-from sos.base.snapshot_names import history_note
-from sos.base.times import format_time
-from sos.base.units import format_bytes, format_count
-from sos.catalog.schema.differences import ProtectionDifference
+from sos.base.names.snapshot_names import history_note
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes, format_count
+from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.host.shell import join_words, with_variables
 from sos.tools.backup.manifest import Manifest

@@ -24,8 +24,8 @@ from sos.cli.quantities import SIZE_LIMIT
 from sos.cli.signing_options import signing_options
 from sos.cli.tool_runner import run_tool
 from sos.cli.trials.prove import client_tls_context
-from sos.host.event_loop import new_event_loop
-from sos.host.user_files import read_file
+from sos.host.cpu.event_loop import new_event_loop
+from sos.host.filesystem.user_files import read_file
 from sos.tools.bench.plan import (
     CONNECTIONS_MAX,
     SIZE_BYTES_MAX,

@@ -10,8 +10,8 @@ from typing import Final
 
 from rich.console import Console
 
-from sos.base.clock import SystemClock
 from sos.base.errors import EXIT_FULL, StartRefused
+from sos.base.timing.clock import SystemClock
 from sos.cli.trials.demo_control import DemoControl, serving_console
 from sos.cli.trials.demo_running import Walk, last_log_line, wait_and_walk
 from sos.cli.trials.demo_setup import PORT_FLAGS, demo_configs, preparing

@@ -13,7 +13,7 @@ from rich.console import Console
 
 from sos.admin.client import AdminUnreachable, send_request
 from sos.admin.operations.public import STATUS_PATH
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.cli.trials.demo_examples import show_endpoints
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair, read_file

@@ -17,8 +17,8 @@ from sos.cli.target.directories import DEMO_STATE_FILE
 from sos.config.data_path import check_data_path
 from sos.config.loader import load
 from sos.config.model import Config
-from sos.host.atomic_file import write_file
-from sos.host.disk import SystemDisk
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk import SystemDisk
 from sos.node.launcher import prepare_directory
 
 # Node ports are stored in the data directory, so another directory gets other ports.

@@ -16,13 +16,13 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.failpoints import hit
 from sos.base.limits import PEER_CONFLICT_S_MAX
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.base.packing import PackingError
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.wire import encode
 from sos.catalog.schema.codec import decode_formation, encode_formation
 from sos.catalog.schema.model import FormationRecord

@@ -19,7 +19,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.base.values import value
 from sos.base.wire import Fixed, Id, Node
 from sos.raft.api import NodeId

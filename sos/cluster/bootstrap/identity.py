@@ -17,9 +17,9 @@ from shlex import quote
 from typing import Final
 
 from sos.base import failpoints
-from sos.base.advice import KEEP_ADVICE, REJOIN_ADVICE
-from sos.base.clock import IdSource
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, DiskFull, FatalStop, StartRefused
+from sos.base.text.advice import KEEP_ADVICE, REJOIN_ADVICE
+from sos.base.timing.clock import IdSource
 from sos.base.values import value
 from sos.blob.disks.record import RECORD_NAME
 from sos.cluster.bootstrap import quarantine
@@ -35,9 +35,9 @@ from sos.cluster.bootstrap.identity_file import (
 )
 from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.config.drive_paths import INSIDE_RESTORE
-from sos.host.atomic_file import read_file, remove_content, write_file
-from sos.host.disk_interface import Disk, FileIdentity, Lock
-from sos.host.io_errors import misplaced_path_refusal, start_refusal
+from sos.host.storage.atomic_file import read_file, remove_content, write_file
+from sos.host.storage.disk_interface import Disk, FileIdentity, Lock
+from sos.host.storage.io_errors import misplaced_path_refusal, start_refusal
 from sos.raft.transport.boot_numbers import PeerBoots, reset_boot_numbers
 
 __all__ = [

@@ -8,8 +8,8 @@ from typing import Final
 from sos.base.features import check_version
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
-from sos.host.atomic_file import decode_document, encode_document
-from sos.host.disk_interface import FileIdentity
+from sos.host.storage.atomic_file import decode_document, encode_document
+from sos.host.storage.disk_interface import FileIdentity
 
 _VERSION: Final = 1
 # Written with ``recovered`` or ``returned``, which an older release must not ignore.

@@ -13,9 +13,9 @@ import os
 from typing import Final
 
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop
-from sos.base.telemetry import log
-from sos.host.atomic_file import write_file
-from sos.host.disk_interface import Disk
+from sos.base.reporting.telemetry import log
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk_interface import Disk
 
 MARK_NAME: Final = "only-member"
 _TEXT: Final = (

@@ -29,14 +29,14 @@ from sos.base.errors import DAMAGE_NOTE_NAME
 from sos.base.features import check_version
 from sos.base.values import value
 from sos.cluster.bootstrap.identity_file import Identity
-from sos.host.atomic_file import (
+from sos.host.storage.atomic_file import (
     decode_document,
     encode_document,
     read_file,
     remove_content,
     write_file,
 )
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 
 QUARANTINE_NAME: Final = "quarantine"
 WHY_NAME: Final = "why"

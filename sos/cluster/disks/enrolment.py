@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from sos.base.clock import IdSource
 from sos.base.errors import Corruption, FatalStop, SosError, StartRefused
+from sos.base.timing.clock import IdSource
 from sos.blob.disks.record import (
     MARKER_NAME,
     RECORD_NAME,
@@ -23,10 +23,10 @@ from sos.blob.disks.record import (
 )
 from sos.config.blob_dirs import home_directory, is_same_path, overlap, unusable_name
 from sos.config.model import NodeConfig
-from sos.host import files
-from sos.host.disk import SystemDisk
-from sos.host.disk_usage import DiskState
-from sos.host.volumes import missing_mount
+from sos.host.filesystem import files
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk_usage import DiskState
+from sos.host.storage.volumes import missing_mount
 
 READ_ONLY: Final = "its file system is read-only (under systemd, list it in ReadWritePaths)"
 _HARMLESS_NAMES: Final = frozenset({"lost+found", f"{MARKER_NAME}.tmp"})

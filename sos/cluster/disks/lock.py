@@ -10,7 +10,7 @@ from typing import Final
 
 from sos.blob.store.layout import TEMPORARY
 from sos.cluster.disks.enrolment import marker_if_readable
-from sos.host import files
+from sos.host.filesystem import files
 
 IN_USE: Final = "is in use by a running node: stop that node, or use another directory"
 

@@ -15,11 +15,11 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from sos.base.backoff import Backoff
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
 from sos.base.limits import SPIN_UP_S_MAX
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import Clock, IdSource
 from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_record, write_record
 from sos.blob.store.disk_threads import await_uncancelled
 from sos.cluster.disks.enrolment import apply_flags, is_flagged, load_record, with_disk
@@ -31,10 +31,10 @@ from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
-from sos.host.anchor import remove_file
-from sos.host.disk import SystemDisk
-from sos.host.disk_usage import DiskState, DiskUsage
-from sos.host.volumes import mount_point_of, request_count
+from sos.host.filesystem.anchor import remove_file
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk_usage import DiskState, DiskUsage
+from sos.host.storage.volumes import mount_point_of, request_count
 
 PROBE_S: Final = 0.5
 _THOROUGH_S: Final = 5.0

@@ -14,15 +14,15 @@ from functools import partial
 from typing import Final
 
 from sos.base.errors import DiskFull, Unavailable, is_shortage
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.disks.attached import FOLLOW_S
 from sos.blob.store.layout import FAN_OUT, blob_id_of_name
 from sos.cluster.disks.enrolment import with_disk
 from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.probe import in_thread
 from sos.cluster.jobs import Jobs, JobSlot
-from sos.host import files
-from sos.host.disk_usage import DiskState
+from sos.host.filesystem import files
+from sos.host.storage.disk_usage import DiskState
 from sos.workers.disk_moves import MoveBlobs, MoveStep
 
 _NOTICE_S: Final = 3 * FOLLOW_S  # Every running gateway has read a new record after this time.

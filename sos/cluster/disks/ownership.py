@@ -16,13 +16,13 @@ from typing import Final
 
 import msgspec
 
-from sos.base.clock import IdSource
 from sos.base.errors import Corruption, StartRefused
+from sos.base.timing.clock import IdSource
 from sos.base.values import value
 from sos.blob.disks.record import DiskRecord, Marker, read_record
 from sos.cluster.bootstrap.identity import read_identity
-from sos.host.atomic_file import decode_document, encode_document, write_file
-from sos.host.disk_interface import Disk, FileIdentity
+from sos.host.storage.atomic_file import decode_document, encode_document, write_file
+from sos.host.storage.disk_interface import Disk, FileIdentity
 
 OWNER_NAME: Final = "disk-owner"
 _TOKEN_BYTES: Final = 16

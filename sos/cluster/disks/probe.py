@@ -20,12 +20,12 @@ from sos.blob.store.layout import PINS, prepare_directories
 from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
-from sos.host import files
-from sos.host.anchor import anchored
-from sos.host.disk import SystemDisk, free_bytes
-from sos.host.disk_usage import DiskState, DiskUsage
-from sos.host.io_errors import is_caused_by_full_disk, is_no_space
-from sos.host.volumes import Volume, volume_of
+from sos.host.filesystem import files
+from sos.host.filesystem.anchor import anchored
+from sos.host.storage.disk import SystemDisk, free_bytes
+from sos.host.storage.disk_usage import DiskState, DiskUsage
+from sos.host.storage.io_errors import is_caused_by_full_disk, is_no_space
+from sos.host.storage.volumes import Volume, volume_of
 
 _T = TypeVar("_T")
 _RESERVE_SHARE: Final = 32  # A small disk reserves this share of its size.

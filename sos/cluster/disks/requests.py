@@ -9,11 +9,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, TypeVar
 
-from sos.base.clock import IdSource
 from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
-from sos.base.ticks import until_tick_s
+from sos.base.timing.clock import IdSource
+from sos.base.timing.ticks import until_tick_s
 from sos.blob.disks.record import KnownDisk
 from sos.cluster.disks.enrolment import DiskRefused, enrol, marker_if_readable, with_disk
 from sos.cluster.disks.lock import IN_USE, is_locked
@@ -26,8 +26,8 @@ from sos.cluster.feature_gate import FeatureGate
 from sos.cluster.health.capacity_types import DiskRow, DrainRow
 from sos.cluster.jobs import Jobs
 from sos.config.blob_dirs import BLOB_DIRS_MAX, is_same_path
-from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
-from sos.host.volumes import is_mounted
+from sos.host.storage.disk_usage import DiskState, DiskUsage, one_per_file_system
+from sos.host.storage.volumes import is_mounted
 
 _T = TypeVar("_T")
 _ANSWER_S: Final = 8.0  # A request waits this long for a disk.

@@ -15,7 +15,7 @@ from sos.cluster.disks.enrolment import marker_if_readable, other_owner, with_di
 from sos.cluster.disks.lock import IN_USE, is_locked
 from sos.cluster.disks.probe import in_thread
 from sos.config.model import Config
-from sos.host.disk_usage import DiskState
+from sos.host.storage.disk_usage import DiskState
 
 _T = TypeVar("_T")
 _ANSWER_S: Final = 5.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sos.base.durations import approximate_duration
 from sos.base.features import LEVEL_ENCODED_BODIES
+from sos.base.text.durations import approximate_duration
 from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import writable_members

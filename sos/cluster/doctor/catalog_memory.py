@@ -7,7 +7,7 @@ from math import ceil
 from typing import Final
 
 from sos.base.limits import GIB
-from sos.base.units import format_bytes
+from sos.base.text.units import format_bytes
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from sos import __version__
-from sos.base.status_warnings import WarningCode
+from sos.base.reporting.status_warnings import WarningCode
 from sos.cluster.doctor.capacity import check_capacity, repair_advice
 from sos.cluster.doctor.catalog_memory import check_catalog_memory
 from sos.cluster.doctor.disks import check_disks

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from sos.base.log_text import printable
-from sos.base.units import format_bytes
+from sos.base.reporting.log_text import printable
+from sos.base.text.units import format_bytes
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import own_name
 from sos.cluster.doctor.runbooks import Runbook

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from sos.base.key_wrapping import MASTER_KEY_SETTING
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import ClusterStatus, MasterKeyStatus

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from sos.base.limits import DISK_RESERVE_BYTES
-from sos.base.log_text import printable
-from sos.base.node_id import name_of
-from sos.base.units import format_bytes
+from sos.base.names.node_id import name_of
+from sos.base.reporting.log_text import printable
+from sos.base.text.units import format_bytes
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cluster.doctor.findings import Finding, Severity, strict_note
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.mirror_types import (

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from sos.base.durations import approximate_duration
+from sos.base.text.durations import approximate_duration
 from sos.base.values import value
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme
@@ -24,7 +24,7 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
     """One directory in which a node stores blobs, and the space of its file system."""
 
     path: str
-    state: str = "active"  # A value of ``sos.host.disk_usage.DiskState``.
+    state: str = "active"  # A value of ``sos.host.storage.disk_usage.DiskState``.
     total_bytes: int = 0
     used_bytes: int = 0
     free_bytes: int = 0

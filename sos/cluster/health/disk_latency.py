@@ -8,12 +8,12 @@ from functools import partial
 from statistics import median
 from typing import Final, Protocol
 
-from sos.base.clock import Clock
-from sos.base.slowdown import slowdown
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import slowdown
 from sos.cluster.health.disk_worker import DiskWorker
-from sos.host.cpu_wait import waited_s
-from sos.host.disk import SystemDisk, SystemFile
-from sos.host.disk_interface import Disk
+from sos.host.cpu.cpu_wait import waited_s
+from sos.host.storage.disk import SystemDisk, SystemFile
+from sos.host.storage.disk_interface import Disk
 from sos.link.disk_waits import DiskWaits
 from sos.raft.steps import Worker
 

@@ -10,10 +10,10 @@ from typing import Final
 
 from sos.base.errors import is_shortage
 from sos.config.disk_sizes import DiskSizes
-from sos.host import files
-from sos.host.disk import free_bytes
-from sos.host.disk_usage import DiskState, DiskUsage, one_per_file_system
-from sos.host.volumes import volume_of
+from sos.host.filesystem import files
+from sos.host.storage.disk import free_bytes
+from sos.host.storage.disk_usage import DiskState, DiskUsage, one_per_file_system
+from sos.host.storage.volumes import volume_of
 
 # Hysteresis: the disk stays low until it is clearly above the reserve.
 _RELEASE_FACTOR: Final = 1.25

@@ -16,7 +16,7 @@ from math import inf
 from queue import SimpleQueue
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.link.disk_waits import DiskWaits
 from sos.raft.steps import RunningStep, Step
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
 
 
 class DriveState(StrEnum):

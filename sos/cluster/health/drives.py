@@ -8,9 +8,9 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from sos.base.durations import approximate_duration
-from sos.base.log_text import printable
-from sos.base.units import format_bytes
+from sos.base.reporting.log_text import printable
+from sos.base.text.durations import approximate_duration
+from sos.base.text.units import format_bytes
 from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, UnformedStatus

@@ -6,12 +6,12 @@ from typing import Final
 
 from msgspec import Struct
 
-from sos.base.durations import approximate_duration
-from sos.base.log_text import printable
-from sos.base.times import format_time
-from sos.base.units import format_bytes
-from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX
-from sos.catalog.schema.mirrors import ALL_BUCKETS
+from sos.base.reporting.log_text import printable
+from sos.base.text.durations import approximate_duration
+from sos.base.text.times import format_time
+from sos.base.text.units import format_bytes
+from sos.catalog.schema.mirroring.mirror_leases import RENEWAL_S_MAX
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 
 LAG_S_MAX: Final = 300  # The threshold of the alert SosMirrorBehind.
 MIRRORS_SHOWN_MAX: Final = 10  # By `sos status` and `sos doctor`.

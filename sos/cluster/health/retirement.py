@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from sos.base.errors import Conflict
-from sos.base.units import format_bytes
+from sos.base.text.units import format_bytes
 from sos.base.values import value
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme

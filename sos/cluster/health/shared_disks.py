@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
-from sos.base.status_warnings import StatusWarning, WarningCode, coded
+from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
 from sos.cluster.health.capacity_types import BlobDisk
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.status_types import MemberStatus

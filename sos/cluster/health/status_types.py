@@ -13,9 +13,9 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from sos.base.durations import describe_duration
-from sos.base.snapshot_progress import SnapshotProgress
-from sos.base.status_warnings import StatusWarning, from_released_text
+from sos.base.reporting.snapshot_progress import SnapshotProgress
+from sos.base.reporting.status_warnings import StatusWarning, from_released_text
+from sos.base.text.durations import describe_duration
 from sos.base.values import value
 from sos.cluster.health.capacity_types import (
     BlobDisk,
@@ -97,7 +97,7 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     version: str | None = None
     level: int | None = None
     settings: dict[str, str] | None = None
-    role: str | None = None  # A value of ``sos.base.roles.Role``, or "learner".
+    role: str | None = None  # A value of ``sos.base.names.roles.Role``, or "learner".
     zone: str = ""
     out: bool = False  # Away for so long that its replicas are restored on other members.
     replica_count: int | None = None
@@ -282,7 +282,7 @@ class MemberKeys(Struct, frozen=True, kw_only=True):
 
 
 class MasterKeyStatus(Struct, frozen=True, kw_only=True):
-    """The cluster's master keys, by id. See ``sos.catalog.schema.master_keys``."""
+    """The cluster's master keys, by id. See ``sos.catalog.schema.security.master_keys``."""
 
     current: str | None = None  # None until every member has the same key.
     previous: list[str] = []

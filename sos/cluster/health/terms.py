@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
 from sos.cluster.health.drive_types import DriveStatus
 
 

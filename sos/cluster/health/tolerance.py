@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from itertools import accumulate
 
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.shared_disks import drives_on_unknown_disks, members_per_disk
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus

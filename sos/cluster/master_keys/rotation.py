@@ -8,10 +8,10 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
-from sos.base.key_wrapping import MASTER_KEY_SETTING
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.commands import AdoptMasterKey
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.results import Done

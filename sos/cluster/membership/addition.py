@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.limits import MIB
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.addresses import move_advice
 from sos.cluster.membership.change_types import ChangeState

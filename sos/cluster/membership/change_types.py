@@ -8,7 +8,7 @@ from enum import Enum
 from typing import Final
 
 from sos.base.limits import EPHEMERAL_PORTS
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.config.parsers import NAME_PATTERN
 from sos.net.address import ANY_HOSTS, parse_address
 

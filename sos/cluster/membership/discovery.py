@@ -13,14 +13,14 @@ from typing import Final
 
 from sos import __version__
 from sos.base import features
-from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, FatalStop, MajorityLostWrites, NodeRemoved
 from sos.base.limits import LEADER_SILENT_S_MAX
-from sos.base.node_id import name_of
-from sos.base.roles import Role
-from sos.base.slowdown import stretched
-from sos.base.status_warnings import StatusWarning, WarningCode, coded
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
+from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import stretched
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster import messages

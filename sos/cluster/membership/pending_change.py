@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.addresses import follow
 from sos.cluster.membership.change_types import Action, Change, ChangeResponse, ChangeState

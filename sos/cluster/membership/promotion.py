@@ -21,11 +21,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import Final
 
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.features import LEVEL, LEVEL_BASE, LEVEL_TRANSACTIONS
-from sos.base.key_wrapping import MASTER_KEY_SETTING
-from sos.base.node_id import name_of
-from sos.base.roles import Role
-from sos.base.snapshot_progress import SnapshotProgress
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
+from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.values import value
 from sos.catalog.census import Census
 from sos.catalog.schema.model import Member, NodeId, Removal, Scheme

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL, LEVEL_BASE
-from sos.base.node_id import name_of
-from sos.base.roles import Role
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.census import Census
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId

@@ -9,7 +9,7 @@ from typing import Any, Final
 from msgspec.structs import asdict
 
 from sos.base.features import LEVEL, LEVEL_TRANSACTIONS
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.change_types import (
     ROLES_NEED_UPGRADE,

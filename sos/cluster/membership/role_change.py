@@ -13,8 +13,8 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.features import LEVEL_TRANSACTIONS
-from sos.base.node_id import name_of
-from sos.base.roles import Role
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.clocks import unchecked_clocks

@@ -16,7 +16,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.addition import after_rebalancing, evaluate_addition
 from sos.cluster.membership.addresses import is_out_of_reach, moved

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from sos.base.node_id import name_of
-from sos.base.roles import Role
+from sos.base.names.node_id import name_of
+from sos.base.names.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.join_candidates import JoinCandidate

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.blob.rpc.client import PeerClient
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.jobs import Jobs, JobSlot

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, FatalStop
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.quarantine import ONLY_COPY
 from sos.cluster.messages import NodeReport

@@ -6,12 +6,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from sos.base.clock import Clock
-from sos.base.log_text import printable
-from sos.base.metrics import Metrics
+from sos.base.reporting.log_text import printable
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.schema.history_tables import MIRROR_LEASES
-from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorRecord
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, MirrorRecord
+from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
 from sos.catalog.store.views import View
 from sos.cluster.health.mirror_types import LAG_S_MAX, MirrorStatus, RemoteMirror
 from sos.cluster.monitors.remote_mirrors import by_cluster, remote_mirrors

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.messages import ConnectivityReport
 

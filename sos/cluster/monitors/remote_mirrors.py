@@ -11,11 +11,11 @@ from msgspec import structs
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
 from sos.catalog.rules.history.reads import spans_after
-from sos.catalog.schema.identity_tables import ACCESS_KEYS
-from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirror_leases import RENEWAL_S_MAX, MirrorLease
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccessKeyId, BucketRecord
-from sos.catalog.schema.signers import shown_key
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
+from sos.catalog.schema.security.signers import shown_key
 from sos.catalog.store.views import View
 from sos.cluster.health.mirror_types import RemoteMirror
 from sos.service.lookups import CALLER_PREFIX, managed_key_id

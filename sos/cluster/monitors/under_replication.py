@@ -12,8 +12,8 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from sos.base.clock import Clock
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
+from sos.base.timing.clock import Clock
 from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId

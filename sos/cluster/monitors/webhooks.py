@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from sos.base.clock import Clock
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, Delivery
 from sos.catalog.schema.tables import WEBHOOK_NAMES
 from sos.catalog.store.changes import events_after, list_deliveries, oldest_position

@@ -16,12 +16,12 @@ from dataclasses import replace
 
 from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
 from sos.base.features import LEVEL_QUOTAS
-from sos.base.node_id import name_of
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.commands import AdvanceKeyRotation, Command, RequireTls
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.results import Done
+from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.tables import NODE_TLS
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.feature_gate import FeatureGate

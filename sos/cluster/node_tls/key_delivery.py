@@ -28,9 +28,9 @@ from typing import Final
 import msgspec
 
 from sos.base import failpoints
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import Unavailable
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock, IdSource
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.node_tls.local import LocalTls
 from sos.config.model import Config

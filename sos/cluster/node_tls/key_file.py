@@ -9,13 +9,13 @@ from __future__ import annotations
 import os
 from typing import Any, Final
 
+from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable, WrappedKey
 from sos.base.errors import StartRefused
 from sos.base.features import check_version
-from sos.base.key_wrapping import KeyWrapper, MasterKeyUnavailable, WrappedKey
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.cluster.node_tls.key_state import ClusterKey, KeyState
-from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
-from sos.host.disk_interface import Disk
+from sos.host.storage.atomic_file import decode_document, encode_document, read_file, write_file
+from sos.host.storage.disk_interface import Disk
 
 FILE_NAME: Final = "node-tls"
 _VERSION: Final = 1

@@ -6,7 +6,7 @@ import hashlib
 from dataclasses import field, replace
 
 from sos.base.values import value
-from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
+from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from sos.config.cluster_key import plain_key
 
 

@@ -8,17 +8,17 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from sos.base.cipher import validity
-from sos.base.clock import Clock, IdSource
 from sos.base.concurrency import SerialTask
+from sos.base.crypto.cipher import validity
 from sos.base.errors import StartRefused
-from sos.base.telemetry import RateLimitedLog, log
-from sos.base.times import format_time
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.text.times import format_time
+from sos.base.timing.clock import Clock, IdSource
 from sos.cluster.node_tls.key_file import KeyFile
 from sos.cluster.node_tls.key_state import ClusterKey, KeyState
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, NodeConfig
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 from sos.net.local_ports import LocalPorts
 from sos.net.mutual_tls import check_certificates, read_certificates
 from sos.net.tls_state import Certificates, TlsState

@@ -7,7 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from sos.base.advice import REJOIN_ADVICE
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
@@ -15,6 +14,7 @@ from sos.base.errors import (
     EXIT_USAGE,
     StartRefused,
 )
+from sos.base.text.advice import REJOIN_ADVICE
 from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.probe import probe_outcome
@@ -23,11 +23,11 @@ from sos.catalog.store.environment import has_pointer
 from sos.cluster.bootstrap.identity import (
     DataDirectory,
 )
-from sos.host.disk_interface import Lock
 from sos.host.process.child import child_command
 from sos.host.process.fork import can_fork, forked_answer
 from sos.host.process.progress import run_while_progressing
 from sos.host.process.signals import is_crash, is_killed
+from sos.host.storage.disk_interface import Lock
 from sos.raft.log.journal import FileJournal
 
 _STALL_S_MAX: Final = 60.0  # The check may take any time, as long as it makes progress.

@@ -21,11 +21,11 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from sos.base.advice import without_advice
-from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
-from sos.base.node_id import NODE_ID, incarnation_of, name_of
-from sos.base.roles import Role
+from sos.base.names.node_id import NODE_ID, incarnation_of, name_of
+from sos.base.names.roles import Role
+from sos.base.text.advice import without_advice
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import Member, NodeId
@@ -57,8 +57,8 @@ from sos.cluster.recovery.salvage import (
     repair,
 )
 from sos.cluster.schedulers.snapshot_install import is_as_installed
-from sos.host.disk import give_all_to_owner
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk import give_all_to_owner
+from sos.host.storage.disk_interface import Disk
 from sos.net.address import parse_address
 from sos.raft.engine import COMMAND
 from sos.raft.epochs import count_of, epoch_of, is_of, next_epoch

@@ -19,11 +19,11 @@ from shlex import quote
 from typing import Final
 
 from sos.base import failpoints
-from sos.base.advice import without_advice
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import EXIT_DAMAGE, FatalStop, Shortage, StartRefused, is_shortage
-from sos.base.node_id import incarnation_of, name_of
-from sos.base.telemetry import log
+from sos.base.names.node_id import incarnation_of, name_of
+from sos.base.reporting.telemetry import log
+from sos.base.text.advice import without_advice
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap import quarantine
@@ -42,7 +42,7 @@ from sos.cluster.bootstrap.identity import (
 from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.cluster.bootstrap.quarantine import DamageNote
 from sos.config.model import Config
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 from sos.raft.transport.boot_numbers import PeerBoots
 
 _ONLY_COPY_NOTE: Final = (

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sos.base.clock import Clock
-from sos.base.slowdown import stretched
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import stretched
 from sos.base.values import value
 from sos.cluster.health.status_types import MemberStatus
 

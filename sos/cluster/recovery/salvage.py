@@ -24,10 +24,10 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from sos.base.advice import without_advice
-from sos.base.clock import Clock
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
-from sos.base.node_id import incarnation_of
+from sos.base.names.node_id import incarnation_of
+from sos.base.text.advice import without_advice
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation, encode_formation
 from sos.catalog.schema.results import CatalogRepairResult
@@ -50,10 +50,10 @@ from sos.cluster.bootstrap.identity import (
     any_mark,
 )
 from sos.cluster.recovery.directory_checks import has_catalog, probe_catalog
-from sos.host.atomic_file import remove_content, write_file
-from sos.host.disk_interface import Disk
 from sos.host.process.child import child_command
 from sos.host.process.signals import is_crash
+from sos.host.storage.atomic_file import remove_content, write_file
+from sos.host.storage.disk_interface import Disk
 from sos.raft.engine import NO_OP
 from sos.raft.log.format import Entry
 from sos.raft.log.journal import FileJournal, open_journal

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Generic, NamedTuple, TypeVar
 
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
 from sos.cluster.health.capacity_types import BlobDisk, MoveProgress, StorageReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.status import CapacitySummary, capacity_summary, leader_rows

@@ -10,7 +10,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
 from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
 from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema.backups import BackupState, CompletedBackup

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.status_types import parse_status
 from sos.cluster.local_member import LocalMember

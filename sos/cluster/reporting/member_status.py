@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sos.base.limits import PEER_DEAD_S, SPIN_UP_S_MAX
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy

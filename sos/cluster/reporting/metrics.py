@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.concurrency import SerialTask
-from sos.base.metrics import Metrics, render
-from sos.base.slowdown import slowdown, stretched
-from sos.base.status_warnings import StatusWarning
+from sos.base.reporting.metrics import Metrics, render
+from sos.base.reporting.status_warnings import StatusWarning
+from sos.base.timing.slowdown import slowdown, stretched
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import MirrorMonitor
@@ -28,7 +28,7 @@ from sos.cluster.reporting.catalog_metrics import (
 )
 from sos.cluster.reporting.drive_metrics import DriveMetrics
 from sos.cluster.reporting.status import all_warnings, leader_rows, under_replication
-from sos.host import files
+from sos.host.filesystem import files
 from sos.link.protocol import MetricsRequest
 from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.limits import BLOB_DURABLE_S_MAX, COMMIT_S_MAX
-from sos.base.node_id import name_of
-from sos.base.status_warnings import StatusWarning, WarningCode, coded
+from sos.base.names.node_id import name_of
+from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.terms import Terms
 from sos.cluster.local_member import LocalMember

@@ -9,10 +9,10 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from sos import __version__
-from sos.base.advice import OTHER_DRIVES_ADVICE, OTHER_REPLICAS_ADVICE
 from sos.base.limits import LOST_BLOBS_LISTED_MAX
-from sos.base.node_id import name_of
-from sos.base.status_warnings import StatusWarning, WarningCode, coded
+from sos.base.names.node_id import name_of
+from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
+from sos.base.text.advice import OTHER_DRIVES_ADVICE, OTHER_REPLICAS_ADVICE
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
@@ -50,7 +50,7 @@ from sos.cluster.reporting.replication import (
     replication_from_rows,
 )
 from sos.cluster.reporting.stalls import leader_warnings
-from sos.host.disk import name_exists
+from sos.host.storage.disk import name_exists
 
 _PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
 

@@ -10,11 +10,11 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from sos.base.clock import Clock
 from sos.base.free_space import Purpose
 from sos.base.limits import MIB
-from sos.base.node_id import name_of
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.erasure import encoding_room
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId

@@ -7,7 +7,7 @@ from typing import Final
 
 from sos.base.errors import FatalStop, StartRefused, is_shortage
 from sos.base.features import LEVEL_CHECKPOINTS
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX
 from sos.cluster.bootstrap.identity import DataDirectory

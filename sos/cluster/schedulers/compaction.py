@@ -18,17 +18,17 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.errors import EXIT_DISK, Corruption, FatalStop, Shortage
 from sos.base.failpoints import hit
 from sos.base.free_space import Purpose
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.messages import Outcome
 from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
-from sos.host.io_errors import is_disk_fault
+from sos.host.storage.io_errors import is_disk_fault
 
 _RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
 # Uploads can take the copy's space until they are rejected, so a full disk's first retry is early.

@@ -14,8 +14,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.limits import MIB
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore, Space
 from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX

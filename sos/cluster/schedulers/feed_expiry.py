@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.feed.change_tables import FEEDS

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.backups import GcHold
 
 

@@ -7,20 +7,20 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules.history.leased_snapshots import expired_snapshots
 from sos.catalog.rules.history.reads import histories
 from sos.catalog.rules.history.schedules import is_due
 from sos.catalog.rules.history.trimming import needs_trim
 from sos.catalog.rules.task_state import running_tasks
-from sos.catalog.schema.bucket_tasks import AdvanceTask, RunSchedule
 from sos.catalog.schema.commands import Command
-from sos.catalog.schema.history import TrimHistory
-from sos.catalog.schema.history_tables import TRIM_RANGES
-from sos.catalog.schema.mirror_leases import EndMirrorLeases
-from sos.catalog.schema.mirror_tables import LEFTOVERS
-from sos.catalog.schema.mirrors import SweepMirror
+from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases
+from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS
+from sos.catalog.schema.mirroring.mirrors import SweepMirror
 from sos.catalog.schema.results import Done, Rejection, Result
+from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, RunSchedule
+from sos.catalog.schema.snapshots.history import TrimHistory
+from sos.catalog.schema.snapshots.history_tables import TRIM_RANGES
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import Pending

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from sos.base.clock import Clock
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.store.views import View
 from sos.cluster.jobs import Jobs, JobSlot

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Final
 
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result

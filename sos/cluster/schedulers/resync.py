@@ -23,11 +23,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from sos.base.backoff import Backoff
-from sos.base.clock import Clock
 from sos.base.limits import COMPARE_PERIOD_S
-from sos.base.node_id import name_of
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.reporting.telemetry import log
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy

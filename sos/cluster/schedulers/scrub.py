@@ -10,9 +10,9 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from sos.base.clock import Clock, IdSource
-from sos.base.scrub_figures import ScrubFigures
-from sos.base.telemetry import log
+from sos.base.reporting.scrub_figures import ScrubFigures
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages

@@ -14,10 +14,10 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from sos.base.errors import Corruption, Shortage
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.snapshot_progress import OWN_DISK_WORDS, SnapshotProgress
-from sos.base.telemetry import log
+from sos.base.reporting.snapshot_progress import OWN_DISK_WORDS, SnapshotProgress
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import (
     CatalogStore,
@@ -28,7 +28,7 @@ from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.messages import HoldLog, PointQuestion
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
-from sos.host.anchor import anchored
+from sos.host.filesystem.anchor import anchored
 from sos.link.jobs import JobFailed
 from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode

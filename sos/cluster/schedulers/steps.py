@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.results import Result

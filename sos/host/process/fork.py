@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
-from sos.host.allocator import fill_heap_gaps
+from sos.host.memory.allocator import fill_heap_gaps
 from sos.host.process.child import die_with_parent
 from sos.host.process.progress import ProgressSender, receive_answer
 

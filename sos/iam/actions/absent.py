@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.iam.declaration import ROLE, USER, On, action
 from sos.iam.errors import NoSuchEntity
 from sos.iam.scope import Scope

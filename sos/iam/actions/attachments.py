@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.limits import KIB
-from sos.catalog.schema.identities import IdentityKind, IdentityRecord, PolicyRecord
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, PolicyRecord
 from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity

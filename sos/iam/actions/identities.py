@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.schema.identities import IdentityKind, IdentityRecord
-from sos.catalog.schema.identity_tables import folded
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.security.identity_tables import folded
 from sos.iam.actions.attachments import attached_policy
 from sos.iam.actions.keys import shown_key
 from sos.iam.actors import SignedCaller

@@ -8,9 +8,9 @@ from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
-from sos.base.validation import text_form
-from sos.catalog.schema.master_keys import with_plain_secret
+from sos.base.text.validation import text_form
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity

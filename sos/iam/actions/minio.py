@@ -14,13 +14,13 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.security.identities import (
     LEVEL_16_POLICIES,
     IdentityKind,
     IdentityRecord,
     PolicyRecord,
 )
-from sos.catalog.schema.model import AccessKeyRecord
 from sos.iam.actions import attachments, groups, identities, keys, policies
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, NoSuchEntity

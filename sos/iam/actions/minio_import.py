@@ -9,9 +9,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.schema.identities import IdentityRecord
-from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.security.identities import IdentityRecord
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.actions import groups, identities, keys, minio
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput

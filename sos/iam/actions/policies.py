@@ -5,8 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final, Literal
 
-from sos.catalog.schema.identities import NAME_BYTES_MAX, IdentityKind, PolicyRecord, PolicyVersion
-from sos.catalog.schema.identity_tables import folded
+from sos.catalog.schema.security.identities import (
+    NAME_BYTES_MAX,
+    IdentityKind,
+    PolicyRecord,
+    PolicyVersion,
+)
+from sos.catalog.schema.security.identity_tables import folded
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
 from sos.iam.results import Holder, Policy, Version

@@ -8,8 +8,8 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from sos.base.limits import KIB
-from sos.base.validation import text_form
-from sos.catalog.schema.identities import ProviderRecord, SignInSettings, issuer_url
+from sos.base.text.validation import text_form
+from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings, issuer_url
 from sos.iam.declaration import On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.oidc.grants import POLICIES_MAX, policy_names

@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from sos.catalog.schema.identities import SessionEnding, TokenSeal
+from sos.catalog.schema.security.identities import SessionEnding, TokenSeal
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import LimitExceeded
 from sos.iam.scope import Scope

@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.iam.oidc.issuers import (
     Discovery,
     Issuer,

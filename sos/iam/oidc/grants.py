@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import LEVEL_16_POLICIES, ProviderRecord
 from sos.catalog.schema.model import AccountId
+from sos.catalog.schema.security.identities import LEVEL_16_POLICIES, ProviderRecord
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 

@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from sos.base.clock import Clock
 from sos.base.errors import SosError
-from sos.base.metrics import Metrics
-from sos.base.telemetry import log
-from sos.catalog.schema.identities import DISCOVERY_PATH, ProviderRecord
+from sos.base.reporting.metrics import Metrics
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.security.identities import DISCOVERY_PATH, ProviderRecord
 from sos.net.trust import context_trusting
 
 Document = TypeVar("Document")

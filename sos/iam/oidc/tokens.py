@@ -11,8 +11,8 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
-from sos.base.clock import Clock
 from sos.base.errors import SosError
+from sos.base.timing.clock import Clock
 from sos.iam.oidc.issuers import CHOOSE_A_KEY, Document, Issuer, Issuers, Jwk, parse_keys
 
 TOKEN_CHARS_MAX: Final = 20_000  # as in AssumeRoleWithWebIdentity

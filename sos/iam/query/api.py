@@ -27,7 +27,7 @@ from sos.s3.routing.target import UNSUPPORTED, Target
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.s3.auth.authenticate import Authenticator
     from sos.s3.auth.caller import Caller
     from sos.s3.errors import S3Error

@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import inspect
 
-from sos.base.validation import readable
+from sos.base.text.validation import readable
 from sos.iam.errors import ValidationError, excerpt
 from sos.s3.protocol.xml import escape
 

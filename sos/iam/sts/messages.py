@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from sos.base.validation import text_form
+from sos.base.text.validation import text_form
 from sos.iam.shapes import NAME_CHARACTERS
 from sos.s3.errors import S3Error
 

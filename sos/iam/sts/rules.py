@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.condition_keys import DURATION
-from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.security.condition_keys import DURATION
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.iam.errors import MalformedPolicyDocument, ValidationError, excerpt
 from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused
@@ -39,8 +39,8 @@ from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from sos.catalog.schema.identities import IdentityRecord, ProviderRecord
     from sos.catalog.schema.model import AccountId
+    from sos.catalog.schema.security.identities import IdentityRecord, ProviderRecord
     from sos.catalog.store.views import View
     from sos.iam.oidc.tokens import WebIdentity
     from sos.iam.sts.messages import AssumeRole, AssumeRoleWithWebIdentity, SessionRequest

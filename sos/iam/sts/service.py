@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.iam.oidc.issuers import Issuer, IssuerUnavailable
 from sos.iam.oidc.tokens import TokenExpired, TokenRefused, parse_token, verify
@@ -18,8 +18,8 @@ from sos.s3.auth.session_token import TokenTooLarge
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sos.base.clock import Clock
-    from sos.catalog.schema.identities import ProviderRecord
+    from sos.base.timing.clock import Clock
+    from sos.catalog.schema.security.identities import ProviderRecord
     from sos.catalog.store.views import View
     from sos.iam.oidc.issuers import Issuers
     from sos.iam.oidc.tokens import WebIdentity

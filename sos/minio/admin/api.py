@@ -20,7 +20,7 @@ from sos.s3.routing.target import UNSUPPORTED
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.minio.admin.service import AdminService
     from sos.s3.auth.authenticate import Authenticator
     from sos.s3.errors import S3Error

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from sos.catalog.schema.identities import IdentityRecord
+from sos.catalog.schema.security.identities import IdentityRecord
 from sos.iam.actions import minio
 from sos.iam.declaration import GROUP, USER
 from sos.iam.scope import Scope, noun

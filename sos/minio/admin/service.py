@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, get_origin
 
 import msgspec
 
+from sos.base.crypto.minio_payload import decrypt, encrypt
 from sos.base.errors import Unavailable
-from sos.base.minio_payload import decrypt, encrypt
-from sos.base.validation import readable
+from sos.base.text.validation import readable
 from sos.catalog.schema.commands import SetBucketQuota
 from sos.catalog.schema.results import Rejection
 from sos.iam.actors import SignedCaller

@@ -12,8 +12,8 @@ from typing import Final, Literal
 
 from msgspec import UNSET
 
-from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.actions import keys, minio
 from sos.iam.declaration import USER
 from sos.iam.scope import Scope

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from sos.catalog.schema.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.iam.actions import groups, identities, minio
 from sos.iam.actions.keys import Secret
 from sos.iam.declaration import GROUP, USER

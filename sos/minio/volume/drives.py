@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import MIB
+from sos.base.names.bucket_names import is_bucket_name
 from sos.minio.volume.files import cannot_read, find_object, has_file, open_file, subfolders
 from sos.minio.volume.model import SYSTEM_BUCKET, Fault, FilesystemMode, VolumeError
 

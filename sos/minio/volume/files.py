@@ -13,8 +13,8 @@ from itertools import groupby, islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from sos.host.below import folder_below, open_below
-from sos.host.files import is_own
+from sos.host.filesystem.below import folder_below, open_below
+from sos.host.filesystem.files import is_own
 from sos.minio.volume.model import SYSTEM_BUCKET, Fault, Problem, VolumeError
 
 _ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG)

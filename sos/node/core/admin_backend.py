@@ -17,10 +17,10 @@ from sos.admin.stores.keys import AccessKeys
 from sos.admin.stores.replication import ReplicationSettings
 from sos.admin.stores.tasks import Tasks
 from sos.admin.stores.webhooks import Webhooks
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import Corruption
-from sos.base.node_id import name_of
-from sos.base.status_warnings import StatusWarning, WarningCode, coded
+from sos.base.names.node_id import name_of
+from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
@@ -31,7 +31,7 @@ from sos.cluster.recovery import rebuild
 from sos.cluster.reporting.metrics import CoreMetrics
 from sos.cluster.reporting.status import formed_status, waiting_status
 from sos.config.model import Config
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 from sos.link.server import LinkServer
 from sos.net.tls import CertificateWarnings
 from sos.node.core.replica import Replica

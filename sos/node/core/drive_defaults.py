@@ -10,7 +10,7 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.replication import ReplicationSettings
 from sos.base import failpoints
 from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme
 from sos.cluster.local_member import LocalMember

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from sos.base.errors import EXIT_REMOVED, FatalStop, StartRefused
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap.identity import DataDirectory, left_behind_message
 from sos.cluster.local_member import LocalMember
 from sos.cluster.recovery.directory_checks import is_journal_unused

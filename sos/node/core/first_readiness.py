@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
-from sos.base.telemetry import RateLimitedLog, log
-from sos.catalog.schema.master_keys import with_plain_secret
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.errors import Corruption
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy, write_quorum

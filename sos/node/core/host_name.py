@@ -10,9 +10,9 @@ from __future__ import annotations
 from contextlib import closing
 from dataclasses import replace
 
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import StartRefused
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.blob.disks.record import write_marker, write_record
 from sos.catalog.rules.view import AddHolder
 from sos.catalog.schema.codec import decode_formation
@@ -22,8 +22,8 @@ from sos.cluster.disks.enrolment import load_record, marker_if_readable
 from sos.cluster.disks.ownership import Ownership, load_owner
 from sos.cluster.recovery.force_recover import open_probed_catalog, survey_directory
 from sos.config.model import Config
-from sos.host.disk_interface import Disk
-from sos.host.io_errors import start_refusal
+from sos.host.storage.disk_interface import Disk
+from sos.host.storage.io_errors import start_refusal
 from sos.raft.epochs import next_epoch
 from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.local_member import LocalMember

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Final, TypeVar
 
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Rejection

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from sos.base import features
-from sos.base.clock import Clock
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import EndHold, RaiseGcWatermark, RaiseLevel
 from sos.catalog.schema.model import NodeId

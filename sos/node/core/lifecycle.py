@@ -11,7 +11,6 @@ from typing import Any, Final, NoReturn
 
 from sos.admin.channel import ChannelServer
 from sos.admin.server import AdminServer
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import (
     EXIT_BUG,
     EXIT_DAMAGE,
@@ -25,7 +24,8 @@ from sos.base.errors import (
     StartRefused,
     is_shortage,
 )
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.integrity.check_markers import record_crashes, suspect
 from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -46,7 +46,7 @@ from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
 from sos.cluster.reporting.metrics import CoreMetrics
 from sos.config.master_key import MasterKeys
-from sos.host.io_errors import (
+from sos.host.storage.io_errors import (
     is_caused_by_full_disk,
     is_disk_fault,
     misplaced_path_refusal,

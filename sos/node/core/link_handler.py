@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.schema.keys import describe

@@ -7,16 +7,16 @@ import os
 from typing import Final
 
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.clock import Clock
 from sos.base.errors import Unavailable
-from sos.base.node_id import name_of
-from sos.catalog.schema.master_keys import with_plain_secret
+from sos.base.names.node_id import name_of
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.cluster.local_member import LocalMember
 from sos.cluster.node_tls.key_delivery import KeyDelivery, slow_hash
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
-from sos.host.atomic_file import read_file, write_file
-from sos.host.disk import SystemDisk
+from sos.host.storage.atomic_file import read_file, write_file
+from sos.host.storage.disk import SystemDisk
 
 _LOGIN_FILE: Final = "root-login.hash"
 

@@ -9,11 +9,11 @@ from typing import Final
 from sos.base.concurrency import SerialTask
 from sos.base.errors import FatalStop, NodeRemoved
 from sos.base.limits import DRAIN_S_MAX
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.cluster.local_member import LocalMember
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 from sos.node.core.gateway_state import GatewayState
 
 # A removed node keeps running this long, so that it can answer the request that removed it.

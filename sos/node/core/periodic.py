@@ -9,10 +9,10 @@ from typing import Final
 
 from sos import __version__
 from sos.base import features
-from sos.base.clock import Clock
 from sos.base.errors import FatalStop
-from sos.base.slowdown import DISK_WAIT_S
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import DISK_WAIT_S
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.health.capacity_types import StorageReport

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.cluster.local_member import LocalMember
 from sos.link.position import Page, Position, members_digest, write_position
 from sos.raft.member_list import MemberList

@@ -11,18 +11,18 @@ from typing import TYPE_CHECKING, Final
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.webhooks import Webhooks
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import StartRefused, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command, CreateAccessKey, RevokeAccessKey, RotateRootKey
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WebhookTarget
-from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.master_keys import with_plain_secret
+from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import WEBHOOKS
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember

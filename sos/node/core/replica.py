@@ -8,9 +8,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from sos.base.clock import Clock
 from sos.base.errors import FatalStop
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.inbox import Inbox
 from sos.cluster.local_member import LocalMember

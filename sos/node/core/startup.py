@@ -11,10 +11,10 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from sos.base.advice import REJOIN_ADVICE
-from sos.base.clock import Clock, IdSource
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop, StartRefused, is_shortage
 from sos.base.limits import DEDUPE_ENTRIES
+from sos.base.text.advice import REJOIN_ADVICE
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import FormationRecord
 from sos.catalog.store.catalog_store import CatalogStore
@@ -37,9 +37,9 @@ from sos.config.disk_sizes import disk_sizes
 from sos.config.https_files import generated_ca
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, Secrets
-from sos.host.anchor import anchored
-from sos.host.disk_interface import Disk
-from sos.host.io_errors import is_disk_fault, start_refusal
+from sos.host.filesystem.anchor import anchored
+from sos.host.storage.disk_interface import Disk
+from sos.host.storage.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
 from sos.net.address import local_address
 from sos.node.banner import admin_url, s3_url

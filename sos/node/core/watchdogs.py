@@ -17,12 +17,12 @@ from collections.abc import Callable, Set
 from typing import Final
 
 from sos.base.errors import EXIT_DISK, FatalStop
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
-from sos.host.disk import DirectoryMark
-from sos.host.path_events import PathEvents
+from sos.base.reporting.telemetry import log
+from sos.base.timing.ticks import until_tick_s
+from sos.host.filesystem.path_events import PathEvents
 from sos.host.process.running import child_state
 from sos.host.process.signals import kill
+from sos.host.storage.disk import DirectoryMark
 
 _STOPPED: Final = "T"
 _ASLEEP: Final = "S"
@@ -72,7 +72,7 @@ class GatewayWatchdog:
 def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
     """Stop the core if its data directory is ever replaced, for example by a late mount.
 
-    The node writes only to the old directory (``sos.host.anchor``), which the next start would not
+    The node writes only to the old directory (``anchor``), which the next start would not
     find.
     """
     loop = asyncio.get_running_loop()

@@ -10,10 +10,10 @@ from typing import Final
 
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.keys import AccessKeys
-from sos.base.clock import Clock, IdSource
 from sos.base.features import LEVEL_LARGE_STORES, LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
 from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, has_long_report
@@ -76,7 +76,7 @@ from sos.config.disk_sizes import disk_sizes
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config, compared_settings
-from sos.host.disk_usage import DiskUsage
+from sos.host.storage.disk_usage import DiskUsage
 from sos.link.position import Page
 from sos.link.server import LinkServer
 from sos.node.core.epoch_fencing import EpochFence

@@ -16,8 +16,8 @@ import msgspec
 
 from sos.base.errors import DISK_FAULT_ERRNOS, FatalStop, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
-from sos.base.node_id import name_of
-from sos.base.progress_deadline import ProgressDeadline
+from sos.base.names.node_id import name_of
+from sos.base.timing.progress_deadline import ProgressDeadline
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.bootstrap.identity import (
     IDENTITY_NAME,
@@ -32,13 +32,13 @@ from sos.cluster.node_tls import key_file
 from sos.config import addresses_file
 from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME, STORE_NAME, given_path
 from sos.config.https_files import HttpsFiles
-from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
-from sos.host.disk import SystemDisk
-from sos.host.files import access_advice, pread, space
-from sos.host.memory_file import new_memory_file
+from sos.host.filesystem.files import access_advice, pread, space
+from sos.host.memory.memory_file import new_memory_file
 from sos.host.process.fork import Process, can_fork, fork_call
 from sos.host.process.progress import io_counters
-from sos.host.volumes import Volume, existing_parent, missing_mount, volume_of
+from sos.host.storage.atomic_file import decode_document, encode_document, read_file, write_file
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.volumes import Volume, existing_parent, missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 

@@ -12,9 +12,9 @@ from contextlib import closing
 from pathlib import Path
 
 from sos.base import failpoints
-from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
-from sos.base.units import format_bytes
+from sos.base.text.units import format_bytes
+from sos.base.timing.clock import SystemClock
 from sos.cluster.bootstrap.identity import DataDirectory, lock_stopped
 from sos.cluster.disks.enrolment import check_new_flags, load_record
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme
@@ -22,9 +22,9 @@ from sos.cluster.local_master_keys import LocalMasterKeys
 from sos.cluster.recovery.force_recover import listed_members, open_probed_catalog
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config
-from sos.host.disk import SystemDisk
-from sos.host.files import allocated_bytes
-from sos.host.volumes import volume_of
+from sos.host.filesystem.files import allocated_bytes
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.volumes import volume_of
 from sos.net.binding import open_listener
 from sos.node.core.startup import check_formed_settings
 from sos.node.drives.files import write_record

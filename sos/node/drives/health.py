@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from sos.base.errors import Unavailable
-from sos.base.slowdown import disk_factor, disk_stretched, slowdown
-from sos.base.ticks import until_tick_s
+from sos.base.timing.slowdown import disk_factor, disk_stretched, slowdown
+from sos.base.timing.ticks import until_tick_s
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.slow_disks import common_wait_s
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
-from sos.host.atomic_file import decode_document, encode_document
-from sos.host.files import pread, pwrite
+from sos.host.filesystem.files import pread, pwrite
+from sos.host.storage.atomic_file import decode_document, encode_document
 from sos.net.connection_guard import ConnectionGuard
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_types import DriveState
 from sos.cluster.health.shared_disks import describe_sharing
 from sos.config.drive_paths import DRIVES_MAX, STORE_NAME, given_path
-from sos.host.volumes import Volume
+from sos.host.storage.volumes import Volume
 
 CONFIRMATION_NAME: Final = "use-this-drive"
 

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.node.drives.health import DriveHealth

@@ -13,9 +13,9 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import SosError, StartRefused
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.base.values import value
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
@@ -25,7 +25,7 @@ from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, lock_stopped, read_identity
 from sos.cluster.health.drive_types import DriveState
 from sos.config.drive_paths import DRIVES_MAX, given_path
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.node.drives.layout import Layout, UnusableDrive
 
 

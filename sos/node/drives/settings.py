@@ -10,7 +10,7 @@ from typing import Final
 
 from sos.base.errors import ConfigProblems
 from sos.base.limits import EPHEMERAL_PORTS
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.data_path import check_data_path

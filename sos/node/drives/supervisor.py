@@ -14,16 +14,16 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from sos.base.backoff import Backoff
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
-from sos.base.node_id import name_of
-from sos.base.telemetry import log, make_lossy
+from sos.base.names.node_id import name_of
+from sos.base.reporting.telemetry import log, make_lossy
+from sos.base.timing.backoff import Backoff
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_plan import voter_count
 from sos.cluster.health.drive_types import DriveState
 from sos.config.drive_paths import create_inner_store
 from sos.config.model import Config
-from sos.host.memory_file import new_memory_file
+from sos.host.memory.memory_file import new_memory_file
 from sos.host.process.fork import Process, fork_call, share_heap
 from sos.host.process.progress import written_bytes
 from sos.host.process.running import child_pids

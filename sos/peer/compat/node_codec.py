@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sos.base.clock import IdSource
+from sos.base.timing.clock import IdSource
 from sos.config.cluster_key import KeyRing
 from sos.peer.compat.node_frames import SealedFrameReader, SealedFrameWriter
 from sos.peer.compat.node_handshake import (

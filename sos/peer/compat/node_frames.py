@@ -15,7 +15,7 @@ import struct
 from collections.abc import Callable
 from typing import Final
 
-from sos.base.cipher import ChaCha20Poly1305
+from sos.base.crypto.cipher import ChaCha20Poly1305
 from sos.base.limits import FRAME_BYTES_MAX, KIB
 from sos.peer.frames import FrameError, FrameReader
 

@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final
 
-from sos.base.node_id import NODE_ID, incarnation_of, name_of
+from sos.base.names.node_id import NODE_ID, incarnation_of, name_of
 from sos.base.values import value
 from sos.peer.handshake import Acceptance, Claim, Message, common_version
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode

@@ -30,7 +30,7 @@ from sos.base.limits import (
     JOURNAL_SEGMENT_BYTES,
     MIB,
 )
-from sos.host.disk_interface import Disk, File
+from sos.host.storage.disk_interface import Disk, File
 from sos.raft.log.format import (
     RECORD_PAYLOAD_BYTES_MAX,
     SECTOR_BYTES,

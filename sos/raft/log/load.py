@@ -15,10 +15,10 @@ from array import array
 from dataclasses import dataclass, field
 from typing import Final
 
-from sos.base.advice import REJOIN_ADVICE
 from sos.base.errors import EXIT_DISK, FatalStop, JournalDamaged
+from sos.base.text.advice import REJOIN_ADVICE
 from sos.base.values import value
-from sos.host.disk_interface import Disk, File
+from sos.host.storage.disk_interface import Disk, File
 from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,

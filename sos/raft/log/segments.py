@@ -14,7 +14,7 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, DiskFull, FatalStop
-from sos.host.disk_interface import Disk, File
+from sos.host.storage.disk_interface import Disk, File
 from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,

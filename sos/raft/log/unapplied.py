@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator
 from contextlib import closing
 
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,

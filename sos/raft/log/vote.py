@@ -14,7 +14,7 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, is_shortage
-from sos.host.disk_interface import Disk
+from sos.host.storage.disk_interface import Disk
 from sos.raft.log.format import StoredVote, encode_vote, parse_vote
 from sos.raft.log.load import TEMPORARY_SUFFIX, damaged, stopped
 

@@ -14,9 +14,9 @@ from typing import Final
 
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop
 from sos.base.features import check_version
-from sos.base.telemetry import log
-from sos.host.atomic_file import decode_document, encode_document, read_file, write_file
-from sos.host.disk_interface import Disk
+from sos.base.reporting.telemetry import log
+from sos.host.storage.atomic_file import decode_document, encode_document, read_file, write_file
+from sos.host.storage.disk_interface import Disk
 from sos.raft.api import NodeId
 
 BOOTS_NAME: Final = "peers"

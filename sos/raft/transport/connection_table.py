@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.limits import PEER_PING_S
-from sos.base.node_id import name_of
-from sos.base.slowdown import stretched
+from sos.base.names.node_id import name_of
+from sos.base.timing.slowdown import stretched
 from sos.net.connection_limits import choose_evictions, connection_limit
 from sos.peer.handshake import Claim
 from sos.raft.api import NodeId

@@ -12,10 +12,10 @@ import socket
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from sos.base.backoff import Backoff
-from sos.base.clock import IdSource
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
-from sos.base.slowdown import stretched, stretched_timeout
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import IdSource
+from sos.base.timing.slowdown import stretched, stretched_timeout
 from sos.net.address import parse_address
 from sos.net.resolver import Resolver, reason_of
 from sos.peer.credentials import NodeCredentials

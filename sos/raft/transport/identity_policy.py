@@ -11,8 +11,8 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import Final
 
-from sos.base.clock import Clock, IdSource
 from sos.base.limits import PEER_CONFLICT_S_MAX
+from sos.base.timing.clock import Clock, IdSource
 from sos.peer.handshake import ANY_NAME, Claim
 from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft.api import NodeId

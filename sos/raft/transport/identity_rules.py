@@ -14,7 +14,7 @@ from dataclasses import field
 from typing import Final
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
-from sos.base.node_id import NODE_ID, name_of
+from sos.base.names.node_id import NODE_ID, name_of
 from sos.base.values import value
 from sos.peer.handshake import Claim
 from sos.peer.refusals import Refusal, RefusalCode

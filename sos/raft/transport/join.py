@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
-from sos.base.clock import IdSource
-from sos.base.telemetry import RateLimitedLog
+from sos.base.reporting.telemetry import RateLimitedLog
+from sos.base.timing.clock import IdSource
 from sos.peer.credentials import NodeCredentials
 from sos.peer.handshake import ANY_NAME
 from sos.peer.stream import Role

@@ -20,9 +20,9 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Final
 
-from sos.base.clock import Clock, IdSource
 from sos.base.limits import CLOCK_SKEW_S_MAX
-from sos.base.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.timing.clock import Clock, IdSource
 from sos.config.cluster_key import KeyRing
 from sos.net.listener import Listener
 from sos.net.resolver import Resolved

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.s3.access.actions import ACTIONS, OBJECT, Permission
 from sos.s3.access.decisions import decide
 from sos.s3.access.permissions import BucketRules, decide_s3

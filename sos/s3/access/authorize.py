@@ -22,7 +22,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
-from sos.base.snapshot_names import is_alias
+from sos.base.names.snapshot_names import is_alias
 from sos.catalog.schema.commands import CopyObject
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
 from sos.catalog.schema.results import Rejection

@@ -13,7 +13,7 @@ from sos.s3.errors import AccessDenied, InvalidRequest
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import AccessKeyRecord
     from sos.s3.auth.caller import Caller
     from sos.s3.auth.callers import Callers

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from sos.base.errors import NotAllowed
-from sos.catalog.schema.bucket_tasks import BucketTask, TaskKind
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind
 from sos.s3.access.actions import DELETE, GET, LIST, PUT, PUT_TAGGING, Permission
 from sos.s3.access.decisions import decide
 from sos.s3.access.permissions import BucketRules, is_denied, may, may_list_key

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from sos.catalog.schema.condition_keys import RESOURCE_ACCOUNT_KEYS
+from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, PolicyRequest, Statement, split_arn
 from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
 from sos.s3.access.principal import Principal

@@ -9,9 +9,8 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
-from sos.base.snapshot_names import is_alias, split_alias
+from sos.base.names.snapshot_names import is_alias, split_alias
 from sos.catalog.schema.commands import SeenSource
-from sos.catalog.schema.condition_keys import COPY_SOURCE, SLASHLESS_SOURCE
 from sos.catalog.schema.model import (
     NOBODY,
     ROOT_ACCOUNT,
@@ -20,6 +19,7 @@ from sos.catalog.schema.model import (
     EncryptionMode,
     account_number,
 )
+from sos.catalog.schema.security.condition_keys import COPY_SOURCE, SLASHLESS_SOURCE
 from sos.s3.access.acl import (
     BUCKET_OWNER,
     accounts_in,
@@ -72,7 +72,7 @@ from sos.s3.routing import operations as ops
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import ObjectRecord
     from sos.catalog.store.views import View
     from sos.s3.access.rules_cache import RulesCache

@@ -5,20 +5,20 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.base.admin_actions import ADMIN_ACTIONS
 from sos.base.limits import KEY_BYTES_MAX
-from sos.base.snapshot_names import is_alias
+from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.base.names.snapshot_names import is_alias
 from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.condition_keys import (
+from sos.catalog.schema.model import BucketRecord, ObjectRecord
+from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,
     RESOURCE_ACCOUNT_KEYS,
     normalize_key,
     permission_key_type,
     trust_key_type,
 )
-from sos.catalog.schema.identities import IdentityKind, IdentityRecord
-from sos.catalog.schema.model import BucketRecord, ObjectRecord
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.s3.access import stored_principals
 from sos.s3.access.actions import BUCKET, IDENTITY_ACTIONS, OBJECT, WITH_SOS_ACTIONS, Permission
 from sos.s3.access.decisions import Decision, decide, decide_trust

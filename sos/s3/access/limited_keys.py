@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, assert_never
 
-from sos.base.snapshot_names import is_alias
+from sos.base.names.snapshot_names import is_alias
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
-from sos.catalog.schema.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
+from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.acl import (
     ALL_USERS,
     AUTHENTICATED_USERS,

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
 
-from sos.catalog.schema.condition_keys import PRINCIPAL_TAG_PREFIX, RESTRICTING
 from sos.catalog.schema.model import NOBODY, AccountId, account_number
+from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESTRICTING
 from sos.s3.access.policy.model import S3_SCOPE, Policy, PolicyRequest
 
 _Tags = Iterable[tuple[str, str]]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.catalog.schema.condition_keys import context_of_client
+from sos.catalog.schema.security.condition_keys import context_of_client
 from sos.s3.access.actions import GET
 from sos.s3.access.policy.model import S3_SCOPE, Effect
 

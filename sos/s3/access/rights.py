@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Generator, Hashable, Iterable, Iterator, Mapping
 from typing import Final
 
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.decisions import decide
 from sos.s3.access.limited_keys import allows_key, is_limited

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.bucket_settings import block_of, ownership_of
 from sos.s3.access.permissions import BucketRules

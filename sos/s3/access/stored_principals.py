@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
-from sos.base.admin_actions import ADMIN_ACTIONS
+from sos.base.names.admin_actions import ADMIN_ACTIONS
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.model import Effect, Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from sos.catalog.rules.identity_reader import IdentityReader
-    from sos.catalog.schema.identities import IdentityRecord
     from sos.catalog.schema.model import AccessKeyRecord
+    from sos.catalog.schema.security.identities import IdentityRecord
     from sos.s3.access.principal import Principal
     from sos.s3.auth.session_token import SessionClaims
 

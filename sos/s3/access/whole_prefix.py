@@ -10,7 +10,11 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.condition_keys import EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS
+from sos.catalog.schema.security.condition_keys import (
+    EXISTING_TAG_PREFIX,
+    REQUEST_TAG_PREFIX,
+    TAG_KEYS,
+)
 from sos.s3.access.actions import Permission
 from sos.s3.access.decisions import Decision
 from sos.s3.access.permissions import BucketRules, decide_s3

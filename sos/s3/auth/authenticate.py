@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sos.base.key_wrapping import KeyWrapper, MasterKeyUnavailable
+from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
 from sos.s3.auth import sigv2
 from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.callers import Callers
@@ -31,7 +31,7 @@ from sos.s3.errors import AccessDenied, InvalidAccessKeyId, InvalidToken, S3Erro
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.store.views import View
     from sos.s3.auth.sigv4 import Verified
     from sos.s3.http.head import RequestHead

@@ -11,7 +11,7 @@ from sos.s3.access.readable_prefixes import ReadablePrefixes
 from sos.s3.errors import ExpiredToken, InvalidAccessKeyId
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.identities import IdentityRecord
+    from sos.catalog.schema.security.identities import IdentityRecord
     from sos.s3.auth.session_token import SessionClaims
 
 

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from sos.base.clock import SystemClock
+from sos.base.timing.clock import SystemClock
 from sos.catalog.rules.fencing import account_of, has_other_rights
 from sos.catalog.rules.identity_reader import IdentityReader, identity_state
-from sos.catalog.schema.identity_tables import TOKEN_SEALS
-from sos.catalog.schema.master_keys import plain_secret, with_plain_secret
 from sos.catalog.schema.model import AccessKeyId
-from sos.catalog.schema.signers import NO_KEY, identity_id, revised_id
+from sos.catalog.schema.security.identity_tables import TOKEN_SEALS
+from sos.catalog.schema.security.master_keys import plain_secret, with_plain_secret
+from sos.catalog.schema.security.signers import NO_KEY, identity_id, revised_id
 from sos.config.master_key import MasterKeys
 from sos.s3.access import stored_principals as principals
 from sos.s3.access.policy.context import context_of_session
@@ -29,10 +29,10 @@ from sos.s3.errors import InvalidAccessKeyId, InvalidToken, S3Error
 from sos.service.lookups import caller_id, managed_key_id
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
-    from sos.base.key_wrapping import KeyWrapper
-    from sos.catalog.schema.identities import IdentityRecord
+    from sos.base.crypto.key_wrapping import KeyWrapper
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import AccessKeyRecord, AccountId
+    from sos.catalog.schema.security.identities import IdentityRecord
     from sos.catalog.store.views import View
     from sos.s3.access.principal import Principal
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from sos.catalog.rules.identity_reader import IdentityReader
-    from sos.catalog.schema.identities import TokenSeal
+    from sos.catalog.schema.security.identities import TokenSeal
     from sos.s3.auth.session_token import SessionClaims
 
 LAST_ENDING: Final = "last ending"  # a key of a session's context, which no policy can name

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
-from sos.catalog.schema.differences import ProtectionDifference
+from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.results import Rejection
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error
@@ -15,8 +15,8 @@ from sos.s3.protocol.dates import format_iso
 from sos.s3.protocol.xml import document, element, render_owner
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.bucket_tasks import BucketTask
-    from sos.catalog.schema.history import BucketSnapshot
+    from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
+    from sos.catalog.schema.snapshots.history import BucketSnapshot
     from sos.catalog.store.list_past import PastPage
     from sos.service.bucket_snapshots import SnapshotPage
 

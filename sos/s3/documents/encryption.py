@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.encryption_default import BucketEncryption
+from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.encryption import AES256, kms_not_implemented
 from sos.s3.protocol.xml import (

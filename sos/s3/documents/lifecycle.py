@@ -1,7 +1,7 @@
 """The lifecycle configuration document, and the response headers that name a rule. Pure.
 
 The format is that of PutBucketLifecycleConfiguration in the S3 API.
-``sos.catalog.schema.lifecycle`` evaluates the rules. SOS never moves objects to another storage
+``catalog.schema.buckets.lifecycle`` evaluates the rules. SOS never moves objects to another storage
 class, so it refuses transition rules.
 """
 
@@ -13,7 +13,13 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from sos.catalog.schema.lifecycle import DAY_MS, FilterForm, LifecycleRule, Rules, pack_rules
+from sos.catalog.schema.buckets.lifecycle import (
+    DAY_MS,
+    FilterForm,
+    LifecycleRule,
+    Rules,
+    pack_rules,
+)
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.errors import (
     FeatureNotImplemented,

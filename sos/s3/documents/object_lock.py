@@ -1,15 +1,15 @@
 """The headers and documents of object lock: configuration, retention and legal hold. Pure.
 
 The formats are those of PutObjectLockConfiguration, PutObjectRetention and PutObjectLegalHold in
-the S3 API. ``sos.catalog.schema.object_lock`` decides what a lock forbids.
+the S3 API. ``sos.catalog.schema.buckets.object_lock`` decides what a lock forbids.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.schema.buckets.object_lock import DefaultRetention
 from sos.catalog.schema.model import LockMode, ObjectLock
-from sos.catalog.schema.object_lock import DefaultRetention
 from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.dates import format_iso_ms, parse_iso_ms
 from sos.s3.protocol.xml import (

@@ -12,21 +12,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.features import LEVEL_ACCESS_CONTROL
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.base.values import value
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.lifecycle import pause_scope
-from sos.catalog.schema.bucket_aspects import SETTINGS
-from sos.catalog.schema.encryption_default import BucketEncryption
+from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules
+from sos.catalog.schema.buckets.object_lock import pack_retention, unpack_retention
+from sos.catalog.schema.buckets.website import pack_website
 from sos.catalog.schema.feed.notifications import (
     pack_notifications,
     unpack_notifications,
 )
-from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import BOUND_POLICY_START, CARRIED_POLICY_START, BucketSetting
-from sos.catalog.schema.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.website import pack_website
+from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.s3.access.bucket_settings import (
     REMOVED,
     Ownership,

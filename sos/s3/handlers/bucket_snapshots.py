@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from sos.catalog.schema.bucket_tasks import BucketTask, TaskKind, TaskOptions, TaskPhase
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind, TaskOptions, TaskPhase
 from sos.s3.access.bucket_snapshots import PAUSE_LIFECYCLE, check_bucket_action, check_cancellation
 from sos.s3.access.limited_keys import check_bucket
 from sos.s3.documents import bucket_snapshots as documents

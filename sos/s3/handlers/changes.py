@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.schema.feed import cursors
 from sos.catalog.schema.feed.minio_rules import is_selected, passes_filters
 from sos.catalog.schema.feed.notifications import EventSource

@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from sos.catalog.schema.mirror_leases import LEASES_MAX
+from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX
 from sos.catalog.schema.results import Rejection
 from sos.s3.documents.bucket_snapshots import parse_diff_cursor
 from sos.s3.errors import InvalidArgument, MirrorSourceChanged, TooManySnapshots
@@ -25,7 +25,7 @@ from sos.service.mirror.source import MirrorSource, SourceChanged, describe_buck
 if TYPE_CHECKING:
     from collections.abc import Awaitable
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.store.views import View
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker

@@ -22,7 +22,7 @@ from sos.s3.routing.operations import GetObjectLock, PutObjectLock
 from sos.service.requests import LockRequest
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker

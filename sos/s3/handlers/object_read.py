@@ -39,7 +39,7 @@ from sos.service.encryption.key_requests import check_customer_key
 from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import ObjectRecord
     from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.cluster_info import ClusterInfo

@@ -6,9 +6,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.base.batch_size import TARGET_S, batch_sizes
 from sos.base.errors import NotAllowed, Unavailable
 from sos.base.limits import DELETE_KEYS_MAX
+from sos.base.timing.batch_size import TARGET_S, batch_sizes
 from sos.catalog.schema.model import ALWAYS, Stored
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
 from sos.s3.access.policy.context import context_of_tags
@@ -40,7 +40,7 @@ from sos.service.requests import CopyRequest, Invocation, ObjectRef, PutRequest
 from sos.service.session import conflict_attempts
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.commands import DeleteEntry
     from sos.catalog.schema.results import Result
     from sos.s3.cluster_info import ClusterInfo

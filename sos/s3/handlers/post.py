@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 
-from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
+from sos.base.names.bucket_names import is_bucket_name
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.policy.context import FORM
@@ -48,7 +48,7 @@ from sos.service.requests import ObjectRef, PutRequest, UploadDigests
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import StoredHeaders
     from sos.s3.access.authorizer import Authorizer
     from sos.s3.auth.authenticate import Authenticator

@@ -37,7 +37,7 @@ from sos.service.transactions import Commit, TransactionTooLarge
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
     from sos.s3.cluster_info import ClusterInfo

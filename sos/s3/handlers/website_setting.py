@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.schema.buckets.website import SetWebsite
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.website import SetWebsite
 from sos.s3.access.bucket_snapshots import check_bucket_action
 from sos.s3.documents.website import ROOT, parse_website
 from sos.s3.errors import SnapshotInUse

@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 
 from sos.catalog.rules.history.reads import bucket_at
 from sos.catalog.rules.history.website_pin import pinned_snapshot, website_of
-from sos.catalog.schema.condition_keys import context_of_client
+from sos.catalog.schema.buckets.website import Website
 from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord
-from sos.catalog.schema.website import Website
+from sos.catalog.schema.security.condition_keys import context_of_client
 from sos.catalog.store.views import View
 from sos.s3.access.actions import GET, LIST, Permission
 from sos.s3.access.past_objects import later_states, without_old_acl

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 
 _SLICE_S: Final = 0.005
 

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB, STREAMED_BYTES_MAX
-from sos.host.memory_budget import MemoryBudget
+from sos.host.memory.memory_budget import MemoryBudget
 from sos.s3.http.connection import WRITE_QUEUE_BYTES_MAX
 
 if TYPE_CHECKING:

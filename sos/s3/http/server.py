@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from sos.base.limits import DRAIN_S_MAX, FEED_WAITERS_MAX, GIB, KIB, LISTEN_BACKLOG
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
+from sos.base.reporting.telemetry import log
+from sos.base.timing.ticks import until_tick_s
 from sos.host.resources import open_files_max
 from sos.net.connection_limits import connection_limit
 from sos.net.listener import Listener, adopt

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
-from sos.host.memory_budget import MemoryBudget
+from sos.host.memory.memory_budget import MemoryBudget
 
 _QUEUED_BYTES: Final = 32 * MIB  # The total that all uploads may buffer while they wait for a slot.
 # The minimum per upload. One socket read can return twice as much.

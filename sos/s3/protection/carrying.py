@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_named
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.policy.binding import find_account, unique_id_of, with_statements
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.namesakes import names_of

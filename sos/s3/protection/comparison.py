@@ -7,18 +7,18 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from sos.base.durations import describe_duration
-from sos.catalog.schema.bucket_aspects import ASPECTS, SETTINGS
-from sos.catalog.schema.differences import (
+from sos.base.text.durations import describe_duration
+from sos.catalog.schema.buckets.bucket_aspects import ASPECTS, SETTINGS
+from sos.catalog.schema.buckets.differences import (
     Consequence,
     ProtectionDifference,
     in_bucket,
 )
-from sos.catalog.schema.encryption_default import BucketEncryption
+from sos.catalog.schema.buckets.object_lock import unpack_retention
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.buckets.website import unpack_website
 from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
-from sos.catalog.schema.object_lock import unpack_retention
-from sos.catalog.schema.protection import BucketProtection
-from sos.catalog.schema.website import unpack_website
+from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.s3.access.acl import BUCKET_OWNER, grants_of
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.ineffective import ineffective_denies

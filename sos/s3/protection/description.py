@@ -13,9 +13,9 @@ from sos.catalog.rules.history.leased_snapshots import has_own_history
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.rules.stored_policies import mentioning
-from sos.catalog.schema.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting
-from sos.catalog.schema.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.model import (
     ROOT_ACCOUNT,
     AccountId,
@@ -23,8 +23,8 @@ from sos.catalog.schema.model import (
     BucketSetting,
     account_named,
 )
-from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.tables import SCHEDULES
 from sos.s3.access.acl import accounts_in
 from sos.s3.access.actions import WITH_SOS_ACTIONS

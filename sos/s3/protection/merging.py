@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.policy.namesakes import names_of
 from sos.s3.access.policy.notes import Notes
 from sos.s3.access.policy.parser import WITH_VARIABLES, split_bindings

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.identities import IdentityKind
-from sos.catalog.schema.identity_tables import ACCESS_KEYS
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.catalog.schema.security.identities import IdentityKind
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
 from sos.s3.access.bucket_settings import Ownership, ownership_of
 from sos.s3.access.decisions import decide
@@ -26,7 +26,7 @@ from sos.s3.protection.named_policy import NamedPolicy
 from sos.service.mirror.messages import Description
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.protection import BucketProtection
+    from sos.catalog.schema.buckets.protection import BucketProtection
     from sos.catalog.store.row_reader import RowReader
     from sos.s3.auth.caller import Caller
 

@@ -22,19 +22,19 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import names_identities, released_handover
-from sos.catalog.schema.bucket_aspects import (
+from sos.catalog.schema.buckets.bucket_aspects import (
     ACCESS_SETTINGS,
     DORMANT_SETTINGS,
     MIRRORED_SETTINGS,
     SETTINGS,
 )
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import MirrorAccess, MirrorRecord, SourceState
+from sos.catalog.schema.buckets.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.buckets.website import with_own_pin
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
-from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
-from sos.catalog.schema.website import with_own_pin
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe, in_cluster

@@ -6,8 +6,8 @@ import json
 import re
 from typing import Final
 
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.notes import Notes
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings

@@ -8,15 +8,15 @@ from typing import Final
 
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.backups import PauseReason
-from sos.catalog.schema.bucket_aspects import ASPECTS
-from sos.catalog.schema.bucket_tasks import BucketTask, TaskEffect, TaskKind
-from sos.catalog.schema.differences import (
+from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
+from sos.catalog.schema.buckets.differences import (
     AspectDifference,
     Consequence,
     ProtectionDifference,
     in_bucket,
 )
 from sos.catalog.schema.model import BucketRecord
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskEffect, TaskKind
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 from sos.catalog.store.views import View
 from sos.s3.access.rules_cache import read_rules

@@ -12,7 +12,7 @@ import re
 from typing import Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
-from sos.base.snapshot_names import is_alias
+from sos.base.names.snapshot_names import is_alias
 from sos.s3.errors import InvalidArgument, InvalidURI, KeyTooLongError
 from sos.s3.http.head import percent_decode
 

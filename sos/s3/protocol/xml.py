@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from sos.base.errors import Unavailable
 from sos.base.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
-from sos.base.text_input import decode_text
+from sos.base.text.text_input import decode_text
 from sos.catalog.schema.commands import DeleteEntry
 from sos.catalog.schema.model import Checksum, Versioning, VersionNumber
 from sos.catalog.schema.results import Deleted, Rejection

@@ -12,8 +12,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from sos.base.bucket_names import is_bucket_name
-from sos.base.snapshot_names import alias_of, is_alias
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.names.snapshot_names import alias_of, is_alias
 from sos.s3.auth.sigv4 import Payload
 from sos.s3.documents.tagging import TAGGING_HEADER
 from sos.s3.errors import AccessDenied, FeatureNotImplemented

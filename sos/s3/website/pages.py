@@ -18,8 +18,8 @@ from sos.s3.website.redirects import add_slash, find_rule, follow_rule
 from sos.service.requests import FoundObject
 
 if TYPE_CHECKING:
+    from sos.catalog.schema.buckets.website import Website
     from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.schema.website import Website
     from sos.catalog.store.views import View
     from sos.s3.exchange import Response
     from sos.s3.http.head import RequestHead

@@ -6,7 +6,7 @@ from string import punctuation
 from typing import Final
 from urllib.parse import quote
 
-from sos.catalog.schema.website import RoutingRule, Website
+from sos.catalog.schema.buckets.website import RoutingRule, Website
 from sos.s3.exchange import Response
 from sos.s3.http.head import RequestHead
 

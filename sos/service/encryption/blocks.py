@@ -10,10 +10,10 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-from sos.base.cipher import AESGCM, NONCE_BYTES, InvalidTag, derive
+from sos.base.crypto.cipher import AESGCM, NONCE_BYTES, InvalidTag, derive
 from sos.base.errors import Corruption
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, block_buffer
-from sos.catalog.schema.encryption import (
+from sos.catalog.schema.security.encryption import (
     PLAIN_BLOCK_BYTES,
     STORED_BLOCK_BYTES,
     TAG_BYTES,

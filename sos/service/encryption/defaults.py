@@ -13,12 +13,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from sos.catalog.rules.encryption_default import has_cluster_default, requires_encryption
-from sos.catalog.schema.encryption_default import DEFAULT_LEASE_S, DEFAULT_WAIT_S
+from sos.catalog.schema.security.encryption_default import DEFAULT_LEASE_S, DEFAULT_WAIT_S
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.service.encryption.key_requests import SSE_S3
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.store.views import View
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.encryption.keys import DataKeys

@@ -6,7 +6,7 @@ from dataclasses import field
 from enum import Enum, auto
 from typing import Final
 
-from sos.base.cipher import AESGCM, NONCE_BYTES, InvalidTag, derive
+from sos.base.crypto.cipher import AESGCM, NONCE_BYTES, InvalidTag, derive
 from sos.base.errors import SosError, Unavailable
 from sos.base.values import value
 from sos.catalog.schema.model import Encryption, EncryptionMode

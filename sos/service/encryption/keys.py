@@ -9,13 +9,13 @@ from __future__ import annotations
 from dataclasses import field
 from typing import TYPE_CHECKING, Final
 
-from sos.base.cipher import derive
+from sos.base.crypto.cipher import derive
+from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, WrappedKey
 from sos.base.errors import FeatureNotEnabled
 from sos.base.features import LEVEL_QUOTAS
-from sos.base.key_wrapping import MASTER_KEY_SETTING, WrappedKey
 from sos.base.values import value
-from sos.catalog.schema.encryption import SALT_BYTES
 from sos.catalog.schema.model import Encryption, EncryptionMode
+from sos.catalog.schema.security.encryption import SALT_BYTES
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
 from sos.service.encryption.blocks import BodyCipher
@@ -28,8 +28,8 @@ from sos.service.encryption.key_requests import (
 )
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock, IdSource
-    from sos.base.key_wrapping import KeyWrapper, MasterKey
+    from sos.base.crypto.key_wrapping import KeyWrapper, MasterKey
+    from sos.base.timing.clock import Clock, IdSource
     from sos.service.catalog_client import CatalogClient
 
 _MD5_BYTES: Final = 16

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from sos.base.errors import Corruption
 from sos.base.limits import KIB
-from sos.catalog.schema.encryption import SALT_BYTES, stored_size
+from sos.catalog.schema.security.encryption import SALT_BYTES, stored_size
 from sos.service.encryption.blocks import Decryptor, Encryptor, stored_range
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable
     from concurrent.futures import Executor
 
-    from sos.base.clock import IdSource
+    from sos.base.timing.clock import IdSource
     from sos.blob.reader import BlobStream
     from sos.service.encryption.blocks import BodyCipher, Buffer
     from sos.service.encryption.keys import DataKey

@@ -18,7 +18,7 @@ from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.free_space import Claim
 from sos.base.limits import BLOB_DURABLE_S_MAX, BLOCK_BYTES, RESYNC_PARALLEL_LARGE
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.blob.rpc.connection import deadline
 from sos.catalog.schema.model import BlobId, Fragment, NodeId
 

@@ -21,22 +21,22 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import MIB, PART_BYTES_MIN
-from sos.base.slowdown import stretched
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.slowdown import stretched
 from sos.blob.erasure.writer import FragmentWriter, SlowTargets, working_bytes
 from sos.blob.fanout import WrittenBlob
 from sos.blob.retained_body import Chunks, RetainedBody, buffer_bytes
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.rules.blob import scheme_on_arrival
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
+from sos.catalog.schema.security.encryption import stored_size
 from sos.service.erasure.encoding import check_slices, encode
 from sos.service.replica_plan import Conditions, Planner
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
-    from sos.base.metrics import Metrics
+    from sos.base.reporting.metrics import Metrics
+    from sos.base.timing.clock import Clock
     from sos.blob.ids import BlobIds
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.rpc.handshake import PeerAddress

@@ -8,8 +8,8 @@ import re
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Corruption
-from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.catalog.schema.results import Rejection
 from sos.service.encryption.key_requests import CustomerKeyError
 from sos.service.ingest.messages import Status

@@ -14,7 +14,6 @@ from typing import Annotated, Any, Final, TypeVar
 from sos.base.limits import KIB
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
-from sos.catalog.schema.encryption import encryption_fields, encryption_from
 from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, Codec, Tags
 from sos.catalog.schema.layout import codec_of
 from sos.catalog.schema.model import (
@@ -26,6 +25,7 @@ from sos.catalog.schema.model import (
     Versioning,
     VersionNumber,
 )
+from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
 
 _Message = TypeVar("_Message")
 

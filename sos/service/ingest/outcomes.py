@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import SosError, Unavailable
-from sos.base.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
+from sos.base.names.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
 from sos.catalog.schema.results import Done, PartRefused, Rejection
 from sos.service.ingest.messages import Outcome, Status
 

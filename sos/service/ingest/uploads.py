@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, LIST_KEYS_MAX, OBJECT_BYTES_MAX, PARTS_MAX
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules.multipart import whole_algorithm
 from sos.catalog.schema.commands import AbortUpload, CreateUpload, ListedPart, PartsContent
-from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.fields import FULL_ALGORITHMS, NO_HEADERS
 from sos.catalog.schema.model import ChecksumAlgorithm, Stored
 from sos.catalog.schema.results import Done, UploadCreated
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.encryption import stored_size
+from sos.catalog.schema.security.signers import operator_id
 from sos.service.ingest.bodies import (
     CiphertextBody,
     Splitter,
@@ -36,7 +36,7 @@ from sos.service.requests import ObjectRef, UploadDigests
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, Encryption, UploadId, UploadRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View

@@ -11,14 +11,14 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from sos.base.key_wrapping import MasterKeyUnavailable
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import LIST_KEYS_MAX
 from sos.catalog.rules.encryption_default import requires_encryption
 from sos.catalog.rules.imports import import_refusal
 from sos.catalog.schema.commands import DeleteImported, ImportVersion, ReviseImported, WholeContent
-from sos.catalog.schema.encryption import stored_size
 from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, EncryptionMode, Origin
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.encryption import stored_size
 from sos.service.encryption.key_requests import SSE_S3, NoMasterKey
 from sos.service.ingest.bodies import CiphertextBody, Splitter, VerifiedBody
 from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion, Outcome, Status
@@ -29,7 +29,7 @@ from sos.service.requests import UploadDigests
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
     from sos.catalog.schema.results import Result, VersionPosition
     from sos.catalog.store.views import View

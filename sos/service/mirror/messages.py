@@ -8,8 +8,8 @@ from __future__ import annotations
 from dataclasses import field
 from typing import Final
 
-from sos.base.cipher import derive
-from sos.base.key_wrapping import MasterKey
+from sos.base.crypto.cipher import derive
+from sos.base.crypto.key_wrapping import MasterKey
 from sos.base.limits import MIB
 from sos.base.values import value
 from sos.catalog.schema.fields import SINCE_V2

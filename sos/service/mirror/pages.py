@@ -10,7 +10,7 @@ from sos.base.limits import LIST_KEYS_MAX, MIB
 from sos.catalog.rules.history.reads import spans_after
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.keys import first_index_of
-from sos.catalog.schema.mirror_tables import RESENT_BYTES_MAX
+from sos.catalog.schema.mirroring.mirror_tables import RESENT_BYTES_MAX
 from sos.catalog.schema.model import Encryption, ObjectRecord
 from sos.catalog.store.views import View
 from sos.service.ingest.messages import encode

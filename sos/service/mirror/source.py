@@ -48,9 +48,9 @@ from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, lea
 from sos.catalog.rules.history.reads import spans_after
 from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import basis_of
-from sos.catalog.schema.bucket_aspects import MIRRORED_SETTINGS
-from sos.catalog.schema.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS
+from sos.catalog.schema.mirroring.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
 from sos.service.cluster_names import public_name
 from sos.service.ingest.messages import origin_of
@@ -63,7 +63,7 @@ from sos.service.parts import Segment
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord
     from sos.catalog.store.views import View
     from sos.service.bucket_snapshots import BucketCall

@@ -18,7 +18,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from sos.base.limits import PEER_DEAD_S
-from sos.base.slowdown import stretched
+from sos.base.timing.slowdown import stretched
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange

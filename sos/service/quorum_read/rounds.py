@@ -17,8 +17,8 @@ from enum import Enum
 from functools import partial
 from typing import Final
 
-from sos.base.clock import Clock
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import Clock
 from sos.blob.rpc.client import PeerClient
 from sos.link import Barrier, CoreLink, NodeState
 from sos.link.position import Page, Position, PositionReader, members_digest

@@ -9,8 +9,8 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from sos.base.checksum import crc64nvme
-from sos.base.file_cipher import KEY_BYTES, FileCipher, stretch_passphrase
-from sos.base.text_input import trim
+from sos.base.crypto.file_cipher import KEY_BYTES, FileCipher, stretch_passphrase
+from sos.base.text.text_input import trim
 from sos.tools.backup.errors import BackupRefused, DamagedFile, NewerBackupFormat, WrongPassphrase
 from sos.tools.backup.sealing import Sealing
 

@@ -16,8 +16,8 @@ from typing import Final
 from sos import __version__
 from sos.admin.client import AdminRefused, AdminUnreachable
 from sos.base import failpoints
-from sos.base.clock import SystemClock
 from sos.base.features import LEVEL_LARGE_STORES
+from sos.base.timing.clock import SystemClock
 from sos.blob.rate_limit import average_throttle
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_formation

@@ -12,14 +12,14 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from sos.base.snapshot_names import REPORTED_MAX
+from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.catalog.schema import keys, records, upload_records
-from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import decode_formation
-from sos.catalog.schema.history import ImageSpan
-from sos.catalog.schema.history_tables import IMAGE_LOG, IMAGES, SNAPSHOT_ORDER, image_id
-from sos.catalog.schema.mirrors import destination_of
+from sos.catalog.schema.mirroring.mirrors import destination_of
 from sos.catalog.schema.model import BlobId, ObjectRecord
+from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
+from sos.catalog.schema.snapshots.history import ImageSpan
+from sos.catalog.schema.snapshots.history_tables import IMAGE_LOG, IMAGES, SNAPSHOT_ORDER, image_id
 from sos.s3.protocol.version_ids import version_id
 from sos.tools.backup.inventory import blob_of, body_rows
 from sos.tools.backup.manifest import Manifest

@@ -23,7 +23,7 @@ from functools import partial
 from typing import Final
 
 from sos.base import failpoints
-from sos.base.units import format_bytes
+from sos.base.text.units import format_bytes
 from sos.tools.backup.body_index import BodyIndex, Location, Pack
 from sos.tools.backup.body_reader import read_pieces
 from sos.tools.backup.errors import BackupError, DamagedFile, NoBackups

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from sos.base.checksum import Buffer, crc64nvme
-from sos.base.file_cipher import TAG_BYTES, FileCipher
+from sos.base.crypto.file_cipher import TAG_BYTES, FileCipher
 
 _CHECKSUM_BYTES: Final = 8
 

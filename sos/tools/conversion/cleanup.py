@@ -20,7 +20,7 @@ from typing import Final
 from sos.base import failpoints
 from sos.base.errors import SosError, StartRefused
 from sos.config.drive_paths import CONVERTED_ELSEWHERE
-from sos.host.below import parent_below
+from sos.host.filesystem.below import parent_below
 from sos.minio.volume.drives import is_ordinary_bucket
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.tools.conversion import evidence, state

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME
-from sos.host.below import folder_below
+from sos.host.filesystem.below import folder_below
 from sos.minio.volume.drives import is_filesystem_mode, is_listed_name
 from sos.minio.volume.files import sorted_union
 from sos.minio.volume.metadata import METADATA_FILE

@@ -14,10 +14,10 @@ from typing import Final
 
 from sos.admin.client import request_json
 from sos.admin.operations.public import STATUS_PATH
-from sos.base.bucket_names import is_bucket_name
 from sos.base.concurrency import task_group
 from sos.base.errors import SosError, StartRefused
-from sos.base.progress_deadline import ProgressDeadline
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.timing.progress_deadline import ProgressDeadline
 from sos.cluster.health.status_types import parse_status, work_position
 from sos.service.ingest.messages import ListedVersion
 from sos.tools.conversion.findings import Fate

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 
-from sos.base.units import format_bytes, format_count
+from sos.base.text.units import format_bytes, format_count
 from sos.tools.conversion.findings import Findings, Subject
 from sos.tools.conversion.request import Request
 from sos.tools.conversion.space import DiskNeed

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
 from sos.config.drive_paths import STORE_NAME
 from sos.tools.transfer.meter import Meter
 

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from sos.admin.client import perform
 from sos.admin.operations.keys import LIST_ACCOUNTS
-from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
+from sos.base.timing.clock import SystemClock
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
 from sos.net.address import Address

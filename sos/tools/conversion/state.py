@@ -24,9 +24,9 @@ from sos.config.drive_paths import (
     UNFINISHED_CONVERSION,
     has_store,
 )
-from sos.host import files
-from sos.host.atomic_file import decode_document, encode_document, write_file
-from sos.host.disk import SystemDisk
+from sos.host.filesystem import files
+from sos.host.storage.atomic_file import decode_document, encode_document, write_file
+from sos.host.storage.disk import SystemDisk
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, read_record
 

@@ -9,9 +9,9 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
-from sos.base.bucket_names import check_bucket_name
 from sos.base.errors import SosError
-from sos.base.units import format_bytes, format_count
+from sos.base.names.bucket_names import check_bucket_name
+from sos.base.text.units import format_bytes, format_count
 from sos.config.model import Config
 from sos.tools.conversion.drive_files import Foreign, KeyFiles, SystemFile, walk_data, walk_system
 from sos.tools.conversion.findings import Fate, Finding, Findings, Subject

@@ -14,7 +14,7 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import FatalStop, StartRefused
-from sos.base.units import format_bytes, format_count
+from sos.base.text.units import format_bytes, format_count
 from sos.config.model import Config
 from sos.node.launcher import prepare_directory
 from sos.tools.conversion import state

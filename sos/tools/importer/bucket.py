@@ -18,10 +18,10 @@ from sos.base import failpoints
 from sos.base.concurrency import for_each
 from sos.base.errors import SosError
 from sos.base.values import value
-from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.buckets.differences import Consequence
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.model import BucketSetting, Versioning
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.documents.leading_slash import DROP
 from sos.s3.protection.comparison import compare
 from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket, Outcome, Setting

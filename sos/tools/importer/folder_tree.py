@@ -24,8 +24,8 @@ import msgspec
 from sos.base.errors import SosError
 from sos.base.limits import KEY_BYTES_MAX, MIB
 from sos.config.drive_paths import STORE_NAME
-from sos.host.below import folder_below, open_below, status_below
-from sos.host.files import changed_ns
+from sos.host.filesystem.below import folder_below, open_below, status_below
+from sos.host.filesystem.files import changed_ns
 from sos.minio.volume.drives import is_drive, is_listed_name
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.s3.protocol.version_ids import NULL_ID

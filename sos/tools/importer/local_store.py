@@ -12,7 +12,7 @@ from itertools import product
 from pathlib import Path
 
 from sos.base.errors import SosError, StartRefused
-from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.config.drive_paths import (
     CONVERTED_ELSEWHERE,
     STORE_NAME,

@@ -15,8 +15,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from sos.base.clock import SystemClock
 from sos.base.errors import SosError
+from sos.base.timing.clock import SystemClock
 from sos.iam.actions.minio import CANNED_POLICIES
 from sos.tools.importer.minio_source import (
     EXTERNAL_CLAIMS,

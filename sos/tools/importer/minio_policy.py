@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.buckets.differences import Consequence
 from sos.s3.access.policy.anonymous_only import (
     CALLER_TYPE,
     denies_of_versions,

@@ -12,8 +12,8 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import Struct
 
+from sos.base.crypto.minio_encryption import decrypt_file
 from sos.base.errors import SosError
-from sos.base.minio_encryption import decrypt_file
 from sos.tools.importer.minio_source import Quota
 
 _T = TypeVar("_T")

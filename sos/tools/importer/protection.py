@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import SosError
 from sos.base.packing import PackingError
-from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
-from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.differences import Consequence
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.errors import S3Error
 from sos.s3.handlers.bucket_config import stored_setting
 from sos.tools.importer.acls import stored_acl

@@ -11,8 +11,8 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
-from sos.base.units import format_count
-from sos.catalog.schema.differences import Consequence, ProtectionDifference
+from sos.base.text.units import format_count
+from sos.catalog.schema.buckets.differences import Consequence, ProtectionDifference
 from sos.tools.importer.pairs import Pair
 
 # A conversion reports a lost setting before SOS serves, so the remedy must not assume that it does.

@@ -14,8 +14,8 @@ from sos.admin.client import AdminUnreachable, Answer, perform
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import LIST_BUCKETS
 from sos.admin.operations.declaration import Operation, Reply
-from sos.base.bucket_names import NAMING_RULE, is_bucket_name
 from sos.base.errors import SosError, StartRefused
+from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.net.address import Address
 from sos.tools.importer.bucket import BucketImport, Job, Options
 from sos.tools.importer.copier import SourceDown

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from sos.base.limits import PARTS_MAX
-from sos.catalog.schema.differences import Consequence
+from sos.catalog.schema.buckets.differences import Consequence
 from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import Versioning
 from sos.service.ingest.messages import NewVersion

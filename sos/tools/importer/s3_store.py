@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from sos.base.errors import SosError
-from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.tools.importer.listing import SourceBuckets, list_buckets
 from sos.tools.importer.minio_source import Export, read_export, read_quota
 from sos.tools.importer.protection import ask_sos

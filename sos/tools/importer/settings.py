@@ -12,11 +12,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from sos.base.clock import SystemClock
-from sos.catalog.schema.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
-from sos.catalog.schema.differences import Consequence
+from sos.base.timing.clock import SystemClock
+from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.differences import Consequence
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting, Versioning
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.acl import accounts_in, is_public
 from sos.s3.access.bucket_settings import block_of
 from sos.s3.access.policy.parser import parse_bucket_policy

@@ -8,9 +8,9 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Final, Protocol
 
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import ObjectLock, StoredHeaders
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.errors import InvalidStorageClass, S3Error

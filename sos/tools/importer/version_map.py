@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 
 from sos.base.errors import SosError, StartRefused
-from sos.host import files
-from sos.host.disk import SystemDisk
+from sos.host.filesystem import files
+from sos.host.storage.disk import SystemDisk
 from sos.service.ingest.messages import CHANGES_MAX
 from sos.tools.importer.pairs import Pair
 from sos.tools.transfer.ingest_client import IngestClient

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from sos.host import files
+from sos.host.filesystem import files
 
 _FILLER = "not-ours"
 

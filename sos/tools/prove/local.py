@@ -17,9 +17,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from sos.host.mounts import enter_private_mounts, mount_small_disk, unmount
 from sos.host.process.child import child_command
 from sos.host.process.running import is_alive, signal_tree
+from sos.host.storage.mounts import enter_private_mounts, mount_small_disk, unmount
 from sos.tools.prove.client import Connection, ConnectionLost, Credentials
 from sos.tools.prove.links import Links
 from sos.tools.prove.processes import reserve_ports

@@ -17,7 +17,7 @@ from sos.blob.store.layout import blob_path
 from sos.blob.store.reader import OpenedFile
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.body_reader import Piece, Unreadable, next_body, read_bodies, whole_body
 from sos.tools.backup.repository import Repository

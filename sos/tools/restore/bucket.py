@@ -15,14 +15,19 @@ from pathlib import Path
 
 from sos.base.errors import StartRefused
 from sos.base.features import check_level
-from sos.base.units import format_count
+from sos.base.text.units import format_count
 from sos.base.values import value
 from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.all_tables import ALL_TABLES
-from sos.catalog.schema.bucket_aspects import Owner
-from sos.catalog.schema.differences import ProtectionDifference
-from sos.catalog.schema.history_tables import IMAGE_KEYS, IMAGES, MIRROR_LEASES, SNAPSHOT_ORDER
+from sos.catalog.schema.buckets.bucket_aspects import Owner
+from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.model import BlobId, BucketRecord, BucketSetting, ObjectRecord
+from sos.catalog.schema.snapshots.history_tables import (
+    IMAGE_KEYS,
+    IMAGES,
+    MIRROR_LEASES,
+    SNAPSHOT_ORDER,
+)
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
 from sos.tools.backup.body_index import BodyIndex

@@ -18,11 +18,11 @@ from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
 from sos.catalog.rules.versions import has_lock
-from sos.catalog.schema.bucket_aspects import RESTORED_SETTINGS, SETTINGS
-from sos.catalog.schema.encryption_default import BucketEncryption
+from sos.catalog.schema.buckets.bucket_aspects import RESTORED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
-from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.net.address import Address
 from sos.s3.protocol.dates import format_iso_ms
 from sos.service.ingest.messages import BucketInfo, NewBucket, Setting

@@ -11,9 +11,9 @@ from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
-from sos.base.clock import IdSource
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL_BASE, check_level, check_version
+from sos.base.timing.clock import IdSource
 from sos.base.values import value
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.repair import BodyRepair
@@ -22,7 +22,6 @@ from sos.catalog.rules.view import AddMissingReplica
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.all_tables import NOT_RESTORED
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
-from sos.catalog.schema.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.codec import (
     decode_formation,
     decode_member_list,
@@ -30,9 +29,8 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import destination_of
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import destination_of
 from sos.catalog.schema.model import (
     BlobId,
     FormationRecord,
@@ -42,6 +40,8 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
+from sos.catalog.schema.security.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS
+from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, PLACEMENT, WHOLE_CLUSTER
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
 from sos.catalog.store.blob_writer import BlobRowWriter

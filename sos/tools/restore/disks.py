@@ -12,9 +12,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from sos.base.clock import SystemIds
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
+from sos.base.timing.clock import SystemIds
 from sos.blob.disks.record import RECORD_NAME, DiskRecord, Marker, write_marker, write_record
 from sos.blob.store.layout import FAN_OUT, blob_id_of_name, prepare_directories
 from sos.catalog.schema.model import BlobId
@@ -22,10 +22,10 @@ from sos.cluster.disks.enrolment import DiskRefused, enrol, inspect, marker_if_r
 from sos.cluster.disks.lock import IN_USE, DiskLock, is_locked
 from sos.cluster.disks.probe import known_volume, measure
 from sos.config.blob_dirs import check_blob_dirs, home_directory, is_same_path
-from sos.host import files
-from sos.host.disk_usage import DiskState
-from sos.host.trees import set_tree_owner, syncing_file_system
-from sos.host.volumes import volume_of
+from sos.host.filesystem import files
+from sos.host.filesystem.trees import set_tree_owner, syncing_file_system
+from sos.host.storage.disk_usage import DiskState
+from sos.host.storage.volumes import volume_of
 from sos.tools.restore.staging import TooLittleSpace
 from sos.tools.restore.target import Target, nearest_existing, used_bytes
 

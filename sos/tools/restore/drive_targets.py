@@ -13,17 +13,17 @@ import msgspec
 
 from sos.base.errors import StartRefused
 from sos.base.failpoints import hit
-from sos.base.units import format_bytes
+from sos.base.text.units import format_bytes
 from sos.base.values import value
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from sos.cluster.bootstrap.identity import RESTORING_NAME
 from sos.cluster.health.capacity import fitting_bytes
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme
-from sos.host import files
-from sos.host.atomic_file import write_file
-from sos.host.disk import OwnerPreservingDisk
-from sos.host.volumes import volume_of
+from sos.host.filesystem import files
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk import OwnerPreservingDisk
+from sos.host.storage.volumes import volume_of
 from sos.node.drives.files import read_record
 from sos.node.drives.settings import absolute_paths
 from sos.node.launcher import prepare_directory

@@ -19,8 +19,8 @@ from sos.admin.client import perform
 from sos.admin.operations.members import SET_ERASURE_AGE
 from sos.base.errors import SosError, StartRefused
 from sos.base.limits import MIB
-from sos.base.status_warnings import WarningCode
-from sos.base.units import format_count
+from sos.base.reporting.status_warnings import WarningCode
+from sos.base.text.units import format_count
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.cluster.health.drive_plan import REPLICAS, voter_count
 from sos.cluster.health.status_types import ClusterStatus

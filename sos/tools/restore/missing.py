@@ -18,7 +18,7 @@ from typing import Final
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
-from sos.base.units import format_bytes
+from sos.base.text.units import format_bytes
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId
 from sos.cluster.health.status_types import ClusterStatus, parse_status

@@ -17,17 +17,17 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Final
 
-from sos.base.clock import SystemClock, SystemIds
+from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.errors import StartRefused
 from sos.base.failpoints import hit
 from sos.base.features import check_level
-from sos.base.key_wrapping import KeyWrapper
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.base.values import value
+from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.codec import encode_formation
-from sos.catalog.schema.differences import ProtectionDifference
-from sos.catalog.schema.master_keys import with_plain_secret
 from sos.catalog.schema.model import AccessKeyRecord, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
+from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.tables import PLACEMENT
 from sos.catalog.store.environment import make_generation, write_pointer
 from sos.cluster.bootstrap.identity import (
@@ -43,7 +43,7 @@ from sos.cluster.bootstrap.only_member import OnlyMember
 from sos.config import region_file, root_keys_file
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.model import S3Config
-from sos.host.atomic_file import write_file
+from sos.host.storage.atomic_file import write_file
 from sos.net.address import Address
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import open_journal

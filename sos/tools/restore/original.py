@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from sos.base.errors import StartRefused
-from sos.catalog.schema.differences import (
+from sos.catalog.schema.buckets.differences import (
     AspectDifference,
     Consequence,
     ProtectionDifference,
     in_bucket,
 )
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, ObjectRecord
-from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.store.row_reader import RowReader
 from sos.mirror.protection import NEVER_MIRRORED, plan_promotion, plan_removal
 from sos.s3.access.acl import OWNER_ONLY_ACLS

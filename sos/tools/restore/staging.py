@@ -11,8 +11,8 @@ from typing import Final
 
 from sos.base.errors import Corruption, SosError, StartRefused
 from sos.base.limits import INLINE_BYTES_MAX
+from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.base.packing import PackingError
-from sos.base.snapshot_names import REPORTED_MAX
 from sos.base.values import value
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records

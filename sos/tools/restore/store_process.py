@@ -13,7 +13,7 @@ from typing import Any, Final
 from sos.base.errors import SosError, StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
 from sos.config.drive_paths import INSIDE_RESTORE
-from sos.host import files
+from sos.host.filesystem import files
 from sos.host.process.child import child_command
 from sos.net.address import Address, is_loopback
 from sos.net.binding import open_listener

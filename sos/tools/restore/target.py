@@ -26,10 +26,10 @@ from sos.config import region_file, root_keys_file
 from sos.config.data_path import check_data_path
 from sos.config.disk_sizes import DiskSizes, sizes_for
 from sos.config.model import TestConfig
-from sos.host import files
-from sos.host.atomic_file import write_file
-from sos.host.disk import OwnerPreservingDisk, free_bytes, give_all_to_owner
-from sos.host.trees import syncing_file_system
+from sos.host.filesystem import files
+from sos.host.filesystem.trees import syncing_file_system
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk import OwnerPreservingDisk, free_bytes, give_all_to_owner
 from sos.node.launcher import prepare_directory
 from sos.tools.restore.staging import TooLittleSpace
 

@@ -18,9 +18,9 @@ from sos.base.concurrency import Batcher, batches
 from sos.base.errors import SosError
 from sos.base.failpoints import hit
 from sos.base.limits import KIB
-from sos.catalog.schema.encryption import body_size
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
-from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.security.encryption import body_size
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.protection.comparison import lacking_restriction

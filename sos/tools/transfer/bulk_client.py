@@ -37,9 +37,9 @@ from sos.admin.client import (
 )
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
-from sos.base.backoff import Backoff
 from sos.base.errors import SosError
 from sos.base.packing import pack
+from sos.base.timing.backoff import Backoff
 from sos.net.address import Address
 
 T = TypeVar("T")

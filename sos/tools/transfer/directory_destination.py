@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import DISK_FAULT_ERRNOS
-from sos.host import files
+from sos.host.filesystem import files
 from sos.tools.transfer.destination import (
     TEMPORARY_FOLDER,
     DestinationDenied,

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.base.errors import SosError
 from sos.base.limits import BLOCK_BYTES
-from sos.catalog.schema.protection import BucketProtection
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.s3.protection.carrying import unmapped
 from sos.service.ingest.messages import (
     CHANGES_MAX,

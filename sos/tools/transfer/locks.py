@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
-from sos.base.backoff import Backoff
+from sos.base.timing.backoff import Backoff
 from sos.host.process.identity import ProcessIdentity, this_process
 from sos.tools.transfer.destination import (
     Destination,

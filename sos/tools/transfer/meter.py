@@ -7,8 +7,8 @@ import time
 from collections import deque
 from typing import Final
 
-from sos.base.durations import approximate_duration
-from sos.base.units import format_bytes, format_count
+from sos.base.text.durations import approximate_duration
+from sos.base.text.units import format_bytes, format_count
 
 _RATE_WINDOW_S: Final = 20.0
 

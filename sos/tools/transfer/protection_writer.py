@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.errors import SosError
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.protection import BucketProtection
 from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.access.bucket_settings import PublicAccessBlock, block_of, pack_block, parse_block
 from sos.s3.protection.comparison import lacking_restriction

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 from sos.base import failpoints
 from sos.base.errors import StartRefused
-from sos.host.allocator import reuse_large_buffers
+from sos.host.memory.allocator import reuse_large_buffers
 from sos.host.process.signals import on_stop_signal
 
 _Result = TypeVar("_Result")

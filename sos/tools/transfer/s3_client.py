@@ -20,10 +20,10 @@ import aiohttp
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
-from sos.base.backoff import Backoff
-from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import SystemClock
 from sos.s3.auth.signer import Query, Signer, encode_query
 from sos.s3.auth.sigv4 import EMPTY_SHA256, UNSIGNED_PAYLOAD
 from sos.tools.transfer.s3_keys import KeyCache, Keys

@@ -18,9 +18,9 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
-from sos.base.clock import SystemClock
 from sos.base.errors import StartRefused
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
+from sos.base.timing.clock import SystemClock
 from sos.host.shell import split_words
 from sos.s3.auth.signer import Credentials
 from sos.tools.transfer.s3_profiles import Profile, chosen_profile, read_profile

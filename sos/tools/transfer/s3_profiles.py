@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from sos.base.errors import StartRefused
-from sos.base.text_input import decode_text, trim
-from sos.host.user_files import read_file
+from sos.base.text.text_input import decode_text, trim
+from sos.host.filesystem.user_files import read_file
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from yarl import URL
 
 from sos.base.errors import StartRefused
-from sos.base.text_input import split_list, trim
+from sos.base.text.text_input import split_list, trim
 
 
 @dataclass(frozen=True, slots=True)

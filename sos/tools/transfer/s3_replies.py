@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from lxml import etree
 
 from sos.base.errors import SosError
-from sos.base.log_text import printable
+from sos.base.reporting.log_text import printable
 
 XmlElement: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 

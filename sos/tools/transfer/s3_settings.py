@@ -14,7 +14,7 @@ from urllib.parse import quote
 from yarl import URL
 
 from sos.base.errors import StartRefused
-from sos.base.text_input import trim
+from sos.base.text.text_input import trim
 from sos.net.trust import verifying_context
 from sos.tools.transfer.s3_keys import KeySource, choose_key_source, has_key_variables
 from sos.tools.transfer.s3_profiles import Profile, chosen_profile, read_profile

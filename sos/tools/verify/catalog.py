@@ -41,7 +41,7 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap.identity import read_identity
 from sos.cluster.schedulers.snapshot_install import is_as_installed
-from sos.host.scheduling import lower_priority
+from sos.host.cpu.scheduling import lower_priority
 from sos.raft.messages import decode_members
 from sos.tools.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.verify.readonly import ReadOnlyDisk

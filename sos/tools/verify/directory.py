@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from sos.base.advice import without_advice
 from sos.base.errors import (
     DAMAGE_NOTE_NAME,
     FatalStop,
@@ -21,6 +20,7 @@ from sos.base.errors import (
     StartRefused,
     is_shortage,
 )
+from sos.base.text.advice import without_advice
 from sos.catalog.store.environment import has_pointer
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
@@ -35,7 +35,7 @@ from sos.cluster.bootstrap.identity import (
     read_identity,
     unfinished_restore_message,
 )
-from sos.host import files
+from sos.host.filesystem import files
 from sos.host.process.child import child_command
 from sos.host.process.signals import is_crash, is_killed
 from sos.node.disk_errors import inaccessible_path

@@ -10,9 +10,9 @@ import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
-from sos.host import files
-from sos.host.disk import SystemDiskReader, SystemFile
-from sos.host.disk_interface import FileIdentity, Lock
+from sos.host.filesystem import files
+from sos.host.storage.disk import SystemDiskReader, SystemFile
+from sos.host.storage.disk_interface import FileIdentity, Lock
 
 
 class ReadOnlyFile:

@@ -23,7 +23,7 @@ from sos.base.concurrency import task_group
 from sos.base.errors import BlobLost, Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
 from sos.base.free_space import Claim, Purpose
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.blob.block_fetch import BlobRead, Blocks
 from sos.blob.store.batch import SmallBlob
 from sos.catalog.rules.drops import fenced
@@ -36,7 +36,7 @@ from sos.service.replica_plan import Change, Encode, Replace, Replicate, freed_b
 from sos.workers.erasure.batches import Recoding
 
 if TYPE_CHECKING:
-    from sos.base.metrics import Metrics
+    from sos.base.reporting.metrics import Metrics
     from sos.blob.ids import BlobIds
     from sos.blob.reader import BlobReader
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.limits import INVENTORY_PERIOD_S_MAX, LARGE_STORE_BLOBS, SCRUB_START_S
-from sos.base.telemetry import log
-from sos.base.ticks import until_tick_s
+from sos.base.reporting.telemetry import log
+from sos.base.timing.ticks import until_tick_s
 from sos.blob.ids import id_prefix
 from sos.workers.inventory.listing import LocalListing
 from sos.workers.inventory.position import Position, load_position, save_position
@@ -22,7 +22,7 @@ from sos.workers.repair.messages import Counts
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.blob.rate_limit import DiskBudget
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import NodeId

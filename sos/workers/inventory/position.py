@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec import DecodeError, Struct, json
 
 from sos.catalog.schema.model import NodeId
-from sos.host.anchor import overwrite
+from sos.host.filesystem.anchor import overwrite
 
 
 class Position(Struct, kw_only=True):

@@ -14,7 +14,7 @@ from sos.catalog.schema.replicas.erasure import AgeMark, AgeMarks, RecordAgeMark
 from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.service.catalog_client import CatalogClient
 
 _STEPS: Final = 16  # A blob is encoded up to a sixteenth of the age late.

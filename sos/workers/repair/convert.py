@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import asdict, replace
 
-from sos.base.backoff import Backoff
 from sos.base.errors import Unavailable
 from sos.base.limits import GIB, RESYNC_BATCH_BLOBS, UNLINK_DELAY_S
-from sos.base.node_id import name_of
-from sos.base.progress_deadline import progress_timeout
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.reporting.telemetry import log
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.progress_deadline import progress_timeout
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.views import View
@@ -34,7 +34,7 @@ from sos.workers.repair.rebalance import yield_to
 from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.service.catalog_client import CatalogClient
     from sos.workers.repair.orders import Orders

@@ -19,8 +19,8 @@ from msgspec import DecodeError, Struct, msgpack
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, DiskFull, OutcomeUnknown, Unavailable
-from sos.base.node_id import name_of
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.reporting.telemetry import log
 from sos.blob.rpc.errors import Damaged, NotHere, PeerRefused
 from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, receive_ids
@@ -33,7 +33,7 @@ from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.repair.ranges import MemberFiles, RangeWalk
 
 if TYPE_CHECKING:
-    from sos.base.clock import IdSource
+    from sos.base.timing.clock import IdSource
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.handshake import PeerAddress

@@ -26,11 +26,11 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import asdict
 
-from sos.base.backoff import Backoff
 from sos.base.errors import Unavailable
 from sos.base.limits import GIB
-from sos.base.node_id import name_of
-from sos.base.telemetry import log
+from sos.base.names.node_id import name_of
+from sos.base.reporting.telemetry import log
+from sos.base.timing.backoff import Backoff
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.placement import RebalancePass, RecordRebalance
 from sos.catalog.store.rebalancing import current_pass, has_passes
@@ -42,7 +42,7 @@ from sos.workers.repair.ranges import PAGE_PAUSE_S, placed_blobs
 from sos.workers.resync_pull import ROWS
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import NodeId
     from sos.service.catalog_client import CatalogClient
     from sos.workers.repair.orders import Orders

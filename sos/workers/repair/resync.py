@@ -26,7 +26,7 @@ from sos.workers import unindexed
 from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
 
 if TYPE_CHECKING:
-    from sos.base.metrics import Metrics
+    from sos.base.reporting.metrics import Metrics
     from sos.catalog.schema.model import NodeId, Scheme
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import asdict, replace
 
 from sos.base.errors import first_error
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.store.views import View
@@ -30,7 +30,7 @@ from sos.workers.repair.messages import (
 from sos.workers.repair.rebalance import Rebalancer
 
 if TYPE_CHECKING:
-    from sos.base.clock import Clock
+    from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BlobId, NodeId
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report

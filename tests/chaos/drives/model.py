@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.store.reader import CatalogReader
 from sos.cluster.bootstrap.identity import read_identity
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.cluster.objects import MIB
 from tests.support.faults.drives import Condition

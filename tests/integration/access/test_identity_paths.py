@@ -10,9 +10,9 @@ import pytest
 import urllib3
 from botocore.config import Config
 
-from sos.base.clock import SystemClock
+from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.commands import CreateAccessKey, CreateBucket, RevokeAccessKey
-from sos.catalog.schema.identities import IdentityKind, ProviderRecord, SignInSettings
+from sos.catalog.schema.security.identities import IdentityKind, ProviderRecord, SignInSettings
 from sos.s3.auth.session_token import TOKEN_CHARS_MAX, SessionKind, TokenTooLarge
 from sos.s3.routing.registry import DECLARATIONS
 from tests.support.cluster.identity import allow, policy

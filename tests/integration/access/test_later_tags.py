@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.explain import explain
 from tests.integration.access.test_access_races import add_guest
 from tests.integration.s3.test_snapshot_api import EVERYTHING, Past

@@ -18,7 +18,7 @@ from sos.admin.endpoint import AdminEndpoint
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.cli.commands import sos
 from sos.console.app import Console
 from tests.support.cluster.identity import allow, aws_client, create_role, policy, trust

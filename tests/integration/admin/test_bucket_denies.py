@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from sos.admin.operations.resources import Lookup
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.cli.commands import sos
 from sos.s3.access.actions import IDENTITY_ACTIONS
 from tests.integration.admin.test_administrators import SIGNED, send

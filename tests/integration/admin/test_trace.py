@@ -12,7 +12,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from sos.admin.client import send_request
-from sos.base.trace import TRACES_MAX
+from sos.base.reporting.trace import TRACES_MAX
 from sos.net.address import Address
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import post, s3_client

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from sos.host.anchor import anchor_directory
-from sos.host.disk import SystemDisk
+from sos.host.filesystem.anchor import anchor_directory
+from sos.host.storage.disk import SystemDisk
 from tests.integration.disks.test_drives import check, write
 from tests.support.cluster.drives import Machine
 from tests.support.faults.capabilities import needs

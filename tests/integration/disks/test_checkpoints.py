@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from sos.catalog.store.checkpoints import read_records
-from sos.host.mapped_files import is_writer_locked
+from sos.host.filesystem.mapped_files import is_writer_locked
 from sos.node.drives.returning import read_node
 from sos.raft.log.format import HEADER_BYTES
 from tests.support.cluster.membership import run_sos

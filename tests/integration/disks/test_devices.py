@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from sos.host.volumes import unmounted_parent, volume_of
+from sos.host.storage.volumes import unmounted_parent, volume_of
 from sos.node.drives.files import Inspector
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.objects import until

@@ -9,7 +9,7 @@ import shutil
 
 import pytest
 
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.runbooks import Runbook
 from tests.support.cluster.balancing import has_weights, is_balanced, set_replicas

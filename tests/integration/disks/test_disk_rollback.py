@@ -11,7 +11,7 @@ import pytest
 
 from sos.base.errors import EXIT_REMOVED, EXIT_USAGE
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from tests.support.cluster.membership import address_of, member_done, run_sos
 from tests.support.cluster.nodes import Cluster, TestNode
 from tests.support.cluster.objects import get, make_bucket, put_ok, wait_in_sync

@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from sos.base.certificates import derive_certificates
+from sos.base.crypto.certificates import derive_certificates
 from sos.base.errors import BlobLost
 from sos.base.limits import MIB
 from sos.blob import drive_caches
 from sos.blob.rpc.errors import PeerRefused
-from sos.host.cached_disk import CachedDisk, CachedFile
-from sos.host.memory_file import new_memory_file
+from sos.host.memory.memory_file import new_memory_file
+from sos.host.storage.cached_disk import CachedDisk, CachedFile
 from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import descriptor_path, open_private_socket
 from sos.net.tls_state import Certificates

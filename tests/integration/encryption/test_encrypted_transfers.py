@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from sos.base.key_wrapping import MasterKey
+from sos.base.crypto.key_wrapping import MasterKey
 from sos.base.limits import KIB, MIB
 from tests.support.cluster.backups import unstarted_node
 from tests.support.cluster.encryption import BUCKET_DEFAULT, SSE_C, SSE_S3, encrypt_by_default

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import SystemClock
+from sos.base.timing.clock import SystemClock
 from sos.net.tls import Certificate, CertificateWarnings
 from tests.support.clock import ManualClock
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster

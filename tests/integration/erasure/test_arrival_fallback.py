@@ -11,9 +11,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import MIB
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.blob.ids import BlobIds, is_fragment_id
 from sos.blob.retained_body import RetainedBody
 from sos.blob.store.buffers import forget_unneeded

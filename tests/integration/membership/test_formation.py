@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import Clock, SystemClock, SystemIds
 from sos.base.errors import FatalStop, StartRefused
+from sos.base.timing.clock import Clock, SystemClock, SystemIds
 from sos.catalog.schema.model import FormationRecord
 from sos.cluster.bootstrap import formation
 from sos.cluster.bootstrap.formation import form
@@ -19,7 +19,7 @@ from sos.cluster.bootstrap.formation_messages import FormationReport, Prepare, d
 from sos.cluster.bootstrap.formation_record import FormationConfig
 from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, Prepared
 from sos.config.parsers import Seed
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.net.address import parse_address
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from sos.admin.client import send_request
-from sos.base.clock import SystemClock, SystemIds
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.cluster.recovery.force_recover import listed_members
 from sos.cluster.recovery.rebuild import rejoin_empty
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.net.address import Address
 from tests.support.cluster.membership import (
     Load,

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import EXIT_DAMAGE, EXIT_SHORT, StartRefused
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.catalog.schema.codec import encode_formation
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
 from sos.cluster.bootstrap.quarantine import DamageNote, leave_note
 from sos.cluster.recovery.rebuild import rejoin_empty
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft.log.format import parse_progress
 from tests.support.cluster.cores import Cores
 from tests.support.cluster.membership import remove, run_sos

@@ -13,7 +13,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from sos.base.minio_payload import decrypt, encrypt
+from sos.base.crypto.minio_payload import decrypt, encrypt
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.minio_payload import encrypt
+from sos.base.crypto.minio_payload import encrypt
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.webhooks import Receiver
 from tests.support.s3.conversion import Server, fill_small, sos, stopped_volume

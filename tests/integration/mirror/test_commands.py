@@ -11,10 +11,10 @@ from contextlib import contextmanager
 import pytest
 from click.testing import CliRunner
 
-from sos.base.clock import SystemClock
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.errors import SosError
-from sos.base.key_wrapping import WrappedKey
-from sos.catalog.schema.mirrors import MirrorSource
+from sos.base.timing.clock import SystemClock
+from sos.catalog.schema.mirroring.mirrors import MirrorSource
 from sos.cli.commands import sos
 from sos.cli.mirror.client import MirrorClient
 from sos.cli.mirror.verification import is_changing

@@ -2,7 +2,7 @@
 
 from sos.catalog.schema import keys
 from sos.catalog.schema.all_tables import ALL_TABLES
-from sos.catalog.schema.bucket_aspects import ASPECTS, SETTINGS
+from sos.catalog.schema.buckets.bucket_aspects import ASPECTS, SETTINGS
 from tests.support.moves.callers import CALLERS
 from tests.support.moves.judge import Change, changes_between
 from tests.support.moves.observer import Fact, observe

@@ -187,7 +187,7 @@ def test_a_gateway_of_another_supervisor_is_not_served(tmp_path: Path) -> None:
     """If two supervisors use one directory, the core rejects the second supervisor's gateways."""
 
     async def test(cores: Cores, links: list[CoreLink]) -> None:
-        from sos.base.clock import SystemClock, SystemIds
+        from sos.base.timing.clock import SystemClock, SystemIds
 
         foreign_link = CoreLink(
             address=LinkAddress(str(cores.nodes[0].data)),

@@ -13,8 +13,8 @@ from typing import Any, cast
 import pytest
 import uvloop
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.catalog.schema.codec import encode_result
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import AccessKeyId, BlobId

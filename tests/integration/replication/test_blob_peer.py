@@ -23,7 +23,6 @@ import pytest
 
 from sos.base import failpoints
 from sos.base.checksum import crc64nvme
-from sos.base.clock import SystemIds
 from sos.base.errors import Corruption, FatalStop, StorageFull, Unavailable
 from sos.base.limits import (
     BLOCK_BYTES,
@@ -32,6 +31,7 @@ from sos.base.limits import (
     RESYNC_BUNDLE_BLOB_BYTES,
     RESYNC_BUNDLE_BLOBS,
 )
+from sos.base.timing.clock import SystemIds
 from sos.blob import quorum_writer
 from sos.blob.quorum_writer import PIECE_BYTES, to_pieces
 from sos.blob.rate_limit import Throttle, unthrottled
@@ -47,7 +47,7 @@ from sos.blob.rpc.server import receive_ids
 from sos.blob.slow_peers import SLOW_S
 from sos.blob.store.layout import BEGUN, PINS, TEMPORARY
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.net.tls_state import TlsState
 from sos.peer.compat.blob import Hello, Kind, encode_hello
 from sos.peer.credentials import NodeCredentials

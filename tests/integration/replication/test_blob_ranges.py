@@ -13,7 +13,7 @@ import pytest
 from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES, KIB
 from sos.blob.store import directory
-from sos.host.cached_disk import CachedDisk, cached_read_obstacle
+from sos.host.storage.cached_disk import CachedDisk, cached_read_obstacle
 from tests.support.cluster.blob_nodes import blob, body, run, until
 
 DATA = body(2 * BLOCK_BYTES + 100 * KIB)

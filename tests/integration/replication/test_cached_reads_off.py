@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from sos.host.cached_disk import cached_read_obstacle
+from sos.host.storage.cached_disk import cached_read_obstacle
 
 # RestrictSUIDSGID=yes makes openat2 fail with ENOSYS, and some container runtimes with EPERM.
 FILTER = """

@@ -9,14 +9,14 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import Unavailable
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.blob.rate_limit import unthrottled
 from sos.blob.rpc import client, exchange
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.catalog.integrity import scan
-from sos.host.disk import SystemDisk
 from sos.host.gateway_locks import GatewayLocks
+from sos.host.storage.disk import SystemDisk
 from sos.workers.snapshot_transfer import SnapshotFetcher, SnapshotServer
 from tests.support.cluster.blob_nodes import blob, run
 

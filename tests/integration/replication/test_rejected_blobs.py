@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.base.clock import SystemIds
 from sos.base.errors import NoMajority
+from sos.base.timing.clock import SystemIds
 from sos.blob.rpc.put_channel import PutReceiver
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.service.bodies import BodyStore

@@ -10,15 +10,15 @@ from dataclasses import replace
 import pytest
 
 from sos.base.checksum import crc64nvme
-from sos.base.clock import SystemClock
 from sos.base.errors import DiskFull, NoMajority, StorageFull
 from sos.base.limits import KIB, MIB, PEER_DEAD_S, SMALL_BLOB_BYTES_MAX
+from sos.base.timing.clock import SystemClock
 from sos.blob.rpc.errors import Damaged, PeerFull, PeerRefused, PeerUnreachable
 from sos.blob.store import group_commit
 from sos.blob.store.batch import SmallBlob
 from sos.blob.store.buffers import held_bytes
 from sos.blob.upload_memory import UploadMemory
-from sos.host.disk import SystemFile
+from sos.host.storage.disk import SystemFile
 from tests.support.cluster.blob_nodes import KEY, DeafPeer, blob, body, chunked, run, until
 
 SIZE = 20 * KIB

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from sos.base.checksum import crc64nvme
-from sos.base.key_wrapping import MasterKeyUnavailable
-from sos.catalog.schema.encryption import stored_size
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
+from sos.catalog.schema.security.encryption import stored_size
 from sos.service.encryption.blocks import BodyCipher, Decryptor
 from sos.service.mirror.messages import sealing_key
 from tests.integration.s3.test_mirror_api import Source

@@ -7,8 +7,8 @@ from urllib.parse import quote
 import boto3
 import pytest
 
-from sos.base.telemetry import log
-from sos.catalog.schema.identities import IdentityKind
+from sos.base.reporting.telemetry import log
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.auth.session_token import SessionKind
 from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve

@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl
 import pytest
 
 from sos.catalog.rules.lifecycle import is_paused
-from sos.catalog.schema.identities import IdentityKind
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.explain import explain
 from sos.service import bucket_snapshots
 from tests.integration.access.test_access_races import add_guest

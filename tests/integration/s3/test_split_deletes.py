@@ -7,8 +7,8 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from sos.base.batch_size import KEYS_MIN
 from sos.base.errors import OutcomeUnknown, QueueFull
+from sos.base.timing.batch_size import KEYS_MIN
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 
 KEYS = [f"k{number:02}" for number in range(KEYS_MIN + 4)]

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.raft.api import Applied
 from tests.support.raft_sim.cluster import Bed, BedSettings
 

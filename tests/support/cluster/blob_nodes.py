@@ -10,8 +10,8 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from sos.base.clock import Clock
 from sos.base.errors import FatalStop
+from sos.base.timing.clock import Clock
 from sos.blob.fanout import WrittenBlob
 from sos.blob.location import Location
 from sos.blob.quorum_writer import BlobWriter
@@ -24,7 +24,7 @@ from sos.blob.store.files import BlobFiles, StoredBlob, prepare_directories
 from sos.blob.store.layout import TEMPORARY
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials
 from tests.support.ports import own_ports

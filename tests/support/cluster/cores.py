@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
 
-from sos.base.clock import SystemClock, SystemIds
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.catalog.schema.commands import PutObject
 from sos.catalog.schema.model import (
     ALWAYS,

@@ -32,7 +32,7 @@ _REPOSITORY: Final = Path(__file__).parents[3]
 _NODE_MODULES: Final = (
     "sos.admin.http_client",
     "sos.admin.http_server",
-    "sos.base.certificates",
+    "sos.base.crypto.certificates",
     "sos.cli.commands",
     "sos.config.loader",
     "sos.node.supervisor",

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.blob.store.layout import blob_path
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from tests.support.cluster.objects import blob_of, catalog_view, referenced_blobs, until

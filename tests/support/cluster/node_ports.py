@@ -7,7 +7,7 @@ import socket
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from sos.base.clock import Clock, SystemClock, SystemIds
+from sos.base.timing.clock import Clock, SystemClock, SystemIds
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials
 from sos.raft.transport.boot_numbers import PeerBoots

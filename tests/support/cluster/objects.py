@@ -25,7 +25,7 @@ from sos.blob.store.reader import OpenedFile
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.catalog.store.reader import CatalogReader
 from sos.catalog.store.views import View
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from tests.support.cluster.nodes import (
     ROOT_ACCESS_KEY,
     ROOT_SECRET_KEY,

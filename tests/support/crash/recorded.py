@@ -30,7 +30,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.store.apply import Entry
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft import messages as m
 from sos.service.requests import ObjectRef, PutRequest
 from sos.service.services import Services

@@ -13,9 +13,9 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from sos.base.clock import SystemClock
 from sos.base.errors import SosError
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import SystemClock
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
 from sos.blob.store.reader import OpenedFile
@@ -28,8 +28,8 @@ from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.recovery.directory_checks import check_parts, has_catalog
 from sos.cluster.schedulers.snapshot_install import decode_point
 from sos.config.model import Config
-from sos.host.disk import SystemDisk, SystemFile
-from sos.host.disk_interface import FileIdentity
+from sos.host.storage.disk import SystemDisk, SystemFile
+from sos.host.storage.disk_interface import FileIdentity
 from sos.node.core import startup
 from sos.raft.apply import decode_entry
 from sos.raft.log.journal import FileJournal

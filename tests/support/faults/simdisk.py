@@ -24,9 +24,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from sos.base.errors import DiskFull
-from sos.host.disk import write_all
-from sos.host.disk_interface import FileIdentity
-from sos.host.io_errors import lock_is_held, sync_failed
+from sos.host.storage.disk import write_all
+from sos.host.storage.disk_interface import FileIdentity
+from sos.host.storage.io_errors import lock_is_held, sync_failed
 
 SECTOR_BYTES = 512
 # As the operation of a planned fault, this matches every call except open and read.

@@ -12,11 +12,11 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import Final
 
-from sos.catalog.schema.condition_keys import KEYS
-from sos.catalog.schema.condition_keys import Kind as ValueKind
-from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules
+from sos.catalog.schema.buckets.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.model import ObjectLock
-from sos.catalog.schema.object_lock import pack_retention, unpack_retention
+from sos.catalog.schema.security.condition_keys import KEYS
+from sos.catalog.schema.security.condition_keys import Kind as ValueKind
 from sos.minio.volume.model import Fault
 from sos.s3.access.acl import parse_acl_document, render_acl
 from sos.s3.access.bucket_settings import (

@@ -19,7 +19,7 @@ from functools import cache, partial
 from itertools import combinations, pairwise, product
 from typing import Final, NamedTuple
 
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.catalog.census import Census, CensusMember, Departure, Scope, Tally
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.replicas.holder_sets import HolderSet

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL
-from sos.base.node_id import name_of
+from sos.base.names.node_id import name_of
 from sos.catalog.rules import decide
 from sos.catalog.rules.blob import References, decide_new_blob
 from sos.catalog.rules.drops import drop_progress

@@ -15,7 +15,7 @@ from functools import cache
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from sos.base.features import LEVEL
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList

@@ -8,7 +8,7 @@ import secrets
 from dataclasses import dataclass, replace
 
 from sos.catalog.schema.all_tables import ALL_TABLES
-from sos.catalog.schema.bucket_aspects import ASPECTS
+from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.moves.callers import Connection, boto_client, create_callers, key_of

@@ -11,7 +11,7 @@ from collections import Counter
 from contextlib import ExitStack
 from typing import NamedTuple
 
-from sos.catalog.schema.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import post

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
-from sos.base.metrics import Counter, Metrics
+from sos.base.reporting.metrics import Counter, Metrics
 from sos.link import Barrier
 from sos.service.quorum_read.rounds import QuorumReads
 from sos.service.services import Services

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import NoReturn, Protocol
 
 from sos.cluster.health.disk_latency import SyncTimes
-from sos.host.disk_interface import FileIdentity
+from sos.host.storage.disk_interface import FileIdentity
 from tests.support.faults.simdisk import SimDisk, SimFile, SimLock
 from tests.support.node_sim.loop import Death, SimLoop
 from tests.support.raft_sim.workers import DiskThreads, TimedWorker

@@ -11,8 +11,8 @@ from dataclasses import replace
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from sos.base.crypto.key_wrapping import MASTER_KEY_BYTES, MasterKey
 from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
-from sos.base.key_wrapping import MASTER_KEY_BYTES, MasterKey
 from sos.catalog.schema import keys
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.cluster.master_keys.status import master_key_status

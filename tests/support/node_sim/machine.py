@@ -19,7 +19,7 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
-from sos.host.memory_file import new_memory_file
+from sos.host.memory.memory_file import new_memory_file
 from sos.link.position import new_page
 from sos.node.core import startup
 from sos.node.inheritance import Inheritance

@@ -19,12 +19,12 @@ from sos.base.errors import (
     StartRefused,
     Unavailable,
 )
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
 from sos.catalog.store.catalog_store import check_sum, verify_snapshot
 from sos.cluster.local_member import LocalMember
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery.directory_checks import check_parts
-from sos.host.io_errors import is_disk_fault, start_refusal
+from sos.host.storage.io_errors import is_disk_fault, start_refusal
 from sos.link import CoreLink
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess

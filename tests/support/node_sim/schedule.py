@@ -21,10 +21,10 @@ from unittest.mock import patch
 
 from sos.base import features
 from sos.base.errors import SosError
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.catalog.rules import multipart
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema import lifecycle
+from sos.catalog.schema.buckets import lifecycle
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
 from sos.catalog.schema.feed.changes import KEEP_MAX_S, SetFeed
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sos.base.errors import FatalStop, StartRefused
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member
 from sos.raft import messages as m
 from sos.raft.api import (

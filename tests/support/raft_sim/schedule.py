@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.raft.api import Applied, ProposeOutcome
 from tests.support.raft_sim.catalog_machine import CatalogMachine
 from tests.support.raft_sim.checks import Violation

@@ -19,11 +19,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import COMMIT_S_MAX
-from sos.base.metrics import Metrics
-from sos.base.telemetry import log
+from sos.base.reporting.metrics import Metrics
+from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
 from sos.blob.rpc.client import PeerClient
@@ -35,7 +35,7 @@ from sos.catalog.schema.model import AccessKeyId, BlobId, FormationRecord, Membe
 from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
-from sos.host import event_loop
+from sos.host.cpu import event_loop
 from sos.link.protocol import Barrier, MemberState, NodeState
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials

@@ -5,12 +5,12 @@ import time
 import uuid
 from dataclasses import replace
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.schema.identities import IdentityKind, IdentityRecord, TokenSeal
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.results import Done
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, TokenSeal
+from sos.catalog.schema.security.signers import operator_id
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, SessionClaims, SessionKind, seal_token
 from tests.support.cluster.identity import policy
 from tests.support.s3.raw_client import Credentials, RawClient

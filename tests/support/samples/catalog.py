@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import (
@@ -74,7 +74,6 @@ from sos.catalog.schema.feed.webhooks import (
     RemoveWebhook,
     WebhookRecord,
 )
-from sos.catalog.schema.master_keys import RewrappedRow
 from sos.catalog.schema.model import (
     NULL_VERSION,
     AccessKeyId,
@@ -105,7 +104,6 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
-from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.placement import (
     NodeCapacity,
@@ -129,7 +127,9 @@ from sos.catalog.schema.results import (
     TransactionRefused,
     UploadCreated,
 )
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.master_keys import RewrappedRow
+from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
+from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.transaction import (
     CopyKey,
     DeleteKey,

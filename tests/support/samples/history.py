@@ -2,8 +2,15 @@
 
 from dataclasses import replace
 
-from sos.catalog.schema import history_tables as tables
-from sos.catalog.schema.bucket_tasks import (
+from sos.catalog.schema.commands import Idempotent, RaiseLevel
+from sos.catalog.schema.mirroring.mirror_leases import (
+    EndMirrorLeases,
+    MirrorLease,
+    MirrorLeases,
+    SetMirrorLease,
+)
+from sos.catalog.schema.snapshots import history_tables as tables
+from sos.catalog.schema.snapshots.bucket_tasks import (
     AdvanceTask,
     BucketTask,
     CancelTask,
@@ -17,8 +24,7 @@ from sos.catalog.schema.bucket_tasks import (
     TaskOptions,
     TaskPhase,
 )
-from sos.catalog.schema.commands import Idempotent, RaiseLevel
-from sos.catalog.schema.history import (
+from sos.catalog.schema.snapshots.history import (
     BucketSnapshot,
     CreateSnapshot,
     DeleteSnapshot,
@@ -29,12 +35,6 @@ from sos.catalog.schema.history import (
     TimeMark,
     TrimHistory,
     TrimRange,
-)
-from sos.catalog.schema.mirror_leases import (
-    EndMirrorLeases,
-    MirrorLease,
-    MirrorLeases,
-    SetMirrorLease,
 )
 from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS, SCHEDULES
 from tests.support.samples.catalog import ROOT, object_record

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema.commands import (
     PutBucketSetting,
     RaiseLevel,
@@ -10,7 +10,8 @@ from sos.catalog.schema.commands import (
     RotateRootKey,
     SetKeyLimits,
 )
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.model import AccessKeyRecord, BucketSetting
+from sos.catalog.schema.security.identities import (
     ChangeIdentities,
     DeletedRow,
     IdentityKind,
@@ -22,9 +23,8 @@ from sos.catalog.schema.identities import (
     SignInSettings,
     TokenSeal,
 )
-from sos.catalog.schema.identity_tables import IDENTITIES
-from sos.catalog.schema.model import AccessKeyRecord, BucketSetting
-from sos.catalog.schema.signers import identity_id
+from sos.catalog.schema.security.identity_tables import IDENTITIES
+from sos.catalog.schema.security.signers import identity_id
 
 
 def identity(name, kind=IdentityKind.USER, **fields):

@@ -2,13 +2,17 @@
 
 from dataclasses import replace
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.history.reads import histories
-from sos.catalog.schema.bucket_tasks import AdvanceTask
 from sos.catalog.schema.commands import ImportVersion, RaiseLevel, WholeContent
-from sos.catalog.schema.history import TrimHistory
-from sos.catalog.schema.mirror_tables import HELD_BODIES, LEFTOVERS, MIRRORS, HeldBody, Leftover
-from sos.catalog.schema.mirrors import (
+from sos.catalog.schema.mirroring.mirror_tables import (
+    HELD_BODIES,
+    LEFTOVERS,
+    MIRRORS,
+    HeldBody,
+    Leftover,
+)
+from sos.catalog.schema.mirroring.mirrors import (
     AddMirror,
     BeginRound,
     ChangeMirror,
@@ -26,6 +30,8 @@ from sos.catalog.schema.mirrors import (
     SweepMirror,
 )
 from sos.catalog.schema.model import BucketSetting, Quota, Versioning
+from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask
+from sos.catalog.schema.snapshots.history import TrimHistory
 from tests.support.samples.catalog import CHECKSUM, MD5, PLAIN
 from tests.support.samples.uploads import NOW
 

@@ -5,16 +5,17 @@ Neighbouring fields have different values, so that the golden bytes also pin the
 
 from dataclasses import replace
 
-from sos.base.key_wrapping import WrappedKey
-from sos.catalog.schema import backups, identities, identity_tables, tables
-from sos.catalog.schema.encryption_default import ClusterEncryption
+from sos.base.crypto.key_wrapping import WrappedKey
+from sos.catalog.schema import backups, tables
+from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.feed import change_tables, changes, webhooks
-from sos.catalog.schema.identities import SessionEnding
-from sos.catalog.schema.lifecycle_progress import LifecycleProgress
-from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import Scheme, StoredHeaders
-from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.replicas import drop_tables, erasure, erasure_tables, holder_sets, placement
+from sos.catalog.schema.security import identities, identity_tables
+from sos.catalog.schema.security.encryption_default import ClusterEncryption
+from sos.catalog.schema.security.identities import SessionEnding
+from sos.catalog.schema.security.master_keys import MasterKeyState
+from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from tests.support.samples.catalog import NODES, blob_id
 from tests.support.samples.identities import (
     KEY,

@@ -12,7 +12,7 @@ from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import Response
 from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.keys import KeyPair
-from sos.base.telemetry import log
+from sos.base.reporting.telemetry import log
 from sos.cli.commands import sos
 from sos.config import root_keys_file
 from sos.config.root_keys_file import RootPair

@@ -24,8 +24,8 @@ from sos.admin.routing import AdminBackend
 from sos.admin.server import AdminServer
 from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.keys import KeyLimits, KeyPair, KeyRow
-from sos.base.clock import SystemIds
 from sos.base.errors import EXIT_DAMAGE, FatalStop
+from sos.base.timing.clock import SystemIds
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.cli.commands import sos
 from sos.net.address import Address

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from sos.admin.operations.trace import TracePage
 from sos.base.limits import MIB
-from sos.base.trace import TRACES_MAX, Poll
+from sos.base.reporting.trace import TRACES_MAX, Poll
 from sos.cli.trace.command import trace
 from sos.cli.trace.coverage import SILENT_PAGES_MAX, Coverage
 from sos.s3.tracer import Tracer

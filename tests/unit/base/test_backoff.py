@@ -1,6 +1,6 @@
 """Exponential back-off."""
 
-from sos.base.backoff import Backoff
+from sos.base.timing.backoff import Backoff
 
 
 def test_the_pause_doubles_up_to_its_limit_until_it_is_reset():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.base.batch_size import KEYS_MIN, BatchSize
+from sos.base.timing.batch_size import KEYS_MIN, BatchSize
 from tests.support.clock import ManualClock
 
 

@@ -42,7 +42,7 @@ from sos.cluster.membership.promotion import LeaderView, Wait, learners, next_st
 from sos.cluster.messages import InvalidMessage, NodeReport, UnknownKind
 from sos.cluster.peer_state import PeerState
 from sos.cluster.proposer import Proposer
-from sos.host import atomic_file
+from sos.host.storage import atomic_file
 from sos.link.pending import Operations
 from sos.link.protocol import Answer, answer_of
 from sos.peer.compat.blob import Hello, NoCommonVersion, decode_hello, encode_hello

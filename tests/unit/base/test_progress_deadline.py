@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from sos.base.progress_deadline import progress_timeout
+from sos.base.timing.progress_deadline import progress_timeout
 from tests.support.clock import VirtualLoop
 
 

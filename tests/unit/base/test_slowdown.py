@@ -6,7 +6,7 @@ import weakref
 
 import pytest
 
-from sos.base.slowdown import Slowdown, slowdown, stretched, stretched_timeout
+from sos.base.timing.slowdown import Slowdown, slowdown, stretched, stretched_timeout
 
 
 @pytest.mark.parametrize(("waited_s", "factor"), [(0, 1), (0.5, 1), (0.8, 4), (1, 10), (1.3, 10)])

@@ -8,8 +8,8 @@ import json
 
 import pytest
 
-from sos.base.metrics import Metrics, render
-from sos.base.telemetry import REQUEST_ID, Log, RateLimitedLog
+from sos.base.reporting.metrics import Metrics, render
+from sos.base.reporting.telemetry import REQUEST_ID, Log, RateLimitedLog
 from tests.support.clock import ManualClock
 
 

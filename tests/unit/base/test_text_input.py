@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.base.text_input import decode_text
+from sos.base.text.text_input import decode_text
 
 TEXT = 'name = "gr\u00fcn \U0001f600"\nnext = 1\n'
 

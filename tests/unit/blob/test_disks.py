@@ -8,16 +8,16 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.clock import SystemIds
+from sos.base.timing.clock import SystemIds
 from sos.blob.disks.attached import AttachedDisks, DiskGuard
 from sos.blob.disks.record import DiskRecord, write_record
 from sos.blob.store.disk_threads import DiskLost
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.cluster.disks.enrolment import DiskRefused, enrol, with_disk
 from sos.config.loader import load
-from sos.host.disk_usage import DiskState
-from sos.host.io_errors import sync_failed
-from sos.host.volumes import unmounted_parent
+from sos.host.storage.disk_usage import DiskState
+from sos.host.storage.io_errors import sync_failed
+from sos.host.storage.volumes import unmounted_parent
 
 RECORD = DiskRecord(cluster="ab", node="n1")
 

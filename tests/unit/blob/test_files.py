@@ -26,7 +26,7 @@ from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import QUARANTINE, TEMPORARY
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from tests.support.clock import ManualClock
 from tests.support.faults.calls import failing
 from tests.support.faults.threads import no_new_threads

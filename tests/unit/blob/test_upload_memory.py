@@ -10,14 +10,14 @@ import pytest
 
 from sos.base.limits import MIB
 from sos.blob.upload_memory import UploadMemory
-from sos.host.memory_budget import sizes_for
-from sos.host.memory_file import new_memory_file
-from sos.host.shared_usage import SharedUsage
+from sos.host.memory.memory_budget import sizes_for
+from sos.host.memory.memory_file import new_memory_file
+from sos.host.memory.shared_usage import SharedUsage
 
 PART = 21 * MIB  # A part of 8 MiB, with its parity and buffers.
 HOLDER = """
 import sys
-from sos.host.shared_usage import SharedUsage
+from sos.host.memory.shared_usage import SharedUsage
 SharedUsage(int(sys.argv[1]), 4).publish(48 << 20)
 print(flush=True)
 input()

@@ -9,18 +9,9 @@ from sos.catalog.rules.history import schedules, task_steps, tasks
 from sos.catalog.rules.history.reads import find_snapshot, histories, snapshots_of
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
-from sos.catalog.schema.bucket_tasks import (
-    TASK_KEPT_MS,
-    AdvanceTask,
-    CancelTask,
-    RunSchedule,
-    SetSnapshotSchedule,
-    StartFork,
-    StartRollback,
-    TaskEffect,
-    TaskOptions,
-    TaskPhase,
-)
+from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
+from sos.catalog.schema.buckets.website import Pin, SetWebsite, Website
 from sos.catalog.schema.commands import (
     DeleteBucket,
     DeleteEntry,
@@ -39,8 +30,6 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.feed.changes import SetFeed
 from sos.catalog.schema.feed.cursors import CursorExpired
-from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow, TrimHistory
-from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, pack_rules
 from sos.catalog.schema.model import (
     BucketSetting,
     CopySourceCondition,
@@ -49,10 +38,26 @@ from sos.catalog.schema.model import (
     Stored,
     Versioning,
 )
-from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    TASK_KEPT_MS,
+    AdvanceTask,
+    CancelTask,
+    RunSchedule,
+    SetSnapshotSchedule,
+    StartFork,
+    StartRollback,
+    TaskEffect,
+    TaskOptions,
+    TaskPhase,
+)
+from sos.catalog.schema.snapshots.history import (
+    CreateSnapshot,
+    DeleteSnapshot,
+    SetHistoryWindow,
+    TrimHistory,
+)
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
-from sos.catalog.schema.website import Pin, SetWebsite, Website
 from sos.catalog.store import list_versions
 from sos.catalog.store.changes import read_changes
 from tests.support.samples.catalog import ROOT, create_bucket, delete, put, put_key, transact

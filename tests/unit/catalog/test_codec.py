@@ -11,6 +11,15 @@ import pytest
 
 from sos.base.limits import RESYNC_BUNDLE_BLOBS
 from sos.base.packing import PackingError, pack, unpack
+from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
+from sos.catalog.schema.buckets.website import (
+    Pin,
+    Redirect,
+    RoutingRule,
+    SetWebsite,
+    Website,
+    pack_website,
+)
 from sos.catalog.schema.codec import (
     OPERATIONS_MAX,
     decode_command,
@@ -38,10 +47,8 @@ from sos.catalog.schema.commands import (
     SetLifecycleProgress,
 )
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
-from sos.catalog.schema.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.website import Pin, Redirect, RoutingRule, SetWebsite, Website, pack_website
 from tests.support.samples.catalog import (
     COMMANDS,
     EIGHTH_COMMANDS,

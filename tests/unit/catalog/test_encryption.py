@@ -16,7 +16,6 @@ from sos.catalog.schema.codec import (
     encode_result,
 )
 from sos.catalog.schema.commands import CreateUpload, Idempotent, NewBytes, UploadPart
-from sos.catalog.schema.encryption import body_size, stored_size
 from sos.catalog.schema.model import (
     Encryption,
     EncryptionMode,
@@ -30,6 +29,7 @@ from sos.catalog.schema.model import (
     UploadRecord,
 )
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.encryption import body_size, stored_size
 from tests.support.samples.catalog import MD5, ROOT, copy, inline_body, object_record, put
 from tests.support.samples.uploads import CRC, NOW, open_catalog
 

@@ -7,7 +7,7 @@ import pytest
 
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_PROTECTION
-from sos.base.snapshot_names import alias_of, is_snapshot_name
+from sos.base.names.snapshot_names import alias_of, is_snapshot_name
 from sos.catalog.rules.history import reads, snapshots, trimming
 from sos.catalog.rules.history.last_tags import last_tags
 from sos.catalog.schema import keys
@@ -20,10 +20,10 @@ from sos.catalog.schema.commands import (
     ResumeLifecycle,
     SetVersioning,
 )
-from sos.catalog.schema.history import TrimHistory
-from sos.catalog.schema.history_tables import IMAGE_KEYS
 from sos.catalog.schema.model import Switch, Versioning
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.snapshots.history import TrimHistory
+from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store import list_objects, list_past
 from sos.catalog.store.past_rows import merge_past
 from tests.support.samples.catalog import (

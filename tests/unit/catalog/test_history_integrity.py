@@ -8,10 +8,10 @@ import pytest
 from sos.catalog.integrity.repair import repair_catalog
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.bucket_tasks import AdvanceTask, StartFork, StartRollback
 from sos.catalog.schema.commands import AdoptMasterKey
-from sos.catalog.schema.history import CreateSnapshot
-from sos.catalog.schema.history_tables import (
+from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, StartFork, StartRollback
+from sos.catalog.schema.snapshots.history import CreateSnapshot
+from sos.catalog.schema.snapshots.history_tables import (
     HISTORIES,
     IMAGE_KEYS,
     IMAGE_LOG,

@@ -16,11 +16,16 @@ from sos.catalog.schema.commands import (
     RotateRootKey,
     SetKeyLimits,
 )
-from sos.catalog.schema.identities import IdentityKind
-from sos.catalog.schema.identity_tables import IDENTITIES, IDENTITY_INDEX, index_keys, secret_of
-from sos.catalog.schema.master_keys import plain_secret
 from sos.catalog.schema.results import Done, Rejection, Stored
-from sos.catalog.schema.signers import identity_id, operator_id, revised_id
+from sos.catalog.schema.security.identities import IdentityKind
+from sos.catalog.schema.security.identity_tables import (
+    IDENTITIES,
+    IDENTITY_INDEX,
+    index_keys,
+    secret_of,
+)
+from sos.catalog.schema.security.master_keys import plain_secret
+from sos.catalog.schema.security.signers import identity_id, operator_id, revised_id
 from tests.support.samples.catalog import ROOT, inline_body, put
 from tests.support.samples.identities import (
     GROUP,

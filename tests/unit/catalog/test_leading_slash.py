@@ -12,9 +12,9 @@ from sos.catalog.schema.commands import (
     PutBucketSetting,
     SetVersioning,
 )
-from sos.catalog.schema.history import DeleteSnapshot
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.snapshots.history import DeleteSnapshot
 from sos.mirror.protection import plan_promotion
 from tests.support.samples.catalog import PLAIN, delete, put, put_key, transact
 from tests.support.samples.mirrors import ADOPT, PROMOTE, Target, imported

@@ -11,8 +11,18 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.schema import lifecycle
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
+from sos.catalog.schema.buckets import lifecycle
+from sos.catalog.schema.buckets.lifecycle import (
+    DAY_MS,
+    LifecycleRule,
+    Rules,
+    first_abort,
+    first_expiry,
+    midnight_after,
+    pack_rules,
+    unpack_rules,
+)
 from sos.catalog.schema.commands import (
     Command,
     CreateUpload,
@@ -26,16 +36,6 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
     ResumeLifecycle,
     SetVersioning,
-)
-from sos.catalog.schema.lifecycle import (
-    DAY_MS,
-    LifecycleRule,
-    Rules,
-    first_abort,
-    first_expiry,
-    midnight_after,
-    pack_rules,
-    unpack_rules,
 )
 from sos.catalog.schema.model import (
     NULL_VERSION,

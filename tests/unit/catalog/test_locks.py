@@ -8,6 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.object_lock import (
+    DefaultRetention,
+    pack_retention,
+    unpack_retention,
+)
 from sos.catalog.schema.commands import (
     Command,
     CompleteUpload,
@@ -23,7 +29,6 @@ from sos.catalog.schema.commands import (
     SetVersioning,
     UploadPart,
 )
-from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, pack_rules
 from sos.catalog.schema.model import (
     BucketSetting,
     LockMode,
@@ -32,7 +37,6 @@ from sos.catalog.schema.model import (
     Versioning,
     VersionNumber,
 )
-from sos.catalog.schema.object_lock import DefaultRetention, pack_retention, unpack_retention
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection, Result, UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import (

@@ -205,7 +205,7 @@ def test_real_limit_lets_the_catalog_grow_until_it_is_exhausted(path):
     new_store(path)[0].close()
     script = (
         "import resource, sys\n"
-        "from sos.host import address_space\n"
+        "from sos.host.memory import address_space\n"
         "from tests.unit.catalog.test_map import CatalogStore, Log, puts\n"
         "limit = address_space._mapped_bytes() + address_space.RESERVE_BYTES + (60 << 20)\n"
         "resource.setrlimit(resource.RLIMIT_AS, (limit, limit))\n"

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_formation, encode_formation
 from sos.catalog.schema.commands import AdoptMasterKey, CreateAccessKey, SetVersioning
-from sos.catalog.schema.master_keys import MasterKeyState, with_plain_secret
 from sos.catalog.schema.model import AccessKeyRecord, Encryption, EncryptionMode, Versioning
 from sos.catalog.schema.results import Done, Rejection, Stored
+from sos.catalog.schema.security.master_keys import MasterKeyState, with_plain_secret
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.wrapped_keys import next_batch
 from sos.config.master_key import MasterKeys

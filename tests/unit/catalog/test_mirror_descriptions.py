@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.schema.bucket_aspects import SETTINGS
-from sos.catalog.schema.mirrors import MirrorAccess
+from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.buckets.website import Pin, Website, pack_website, unpack_website
+from sos.catalog.schema.mirroring.mirrors import MirrorAccess
 from sos.catalog.schema.model import BucketSetting, Quota, Versioning
-from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.results import Done
-from sos.catalog.schema.website import Pin, Website, pack_website, unpack_website
 from sos.mirror.client import MirrorError
 from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.source_state import state_of

@@ -6,9 +6,9 @@ import pytest
 
 from sos.catalog.rules.history.leased_snapshots import leases_of
 from sos.catalog.rules.history.reads import histories, snapshots_of
-from sos.catalog.schema.bucket_tasks import AdvanceTask, StartFork
-from sos.catalog.schema.mirror_leases import LEASES_MAX, EndMirrorLeases, SetMirrorLease
+from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX, EndMirrorLeases, SetMirrorLease
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, StartFork
 from tests.support.samples.catalog import ROOT, delete, put
 from tests.support.samples.history import create_snapshot, delete_snapshot
 from tests.support.samples.uploads import open_catalog

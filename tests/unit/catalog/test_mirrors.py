@@ -8,7 +8,8 @@ import pytest
 from sos.catalog.rules.history import task_steps
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.rules.mirror.settings import basis_of
-from sos.catalog.schema.bucket_tasks import StartFork, StartRollback
+from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
     CopyObject,
@@ -28,9 +29,8 @@ from sos.catalog.schema.commands import (
     SetVersioning,
     UploadPart,
 )
-from sos.catalog.schema.lifecycle import DAY_MS, LifecycleRule, pack_rules
-from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS
-from sos.catalog.schema.mirrors import (
+from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS, MIRRORS
+from sos.catalog.schema.mirroring.mirrors import (
     ALL_BUCKETS,
     AddMirror,
     ChangeMirror,
@@ -47,9 +47,9 @@ from sos.catalog.schema.model import (
     Stored,
     Versioning,
 )
-from sos.catalog.schema.object_lock import pack_retention
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.signers import operator_id
+from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
 from sos.service.lookups import Lookups
 from tests.support.samples.catalog import (
     MD5,

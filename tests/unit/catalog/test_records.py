@@ -14,7 +14,6 @@ import pytest
 from sos.base.errors import Corruption, NewerFormat
 from sos.base.packing import PackingError, pack, unpack_each
 from sos.catalog.schema import keys, records, upload_records
-from sos.catalog.schema.history_tables import IMAGE_KEYS, decode_newest_image, encode_newest_image
 from sos.catalog.schema.model import (
     AccessKeyId,
     AccessKeyRecord,
@@ -43,7 +42,12 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import MemberReplicas
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.signers import operator_id
+from sos.catalog.schema.snapshots.history_tables import (
+    IMAGE_KEYS,
+    decode_newest_image,
+    encode_newest_image,
+)
 from sos.catalog.schema.tables import (
     ACCOUNTS,
     BUCKET_PART_BYTES,

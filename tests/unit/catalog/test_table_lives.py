@@ -13,19 +13,19 @@ from typing import get_args, get_type_hints
 import pytest
 
 import sos
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL, LEVEL_LARGE_STORES
-from sos.base.key_wrapping import WrappedKey
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import commands, keys, records, upload_records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
-from sos.catalog.schema.bucket_aspects import Deletion, Owner
+from sos.catalog.schema.buckets.bucket_aspects import Deletion, Owner
 from sos.catalog.schema.feed.changes import EventPosition, TrimFeed
-from sos.catalog.schema.identities import ChangeIdentities
-from sos.catalog.schema.mirrors import EndMirror
+from sos.catalog.schema.mirroring.mirrors import EndMirror
 from sos.catalog.schema.model import Encryption, StoredHeaders, Versioning
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.identities import ChangeIdentities
 from sos.catalog.schema.tables import MASTER_KEYS, TABLES_BY_PREFIX
 from sos.catalog.store.wrapped_keys import SECRET_OF_WRITE, next_batch
 from sos.tools.restore.catalog import copy_rows

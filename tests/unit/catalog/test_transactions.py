@@ -7,6 +7,7 @@ import pytest
 from sos.base.limits import PARTS_RELEASED_MAX
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import DeleteRow, PutRow
+from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
     DeleteObject,
@@ -25,7 +26,6 @@ from sos.catalog.schema.model import (
     ObjectLock,
     Versioning,
 )
-from sos.catalog.schema.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
 from sos.catalog.schema.tables import MANIFEST_REFERENCES, MASTER_KEYS, ManifestReferences
 from sos.catalog.schema.transaction import (

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from sos.base.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema.commands import AdoptMasterKey
 from sos.catalog.schema.feed.webhooks import (
     WEBHOOKS_MAX,

@@ -20,8 +20,8 @@ import pytest
 from rich.console import Console
 
 from sos.admin.signing import CHALLENGE_PATH, RequestSignature
-from sos.base.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE
 from sos.base.errors import StartRefused
+from sos.base.text.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE
 from sos.cli.operations.scrub import follow_scrub, scrub_problems
 from sos.cli.operations.status import render, show
 from sos.cli.options import CommandFailed

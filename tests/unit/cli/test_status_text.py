@@ -5,7 +5,7 @@ import time
 import pytest
 
 from sos.base.errors import Conflict
-from sos.base.times import format_iso_time, format_time
+from sos.base.text.times import format_iso_time, format_time
 from sos.cli.operations.status import show
 from sos.cli.quantities import PAST_TIME_S
 from sos.cluster.doctor.diagnosis import diagnose

@@ -13,8 +13,8 @@ from sos.cli.commands import sos
 from sos.cli.target.directories import container_directory, node_directory
 from sos.cluster.bootstrap.identity import IDENTITY_NAME, RESTORING_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses, write_addresses
-from sos.host.atomic_file import encode_document
 from sos.host.running_nodes import record_running_node
+from sos.host.storage.atomic_file import encode_document
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Drive, Layout, Mount, Record
 from sos.service.cluster_names import host_id_prefix

@@ -21,7 +21,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import COMMIT_S_MAX, LINK_FRAME_BYTES_MAX, PROPOSALS_QUEUED_MAX
-from sos.base.slowdown import slowdown
+from sos.base.timing.slowdown import slowdown
 from sos.catalog.schema.codec import decode_entry, encode_command, encode_result
 from sos.catalog.schema.commands import (
     Command,

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from sos.base.clock import SystemClock
+from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.cluster.proposer import CoreProposals
 from sos.link.protocol import Answer

@@ -5,14 +5,14 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.clock import SystemIds
+from sos.base.timing.clock import SystemIds
 from sos.blob.disks.record import DiskRecord, KnownDisk, read_marker, write_marker
 from sos.blob.store.layout import prepare_directories
 from sos.cluster.disks.lock import DiskLock, is_locked
 from sos.cluster.disks.ownership import OWNER_NAME, Owner, Ownership, load_owner, write_owner
 from sos.cluster.disks.probe import Claim, probe
-from sos.host.disk import SystemDisk
-from sos.host.disk_usage import DiskState
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk_usage import DiskState
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
 

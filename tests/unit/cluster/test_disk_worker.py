@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.base.clock import SystemClock
+from sos.base.timing.clock import SystemClock
 from sos.cluster.health.disk_worker import DiskWorker
 from sos.link.disk_waits import DiskWaits
 

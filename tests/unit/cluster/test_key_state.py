@@ -3,12 +3,12 @@
 import pytest
 
 from sos.base.errors import StartRefused
-from sos.catalog.schema.node_tls import NodeTlsRecord, RotationPhase
+from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from sos.cluster.node_tls.key_file import FILE_NAME, KeyFile
 from sos.cluster.node_tls.key_state import ClusterKey, KeyState
 from sos.config.master_key import MasterKeys
-from sos.host.anchor import anchor_directory
-from sos.host.disk import SystemDisk
+from sos.host.filesystem.anchor import anchor_directory
+from sos.host.storage.disk import SystemDisk
 
 OLD, NEW, OTHER = "old-key-" * 3, "new-key-" * 3, "other-key" * 3
 TRUST, USE, DONE = RotationPhase

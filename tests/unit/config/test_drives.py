@@ -14,7 +14,7 @@ from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.drive_paths import STORE_NAME, expand_paths
 from sos.config.loader import load
-from sos.host.volumes import Volume
+from sos.host.storage.volumes import Volume
 from sos.node.core import drive_defaults
 from sos.node.drives import layout as rules
 from sos.node.drives.files import Inspector, write_record

@@ -6,11 +6,11 @@ import pytest
 from click.testing import CliRunner
 
 from sos.base.errors import ConfigProblems
-from sos.base.log_text import text_line
+from sos.base.reporting.log_text import text_line
 from sos.cli.commands import sos
 from sos.config.loader import load
 from sos.config.root_keys_file import RootPair
-from sos.host.atomic_file import encode_document
+from sos.host.storage.atomic_file import encode_document
 from sos.node.banner import render_banner
 
 SEEDS = "n1=127.0.0.1:7000,n2=127.0.0.1:7010"

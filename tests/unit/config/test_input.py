@@ -20,8 +20,8 @@ from sos.config.cluster_key import plain_key
 from sos.config.loader import load
 from sos.config.model import compared_settings
 from sos.config.rendering import describe
-from sos.host.cpu_count import usable_cpus
-from sos.host.volumes import mount_id
+from sos.host.cpu.cpu_count import usable_cpus
+from sos.host.storage.volumes import mount_id
 from sos.net.tls import tls_context
 from tests.support.s3.tls import make_certificate
 
@@ -280,7 +280,7 @@ def test_cpu_count_heeds_affinity_and_quotas(monkeypatch):
 def test_network_file_system_gets_a_warning(monkeypatch):
     assert config().warnings == ()
     table = save("mounts", f"{mount_id('.')} 1 0:99 / /m rw - nfs4 h:/m rw\n")
-    monkeypatch.setattr("sos.host.volumes._MOUNTS", Path(table))
+    monkeypatch.setattr("sos.host.storage.volumes._MOUNTS", Path(table))
     assert "network file system (nfs4)" in config().warnings[0]
 
 

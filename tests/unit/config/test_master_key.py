@@ -4,8 +4,8 @@ import os
 
 import pytest
 
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable, WrappedKey
 from sos.base.errors import ConfigProblems
-from sos.base.key_wrapping import MasterKeyUnavailable, WrappedKey
 from sos.config.loader import load
 from sos.config.master_key import MasterKeys
 from sos.config.rendering import describe

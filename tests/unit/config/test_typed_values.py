@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 import pytest
 from click import BadParameter
 
-from sos.base.durations import approximate_duration, describe_duration, format_duration
 from sos.base.errors import ConfigProblems
+from sos.base.text.durations import approximate_duration, describe_duration, format_duration
 from sos.cli.quantities import DURATION_S, PAST_TIME_S
 from sos.config.drive_paths import expand_paths
 from sos.config.environment_file import doubtful_lines, parse_assignments

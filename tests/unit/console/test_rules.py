@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.base.metrics import Metrics, render
+from sos.base.reporting.metrics import Metrics, render
 from sos.config import parsers
 from sos.console import sessions
 from sos.console.call import Call

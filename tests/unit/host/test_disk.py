@@ -16,9 +16,9 @@ import pytest
 
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, StartRefused, is_shortage
 from sos.catalog.store.environment import has_pointer, write_pointer
-from sos.host.disk import SystemDisk
-from sos.host.disk_interface import Disk
-from sos.host.io_errors import is_caused_by_full_disk
+from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk_interface import Disk
+from sos.host.storage.io_errors import is_caused_by_full_disk
 from tests.support.faults.calls import failing
 from tests.support.faults.simdisk import SimDisk
 
@@ -133,7 +133,7 @@ def test_lock_is_exclusive(place: Place) -> None:
 def test_a_lock_ends_with_its_process(tmp_path: Path) -> None:
     """After kill -9, the node restarts without manual cleanup."""
     program = (
-        "import os, signal; from sos.host.disk import SystemDisk\n"
+        "import os, signal; from sos.host.storage.disk import SystemDisk\n"
         f"SystemDisk().lock({str(tmp_path / 'lock')!r}); os.kill(os.getpid(), signal.SIGKILL)"
     )
 

@@ -17,11 +17,11 @@ from sos.cluster.bootstrap.identity import left_behind_message
 from sos.cluster.disks.lock import DiskLock, is_locked
 from sos.config.blob_dirs import check_blob_dirs
 from sos.config.data_path import check_data_path
-from sos.host import files
-from sos.host.atomic_file import write_file
-from sos.host.below import folder_below, open_below, status_below
-from sos.host.disk import SystemDisk, free_bytes
-from sos.host.volumes import volume_of
+from sos.host.filesystem import files
+from sos.host.filesystem.below import folder_below, open_below, status_below
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk import SystemDisk, free_bytes
+from sos.host.storage.volumes import volume_of
 
 DISK = SystemDisk()
 windows_only = pytest.mark.skipif(sys.platform != "win32", reason="a rule of Windows")

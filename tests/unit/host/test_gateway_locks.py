@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from sos.host.gateway_locks import GatewayLocks
-from sos.host.memory_file import new_memory_file
+from sos.host.memory.memory_file import new_memory_file
 from tests.unit.blob.test_files import Bed, blob
 from tests.unit.workers.test_snapshot_transfer import COPY, N2, FakeExchange, Served
 

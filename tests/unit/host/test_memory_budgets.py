@@ -16,7 +16,7 @@ from sos.blob.store.buffers import Buffer, aligned_buffer, held_bytes
 from sos.blob.store.writer import StoredBlob
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import NodeId
-from sos.host.memory_budget import gateways_for, memory_bytes, sizes_for
+from sos.host.memory.memory_budget import gateways_for, memory_bytes, sizes_for
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.service import server_side_copy

@@ -14,7 +14,7 @@ import pytest
 
 from sos.base.limits import BLOCK_BYTES
 from sos.blob.store.buffers import block_buffer, forget_unneeded
-from sos.host import memory_monitor
+from sos.host.memory import memory_monitor
 
 
 def _resident_kib() -> int:
@@ -95,7 +95,7 @@ def test_failed_statm_read_keeps_the_last_value(tmp_path: Path) -> None:
 
 _BURST_IN_THREADS = """
 import ctypes, threading
-from sos.host.allocator import reuse_large_buffers, use_one_arena
+from sos.host.memory.allocator import reuse_large_buffers, use_one_arena
 from tests.unit.host.test_memory_monitor import _resident_kib
 use_one_arena()
 reuse_large_buffers()

@@ -4,7 +4,7 @@ import select
 
 import pytest
 
-from sos.host.path_events import PathEvents
+from sos.host.filesystem.path_events import PathEvents
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
 

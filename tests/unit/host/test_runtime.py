@@ -14,9 +14,9 @@ from sos.admin.endpoint import AdminEndpoint
 from sos.admin.http_client import HttpConnection, RequestFailed
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
-from sos.host import event_loop
-from sos.host.memory_budget import memory_bytes
-from sos.host.memory_monitor import MemoryMonitor
+from sos.host.cpu import event_loop
+from sos.host.memory.memory_budget import memory_bytes
+from sos.host.memory.memory_monitor import MemoryMonitor
 from sos.host.resources import raise_open_files_limit
 from sos.net.address import Address
 from sos.net.binding import open_listener
@@ -24,7 +24,7 @@ from sos.net.resolver import reason_of
 
 _STOPPED = """
 import asyncio, signal, sys, threading
-from sos.host import event_loop
+from sos.host.cpu import event_loop
 from sos.host.process.signals import on_stop_signal
 async def main():
     stopped = asyncio.Future()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.host import volumes
+from sos.host.storage import volumes
 
 
 @pytest.fixture

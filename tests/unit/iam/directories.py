@@ -5,7 +5,7 @@ import asyncio
 import msgspec
 import pytest
 
-from sos.base.clock import SystemIds
+from sos.base.timing.clock import SystemIds
 from sos.config.master_key import MasterKeys
 from sos.iam.actions import ACTIONS
 from sos.iam.actors import Operator, SignedCaller

@@ -5,7 +5,7 @@ import asyncio
 import msgspec
 import pytest
 
-from sos.base.admin_actions import Admin
+from sos.base.names.admin_actions import Admin
 from sos.iam.errors import InvalidInput
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.s3.access.administration import admin_denials

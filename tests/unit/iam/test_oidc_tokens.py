@@ -7,7 +7,7 @@ import warnings
 
 import pytest
 
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
 from sos.iam.oidc import fetch, issuers
 from sos.iam.oidc.issuers import Issuer, Issuers, IssuerUnavailable, check_issuer
 from sos.iam.oidc.tokens import TokenExpired, TokenRefused, parse_token, verify

@@ -6,13 +6,13 @@ import pytest
 
 from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import PutBucketSetting
-from sos.catalog.schema.condition_keys import KEYS, LATER_KEYS, policy_level
-from sos.catalog.schema.identities import (
+from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.security.condition_keys import KEYS, LATER_KEYS, policy_level
+from sos.catalog.schema.security.identities import (
     ChangeIdentities,
     PolicyVersion,
     SessionEnding,
 )
-from sos.catalog.schema.model import BucketSetting
 from sos.iam.scope import BUILTIN_RECORDS
 from sos.s3.access.policy.binding import bind_trust_policy, shown_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.base.limits import LINK_FRAME_BYTES_MAX
-from sos.base.roles import Role
+from sos.base.names.roles import Role
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.link import protocol as m

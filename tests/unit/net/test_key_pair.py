@@ -6,7 +6,7 @@ import ssl
 
 import pytest
 
-from sos.base.cipher import encrypt_private_key
+from sos.base.crypto.cipher import encrypt_private_key
 from sos.net.key_pair import load_through_disk
 from tests.support.s3.tls import make_certificate
 

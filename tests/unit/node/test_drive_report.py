@@ -10,7 +10,7 @@ import pytest
 from sos.base.errors import EXIT_DISK, EXIT_USAGE
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_types import DriveState, DriveStatus
-from sos.host.volumes import Volume
+from sos.host.storage.volumes import Volume
 from sos.node.banner import drive_range
 from sos.node.drives.health import DriveHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive, identify

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.cipher import certificate_hosts
+from sos.base.crypto.cipher import certificate_hosts
 from sos.base.errors import StartRefused
 from sos.config.https_files import HttpsFiles
 from sos.config.loader import load

@@ -11,7 +11,7 @@ from typing import Any
 from sos.catalog.schema.codec import encode_command, encode_entry, encode_members
 from sos.catalog.schema.commands import Command, CreateAccessKey, CreateBucket, Operation
 from sos.catalog.schema.model import AccessKeyId, Member, NodeId, RequestId
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.log.journal import open_journal
 

@@ -57,7 +57,7 @@ def _impurities(name: str, tree: ast.Module) -> list[str]:
         elif isinstance(node, ast.ImportFrom):
             assert node.module is not None
             names = [alias.name for alias in node.names]
-            if node.module == "sos.base.clock" and CLOCK_PROTOCOLS.issuperset(names):
+            if node.module == "sos.base.timing.clock" and CLOCK_PROTOCOLS.issuperset(names):
                 continue
             whole = [f"{node.module}.{one}" for one in names]
             are_modules = all(one in MODULES for one in whole)
@@ -95,11 +95,11 @@ def test_pure_modules_are_pure(name: str) -> None:
         "import os.path",
         "from time import monotonic",
         "import urllib.request",
-        "from sos.base.clock import SystemClock",
-        "from sos.base.clock import Clock, SystemIds",
-        "import sos.base.clock",
-        "from sos.host import disk",
-        "from sos.host.disk import SystemDisk",
+        "from sos.base.timing.clock import SystemClock",
+        "from sos.base.timing.clock import Clock, SystemIds",
+        "import sos.base.timing.clock",
+        "from sos.host.storage import disk",
+        "from sos.host.storage.disk import SystemDisk",
         "from sos.config.loader import load",
         "import lmdb",
         "from datetime import datetime\nx = datetime.now()",
@@ -115,7 +115,7 @@ def test_the_check_of_purity_sees(text: str) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "from sos.base.clock import IdSource",
+        "from sos.base.timing.clock import IdSource",
         "from sos.base import errors",
         "from sos.catalog.schema.model import BlobId",
         "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n    import socket",
@@ -130,14 +130,19 @@ def test_the_check_of_purity_allows(text: str) -> None:
 
 def test_servers_read_the_wall_clock_only_through_the_injected_clock() -> None:
     """Tests must be able to set the time. Log lines and client programs use the real clock."""
-    exempt = ("sos.base.clock", "sos.base.telemetry", "sos.cli.", "sos.tools.prove.")
+    exempt = (
+        "sos.base.timing.clock",
+        "sos.base.reporting.telemetry",
+        "sos.cli.",
+        "sos.tools.prove.",
+    )
     reads = re.compile(
         r"\btime\.(time|time_ns|gmtime|localtime)\(|date\w*\.(now|utcnow|today)\("
         r"|from time import .*\btime|import uuid|from uuid import (?!UUID\n)"
     )
     found = [name for name, tree in MODULES.items() if reads.search(ast.unparse(tree))]
 
-    assert "sos.base.clock" in found
+    assert "sos.base.timing.clock" in found
     assert [name for name in found if not name.startswith(exempt)] == []
 
 

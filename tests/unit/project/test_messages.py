@@ -54,7 +54,7 @@ def test_every_cited_help_topic_is_installed():
 
 
 def test_every_validation_pattern_has_a_description():
-    assert places(r"Meta\(.*pattern=") == {"base/validation.py"}
+    assert places(r"Meta\(.*pattern=") == {"base/text/validation.py"}
     assert places(r" \{[\w.]*(\.pattern|_PATTERN)(!r)?\}") == set()
 
 

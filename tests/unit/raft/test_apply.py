@@ -9,7 +9,7 @@ from typing import Any, cast
 
 import pytest
 
-from sos.base.clock import Clock
+from sos.base.timing.clock import Clock
 from sos.raft.api import Entry, LogEntry, RaftSettings
 from sos.raft.apply import Applier
 from sos.raft.engine import COMMAND, NO_OP

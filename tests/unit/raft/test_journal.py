@@ -19,7 +19,7 @@ from sos.base.errors import (
     JournalDamaged,
     StartRefused,
 )
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.raft.log.format import Entry
 from sos.raft.log.journal import FileJournal, open_journal
 from tests.support.faults import tmpfs

@@ -6,8 +6,8 @@ from contextlib import closing
 
 import uvloop
 
-from sos.base.clock import SystemClock, SystemIds
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
 from sos.s3.settings import S3Settings

@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.clock import SystemIds
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Corruption, FeatureNotEnabled
-from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import INLINE_BYTES_MAX, MIB
+from sos.base.timing.clock import SystemIds
 from sos.catalog.schema import tables
-from sos.catalog.schema.encryption import stored_size
-from sos.catalog.schema.master_keys import MasterKeyState
 from sos.catalog.schema.model import InlineBody
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.encryption import stored_size
+from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.store.views import View
 from sos.config.master_key import MasterKeys
 from sos.service.catalog_client import CatalogClient

@@ -7,7 +7,7 @@ import pytest
 
 from sos.base.limits import GIB, KIB, MIB
 from sos.config.loader import load
-from sos.host.volumes import Volume
+from sos.host.storage.volumes import Volume
 from sos.tools.conversion import space
 
 

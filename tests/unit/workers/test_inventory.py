@@ -14,7 +14,7 @@ from sos.blob.rate_limit import DiskBudget
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
 from sos.catalog.schema.model import BlobId
-from sos.host.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk
 from sos.workers import gc
 from sos.workers.inventory import listing, passes, walk
 from sos.workers.inventory.position import Position, save_position

@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 
 from sos.base.errors import Unavailable
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import Status
 from sos.catalog.rules.drops import Fences

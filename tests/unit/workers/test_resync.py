@@ -13,7 +13,6 @@ from unittest.mock import patch
 
 import pytest
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.features import LEVEL
 from sos.base.limits import (
@@ -22,7 +21,8 @@ from sos.base.limits import (
     RESYNC_BUNDLE_BLOBS,
     RESYNC_PARALLEL,
 )
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.blob.rate_limit import DiskBudget, unthrottled
 from sos.blob.rpc.batch_fetch import WantedBlob
 from sos.blob.rpc.errors import PeerRefused

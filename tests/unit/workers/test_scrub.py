@@ -14,9 +14,9 @@ from unittest.mock import patch
 import pytest
 
 from sos.base.checksum import crc64nvme
-from sos.base.clock import SystemClock
 from sos.base.errors import Corruption, FatalStop, Unavailable
 from sos.base.limits import KIB, MIB
+from sos.base.timing.clock import SystemClock
 from sos.blob.rate_limit import DiskBudget, TokenBucket
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.files import BlobFiles, prepare_directories
@@ -27,7 +27,7 @@ from sos.catalog.schema.replicas.placement import SetNodeOut
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
 from sos.cli.operations.scrub import describe_progress as progress_of
-from sos.host.disk import SystemDisk, SystemFile
+from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id
 from sos.service.catalog_client import CatalogClient
 from sos.workers.lost_blobs import LostBlobs

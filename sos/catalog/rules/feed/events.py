@@ -25,7 +25,7 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     Versioning,
 )
-from sos.catalog.schema.signers import shown_key
+from sos.catalog.schema.security.signers import shown_key
 
 
 class EventRecorder:

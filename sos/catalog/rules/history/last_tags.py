@@ -11,7 +11,8 @@ from typing import Final
 
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.fields import NUMBER_MAX, Tags
-from sos.catalog.schema.history_tables import (
+from sos.catalog.schema.model import ObjectRecord
+from sos.catalog.schema.snapshots.history_tables import (
     IMAGES,
     LAST_TAGS,
     ImageId,
@@ -19,7 +20,6 @@ from sos.catalog.schema.history_tables import (
     key_digest,
     packed,
 )
-from sos.catalog.schema.model import ObjectRecord
 
 _SEARCHED_MAX: Final = 16  # Bounds the work of one change. The first before-image usually fits.
 _END: Final = packed(NUMBER_MAX)

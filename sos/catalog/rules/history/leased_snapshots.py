@@ -6,10 +6,10 @@ from collections.abc import Iterable
 
 from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.view import CatalogView, Rows
-from sos.catalog.schema.history import BucketSnapshot
-from sos.catalog.schema.history_tables import MIRROR_LEASES, SNAPSHOT_ORDER
-from sos.catalog.schema.mirror_leases import SNAPSHOT_OWNER, MirrorLease, MirrorLeases
+from sos.catalog.schema.mirroring.mirror_leases import SNAPSHOT_OWNER, MirrorLease, MirrorLeases
 from sos.catalog.schema.model import BucketRecord
+from sos.catalog.schema.snapshots.history import BucketSnapshot
+from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES, SNAPSHOT_ORDER
 
 
 def snapshot_name(number: int) -> str:

@@ -18,9 +18,7 @@ from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.history import BucketSnapshot
-from sos.catalog.schema.history_tables import MIRROR_LEASES
-from sos.catalog.schema.mirror_leases import (
+from sos.catalog.schema.mirroring.mirror_leases import (
     LEASES_MAX,
     SNAPSHOT_OWNER,
     EndMirrorLeases,
@@ -30,7 +28,9 @@ from sos.catalog.schema.mirror_leases import (
 )
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.signers import shown_key
+from sos.catalog.schema.security.signers import shown_key
+from sos.catalog.schema.snapshots.history import BucketSnapshot
+from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
 
 # A new snapshot leaves this many others, so that one late request cannot end the running round.
 _KEPT: Final = 2

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
-from sos.base.snapshot_names import (
+from sos.base.names.snapshot_names import (
     alias_of,
     is_alias,
     is_snapshot_name,
@@ -20,15 +20,6 @@ from sos.base.snapshot_names import (
 )
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.history import BucketSnapshot, HistoryOwner, ImageSpan
-from sos.catalog.schema.history_tables import (
-    HISTORIES,
-    IMAGE_LOG,
-    SNAPSHOT_ORDER,
-    SNAPSHOTS,
-    TIME_MARKS,
-    packed,
-)
 from sos.catalog.schema.keys import NODE_BYTES
 from sos.catalog.schema.model import (
     BucketRecord,
@@ -38,6 +29,15 @@ from sos.catalog.schema.model import (
     Switch,
     Versioning,
     Window,
+)
+from sos.catalog.schema.snapshots.history import BucketSnapshot, HistoryOwner, ImageSpan
+from sos.catalog.schema.snapshots.history_tables import (
+    HISTORIES,
+    IMAGE_LOG,
+    SNAPSHOT_ORDER,
+    SNAPSHOTS,
+    TIME_MARKS,
+    packed,
 )
 from sos.catalog.schema.tables import Record, Table
 

@@ -23,9 +23,9 @@ from __future__ import annotations
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write
-from sos.catalog.schema.history import ImageSpan, LastTags, TimeMark
-from sos.catalog.schema.history_tables import IMAGES, LAST_TAGS, TIME_MARKS, key_digest
 from sos.catalog.schema.model import BucketRecord, History, ObjectRecord, Window
+from sos.catalog.schema.snapshots.history import ImageSpan, LastTags, TimeMark
+from sos.catalog.schema.snapshots.history_tables import IMAGES, LAST_TAGS, TIME_MARKS, key_digest
 from sos.catalog.schema.tables import RUNNING_TASKS
 
 

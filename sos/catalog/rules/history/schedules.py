@@ -18,11 +18,15 @@ from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.history.website_pin import snapshots_in_use
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Write
-from sos.catalog.schema.bucket_tasks import RunSchedule, SetSnapshotSchedule, SnapshotSchedule
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.history import BucketSnapshot
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    RunSchedule,
+    SetSnapshotSchedule,
+    SnapshotSchedule,
+)
+from sos.catalog.schema.snapshots.history import BucketSnapshot
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, WHOLE_CLUSTER
 
 _OWNER: Final = "schedule"

@@ -11,7 +11,12 @@ from sos.catalog.rules.history.website_pin import snapshots_in_use
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.history import (
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import ROUND_OWNER
+from sos.catalog.schema.model import BucketRecord, History, Window
+from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.security.signers import shown_key
+from sos.catalog.schema.snapshots.history import (
     SNAPSHOTS_MAX,
     BucketSnapshot,
     CreateSnapshot,
@@ -19,12 +24,7 @@ from sos.catalog.schema.history import (
     HistoryOwner,
     SetHistoryWindow,
 )
-from sos.catalog.schema.history_tables import HISTORIES, SNAPSHOT_ORDER, SNAPSHOTS, packed
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import ROUND_OWNER
-from sos.catalog.schema.model import BucketRecord, History, Window
-from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.signers import shown_key
+from sos.catalog.schema.snapshots.history_tables import HISTORIES, SNAPSHOT_ORDER, SNAPSHOTS, packed
 
 
 @rule_for(CreateSnapshot)

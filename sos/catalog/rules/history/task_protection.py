@@ -10,11 +10,11 @@ from sos.catalog.rules.encryption_default import encryption_refusal, has_cluster
 from sos.catalog.rules.history.reads import Difference, is_same_object
 from sos.catalog.rules.versions import default_retention, has_lock, lifecycle
 from sos.catalog.rules.view import CatalogView
-from sos.catalog.schema.bucket_tasks import BucketTask, TaskEffect, TaskKind
-from sos.catalog.schema.lifecycle import first_expiry
+from sos.catalog.schema.buckets.lifecycle import first_expiry
+from sos.catalog.schema.buckets.object_lock import is_retained, may_retain
 from sos.catalog.schema.model import BucketRecord, ObjectLock, ObjectRecord
-from sos.catalog.schema.object_lock import is_retained, may_retain
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskEffect, TaskKind
 
 
 def needs_write(view: CatalogView, task: BucketTask, target: BucketRecord, one: Difference) -> bool:

@@ -26,11 +26,11 @@ from sos.catalog.rules.mirror.applying import index_batch, is_revision, place_st
 from sos.catalog.rules.mirror.settings import with_settings
 from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, Write
-from sos.catalog.schema.bucket_tasks import BucketTask, TaskKind
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, Versioning
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind
 
 STEP_ROWS_MAX: Final = 256  # The keys or before-images that one command examines.
 

@@ -52,8 +52,14 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
-from sos.catalog.schema.bucket_aspects import FORKED_SETTINGS
-from sos.catalog.schema.bucket_tasks import (
+from sos.catalog.schema.buckets.bucket_aspects import FORKED_SETTINGS
+from sos.catalog.schema.commands import CreateBucket, PauseLifecycle, Position
+from sos.catalog.schema.feed.change_tables import FEEDS
+from sos.catalog.schema.feed.changes import is_recording
+from sos.catalog.schema.model import BucketRecord, Switch
+from sos.catalog.schema.results import Done, Rejection, TaskStarted
+from sos.catalog.schema.security.signers import shown_key
+from sos.catalog.schema.snapshots.bucket_tasks import (
     HIDDEN_PREFIX,
     TASK_KEPT_MS,
     TASKS_MAX,
@@ -66,13 +72,7 @@ from sos.catalog.schema.bucket_tasks import (
     TaskKind,
     TaskPhase,
 )
-from sos.catalog.schema.commands import CreateBucket, PauseLifecycle, Position
-from sos.catalog.schema.feed.change_tables import FEEDS
-from sos.catalog.schema.feed.changes import is_recording
-from sos.catalog.schema.history import BucketSnapshot
-from sos.catalog.schema.model import BucketRecord, Switch
-from sos.catalog.schema.results import Done, Rejection, TaskStarted
-from sos.catalog.schema.signers import shown_key
+from sos.catalog.schema.snapshots.history import BucketSnapshot
 from sos.catalog.schema.tables import FINISHED_TASKS, RUNNING_TASKS
 
 _PURGED_PER_TASK: Final = 2  # More than one, so that the backlog of old outcomes shrinks.

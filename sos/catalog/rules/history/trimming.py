@@ -28,7 +28,10 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.history import (
+from sos.catalog.schema.keys import describe
+from sos.catalog.schema.model import BucketRecord, History
+from sos.catalog.schema.results import Done
+from sos.catalog.schema.snapshots.history import (
     TRIM_ROWS_MAX,
     BucketSnapshot,
     HistoryOwner,
@@ -37,7 +40,7 @@ from sos.catalog.schema.history import (
     TrimHistory,
     TrimRange,
 )
-from sos.catalog.schema.history_tables import (
+from sos.catalog.schema.snapshots.history_tables import (
     HISTORIES,
     IMAGES,
     SNAPSHOT_ORDER,
@@ -47,9 +50,6 @@ from sos.catalog.schema.history_tables import (
     key_digest,
     packed,
 )
-from sos.catalog.schema.keys import describe
-from sos.catalog.schema.model import BucketRecord, History
-from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 
 

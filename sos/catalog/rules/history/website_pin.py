@@ -9,12 +9,18 @@ from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import pinned_snapshots, running_tasks
 from sos.catalog.rules.view import CatalogView, Decision, Rows
+from sos.catalog.schema.buckets.website import (
+    Pin,
+    SetWebsite,
+    Website,
+    pack_website,
+    unpack_website,
+)
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.history import BucketSnapshot
-from sos.catalog.schema.mirror_leases import SNAPSHOT_OWNER
+from sos.catalog.schema.mirroring.mirror_leases import SNAPSHOT_OWNER
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.website import Pin, SetWebsite, Website, pack_website, unpack_website
+from sos.catalog.schema.snapshots.history import BucketSnapshot
 
 
 def website_of(view: CatalogView, bucket: BucketRecord) -> Website | None:

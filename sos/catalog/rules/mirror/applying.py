@@ -16,10 +16,10 @@ from sos.catalog.rules.mirror.settings import with_current_epoch
 from sos.catalog.rules.mirror.staging import discard_round, reindex
 from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, PutRow, Write
-from sos.catalog.schema.bucket_tasks import BucketTask
+from sos.catalog.schema.buckets.object_lock import may_retain
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
-from sos.catalog.schema.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import (
     BucketRecord,
     ObjectLock,
@@ -28,7 +28,7 @@ from sos.catalog.schema.model import (
     Versioning,
     Window,
 )
-from sos.catalog.schema.object_lock import may_retain
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
 
 
 def is_revision(view: CatalogView, old: ObjectRecord | None, new: ObjectRecord | None) -> bool:

@@ -37,9 +37,8 @@ from sos.catalog.rules.view import (
 )
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.history import BucketSnapshot
-from sos.catalog.schema.mirror_tables import LEFTOVERS, MIRRORS, Leftover
-from sos.catalog.schema.mirrors import (
+from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS, MIRRORS, Leftover
+from sos.catalog.schema.mirroring.mirrors import (
     ALL_BUCKETS,
     HISTORY_DEFAULT_S,
     MIRRORS_MAX,
@@ -60,6 +59,7 @@ from sos.catalog.schema.model import (
     Window,
 )
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.snapshots.history import BucketSnapshot
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from sos.catalog.rules.history.reads import bucket_rows
 from sos.catalog.rules.view import CatalogView, Rows
-from sos.catalog.schema.mirror_tables import HELD_BODIES, MIRRORS
-from sos.catalog.schema.mirrors import MirrorRecord
+from sos.catalog.schema.mirroring.mirror_tables import HELD_BODIES, MIRRORS
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord
 from sos.catalog.schema.model import BucketRecord, ObjectRecord
 from sos.catalog.schema.tables import RUNNING_TASKS
 

@@ -20,10 +20,9 @@ from sos.catalog.rules.mirror.staging import discard_round
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
-from sos.catalog.schema.bucket_tasks import TASKS_MAX, BucketTask, TaskKind, TaskPhase
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.mirror_tables import MIRRORS
-from sos.catalog.schema.mirrors import (
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirrors import (
     ALL_BUCKETS,
     HISTORY_STOPPED_S,
     ROUND_OWNER,
@@ -35,6 +34,7 @@ from sos.catalog.schema.mirrors import (
 )
 from sos.catalog.schema.model import ANONYMOUS, BucketRecord, Versioning
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
+from sos.catalog.schema.snapshots.bucket_tasks import TASKS_MAX, BucketTask, TaskKind, TaskPhase
 
 
 @rule_for(ReportMirror)

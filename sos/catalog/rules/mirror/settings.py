@@ -9,10 +9,10 @@ from typing import Final
 
 from sos.base.packing import pack
 from sos.catalog.rules.view import CatalogView, PutSetting, Write
-from sos.catalog.schema.bucket_aspects import ACCESS_SETTINGS
+from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import RECORDING_BITS
-from sos.catalog.schema.mirrors import Handover, MirrorAccess, MirrorRecord
+from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorRecord
 from sos.catalog.schema.model import BOUND_POLICY_START, BucketRecord, BucketSetting
 
 # Only an adopted bucket can have these settings, and the source may have removed them since.

@@ -22,7 +22,7 @@ from sos.catalog.rules.view import (
 )
 from sos.catalog.schema.commands import ImportVersion, Position
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.mirror_tables import (
+from sos.catalog.schema.mirroring.mirror_tables import (
     HELD_BODIES,
     LEFTOVERS,
     MIRRORS,
@@ -30,7 +30,7 @@ from sos.catalog.schema.mirror_tables import (
     HeldBody,
     Leftover,
 )
-from sos.catalog.schema.mirrors import (
+from sos.catalog.schema.mirroring.mirrors import (
     STAGED_MAX,
     MirrorRecord,
     SharedObject,

@@ -7,7 +7,7 @@ import re
 from dataclasses import field
 from typing import Annotated, Final
 
-from sos.base.key_wrapping import KeyWrapper, WrappedKey
+from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, refuse, text

@@ -2,7 +2,7 @@
 
 import { session } from "./api.js";
 
-/** The actions of sos/base/admin_actions.py. */
+/** The actions of sos/base/names/admin_actions.py. */
 export const ADMIN = {
   identities: "sos:AdminIdentities",
   buckets: "sos:AdminBuckets",

@@ -19,8 +19,8 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.model import CANONICAL_ID, CARRIED_POLICY_START, AccountId, account_number
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
 from sos.s3.access.policy.notes import Notes, level_16_note
 from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Final
 
-from sos.base.admin_actions import ADMINISTRATOR_POLICY, Admin
+from sos.base.names.admin_actions import ADMINISTRATOR_POLICY, Admin
 
 _READ: Final = (
     *("GetBucketLocation", "GetBucketObjectLockConfiguration", "GetBucketVersioning"),

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Final
 
-from sos.base.leading_slash import merge_slashes, names_slash_key, without_leading_slash
-from sos.catalog.schema.condition_keys import (
+from sos.base.names.leading_slash import merge_slashes, names_slash_key, without_leading_slash
+from sos.catalog.schema.security.condition_keys import (
     COPY_SOURCE,
     GROUPS,
     SEPARATOR,

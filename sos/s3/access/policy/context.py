@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.condition_keys import (
+from sos.catalog.schema.buckets.lifecycle import DAY_MS
+from sos.catalog.schema.model import EncryptionMode
+from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,
     GROUPS,
     LOCK_KEY_PREFIX,
@@ -23,8 +25,6 @@ from sos.catalog.schema.condition_keys import (
     claim_key,
     context_of_client,
 )
-from sos.catalog.schema.lifecycle import DAY_MS
-from sos.catalog.schema.model import EncryptionMode
 from sos.s3.access.policy.trust import CLIENT_CLAIM
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query

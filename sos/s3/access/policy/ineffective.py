@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final
 
-from sos.base.snapshot_names import is_alias
-from sos.base.times import is_iso_time
-from sos.catalog.schema.condition_keys import EXISTING_TAG_PREFIX, KEYS, Kind
+from sos.base.names.snapshot_names import is_alias
+from sos.base.text.times import is_iso_time
+from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX, KEYS, Kind
 from sos.s3.access.actions import BUCKET, OBJECT, Permission
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.context import has_existing_tag_keys

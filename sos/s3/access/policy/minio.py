@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final
 
-from sos.catalog.schema.condition_keys import GROUPS, basic_key_type
+from sos.catalog.schema.security.condition_keys import GROUPS, basic_key_type
 from sos.s3.access.actions import ACTIONS, OBJECT
 from sos.s3.access.policy.conditions import parse_conditions
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Resource, Statement

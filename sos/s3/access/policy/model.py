@@ -13,8 +13,8 @@ from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from sos.base.admin_actions import ADMIN_ACTIONS
-from sos.catalog.schema.condition_keys import (
+from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
     REQUEST_TAG_PREFIX,

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from sos.catalog.schema.condition_keys import LEVEL_16_MARK
+from sos.catalog.schema.security.condition_keys import LEVEL_16_MARK
 
 # The key of a note is a prefix and a subject. Notes sort before the ARNs.
 _NAMES: Final = "!name:"

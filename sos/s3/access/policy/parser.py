@@ -16,15 +16,15 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from sos.base.admin_actions import ADMIN_ACTIONS
-from sos.base.leading_slash import merge_slashes, names_slash_key
-from sos.catalog.schema.condition_keys import (
+from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.base.names.leading_slash import merge_slashes, names_slash_key
+from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
+from sos.catalog.schema.security.condition_keys import (
     KeyTypes,
     basic_key_type,
     permission_key_type,
     trust_key_type,
 )
-from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.s3.access.actions import ACTIONS, IDENTITY_ACTIONS, LIST, LISTEN, OBJECT, WITH_SOS_ACTIONS
 from sos.s3.access.policy.conditions import Condition, parse_conditions, with_slashless_values
 from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets

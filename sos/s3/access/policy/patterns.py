@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from sos.base.limits import KEY_BYTES_MAX
-from sos.catalog.schema.condition_keys import (
+from sos.catalog.schema.security.condition_keys import (
     VARIABLE,
     KeyTypes,
     Kind,

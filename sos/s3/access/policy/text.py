@@ -11,7 +11,7 @@ import json
 from contextlib import suppress
 from typing import Any, Final
 
-from sos.base.text_input import decode_text
+from sos.base.text.text_input import decode_text
 from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, with_aws_conditions
 from sos.s3.access.policy.parser import (
     POLICY_BYTES_MAX,

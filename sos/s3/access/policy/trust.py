@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.schema.condition_keys import claim_key, is_claim
+from sos.catalog.schema.security.condition_keys import claim_key, is_claim
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.model import Effect, Policy, Statement
 from sos.s3.access.policy.patterns import ESCAPE

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import KEY_BYTES_MAX, LIST_KEYS_MAX
-from sos.base.snapshot_names import NAME_RULES, is_snapshot_name
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.names.snapshot_names import NAME_RULES, is_snapshot_name
 from sos.base.values import value
-from sos.catalog.schema.bucket_tasks import EVERY_MAX_S, SCHEDULE_KEEP_MAX
+from sos.catalog.schema.snapshots.bucket_tasks import EVERY_MAX_S, SCHEDULE_KEEP_MAX
 from sos.s3.errors import InvalidArgument, InvalidBucketName, InvalidRequest
 from sos.s3.protocol.body_plan import BodyPlan, has_body
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare

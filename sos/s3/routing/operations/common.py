@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Self
 
-from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import XML_CONFIG_BYTES_MAX
-from sos.base.snapshot_names import is_alias
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.names.snapshot_names import is_alias
 from sos.base.values import value
 from sos.s3.access.acl import parse_acl
 from sos.s3.errors import InvalidArgument, InvalidRequest, NoSuchBucket

@@ -45,7 +45,7 @@ from typing import Final
 
 from sos.base.limits import LIST_KEYS_MAX
 from sos.base.values import value
-from sos.catalog.schema.mirror_leases import LEASE_S_MAX
+from sos.catalog.schema.mirroring.mirror_leases import LEASE_S_MAX
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Resource, declare
 from sos.s3.routing.operations.bucket_snapshots import (
     SNAPSHOT_ACTIONS,

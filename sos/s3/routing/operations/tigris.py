@@ -22,7 +22,7 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.base.bucket_names import is_bucket_name
+from sos.base.names.bucket_names import is_bucket_name
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, InvalidBucketName, NoSuchBucket
 from sos.s3.protocol.body_plan import has_body
 from sos.s3.routing.declaration import DECLARED, Request, Resource, declare

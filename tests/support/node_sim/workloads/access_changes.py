@@ -12,9 +12,9 @@ from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL_IDENTITIES
 from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.schema.identities import PolicyVersion
 from sos.catalog.schema.results import Done
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.identities import PolicyVersion
+from sos.catalog.schema.security.signers import operator_id
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, SessionClaims, SessionKind, seal_token
 from sos.s3.auth.signer import Credentials
 from tests.support.samples.identities import (

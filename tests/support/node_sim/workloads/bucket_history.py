@@ -15,9 +15,11 @@ from typing import Final
 
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_PROTECTION, LEVEL_SNAPSHOTS
-from sos.base.snapshot_names import alias_of
+from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.task_state import find_task, running_tasks
-from sos.catalog.schema.bucket_tasks import (
+from sos.catalog.schema.model import AccessKeyId
+from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import (
     AdvanceTask,
     CancelTask,
     SetSnapshotSchedule,
@@ -25,9 +27,7 @@ from sos.catalog.schema.bucket_tasks import (
     StartRollback,
     TaskOptions,
 )
-from sos.catalog.schema.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow
-from sos.catalog.schema.model import AccessKeyId
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.transaction import CopyKey, DeleteKey
 from sos.service.encryption.key_requests import SSE_S3
 from sos.service.requests import ObjectRef, PutRequest

@@ -7,8 +7,8 @@ from itertools import count
 from random import Random
 from typing import TYPE_CHECKING, Final
 
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Unavailable
-from sos.base.key_wrapping import MasterKeyUnavailable
 from sos.catalog.schema.model import AccessKeyId, UploadId
 from sos.catalog.schema.results import Done
 from sos.service.encryption.key_requests import SSE_S3

@@ -12,7 +12,7 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.catalog.schema.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection, Result
 from sos.service.encryption.key_requests import SSE_S3

@@ -17,8 +17,8 @@ from sos.cluster.bootstrap.identity import (
     Prepared,
     lock_directory,
 )
-from sos.host.atomic_file import decode_document, write_file
-from sos.host.disk import SystemDisk
+from sos.host.storage.atomic_file import decode_document, write_file
+from sos.host.storage.disk import SystemDisk
 from tests.support.clock import ManualIds
 from tests.support.faults.simdisk import SimDisk
 

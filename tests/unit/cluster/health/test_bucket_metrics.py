@@ -1,9 +1,9 @@
 """The per-bucket gauges have a bounded number of series."""
 
-from sos.base.metrics import Metrics
-from sos.catalog.schema.bucket_tasks import StartFork
+from sos.base.reporting.metrics import Metrics
 from sos.catalog.schema.commands import DeleteBucket, SetBucketQuota
 from sos.catalog.schema.model import Quota
+from sos.catalog.schema.snapshots.bucket_tasks import StartFork
 from sos.cli.operations.status import render
 from sos.cluster.health.status_types import ClusterStatus, to_document
 from sos.cluster.reporting.catalog_metrics import (

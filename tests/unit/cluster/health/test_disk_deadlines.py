@@ -6,7 +6,7 @@ import pytest
 
 from sos.base.errors import OutcomeUnknown
 from sos.base.limits import COMMIT_S_MAX
-from sos.base.slowdown import disk_stretched, slowdown, stretched
+from sos.base.timing.slowdown import disk_stretched, slowdown, stretched
 from sos.cluster import messages
 from sos.cluster.health.slow_disks import cluster_wait_s, is_stalled
 from sos.cluster.leader_transfer import DiskReport

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from sos.admin.stores.space_findings import space_findings
-from sos.base.telemetry import Log
+from sos.base.reporting.telemetry import Log
 from sos.cli.operations.status import show
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport

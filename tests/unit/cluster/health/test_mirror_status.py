@@ -2,9 +2,14 @@
 
 import pytest
 
-from sos.base.key_wrapping import WrappedKey
-from sos.base.times import format_time
-from sos.catalog.schema.mirrors import ALL_BUCKETS, MirrorRecord, MirrorSource, SourceState
+from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.text.times import format_time
+from sos.catalog.schema.mirroring.mirrors import (
+    ALL_BUCKETS,
+    MirrorRecord,
+    MirrorSource,
+    SourceState,
+)
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.doctor.mirrors import check_mirrors
 from sos.cluster.monitors.mirrors import mirror_status

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from sos.base.names.roles import Role
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.roles import Role
 from sos.catalog.schema import codec
 from sos.catalog.schema.model import Removal
 from sos.cluster import messages

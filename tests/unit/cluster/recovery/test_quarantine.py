@@ -14,8 +14,8 @@ from sos.base.errors import EXIT_DAMAGE, EXIT_REMOVED, StartRefused
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Empty, Formed, read_identity
 from sos.cluster.bootstrap.quarantine import DamageNote
-from sos.host.atomic_file import write_file
-from sos.host.disk import SystemDisk
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk import SystemDisk
 from tests.support.clock import ManualIds
 from tests.support.faults.calls import failing
 from tests.support.faults.simdisk import SimDisk

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from sos.base.clock import SystemClock, SystemIds
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
@@ -20,6 +19,7 @@ from sos.base.errors import (
     FatalStop,
     StartRefused,
 )
+from sos.base.timing.clock import SystemClock, SystemIds
 from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.identity import PARTS, DataDirectory, Formed, lock_stopped, read_identity
@@ -34,7 +34,7 @@ from sos.cluster.recovery.rebuild import (
 )
 from sos.config.loader import load
 from sos.config.model import Config
-from sos.host.disk import SystemDisk, SystemFile
+from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.node.core.startup import open_directory, undo_first_start
 from sos.node.launcher import SystemLauncher
 from sos.node.processes import NodeProcesses

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sos.base.slowdown import slowdown
+from sos.base.timing.slowdown import slowdown
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector, can_spare
 from tests.support.clock import ManualClock

@@ -8,9 +8,9 @@ from unittest.mock import patch
 
 import pytest
 
-from sos.base.clock import SystemIds
 from sos.base.errors import DiskFull, FatalStop
 from sos.base.limits import GIB, MIB
+from sos.base.timing.clock import SystemIds
 from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.store import environment
 from sos.catalog.store.catalog_store import CatalogStore
@@ -18,8 +18,8 @@ from sos.catalog.store.checkpoints import read_records
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.cluster.schedulers.checkpoints import CheckpointScheduler
-from sos.host import files
-from sos.host.disk import SystemDisk
+from sos.host.filesystem import files
+from sos.host.storage.disk import SystemDisk
 from tests.support.clock import ManualClock
 from tests.support.raft_sim.workers import ManualWorker
 from tests.support.samples.catalog import Log, formation

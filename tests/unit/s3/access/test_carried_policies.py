@@ -7,19 +7,19 @@ from dataclasses import replace
 import pytest
 
 from sos.base.packing import pack, unpack
-from sos.catalog.schema.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import CreateAccount, PutBucketSetting
-from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.model import (
     CARRIED_POLICY_START,
     BucketSetting,
     account_named,
     account_number,
 )
-from sos.catalog.schema.protection import BucketProtection
 from sos.catalog.schema.results import Done
-from sos.catalog.schema.signers import operator_id
+from sos.catalog.schema.security.identities import IdentityKind
+from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.s3.access.policy.binding import bind_principals, shown_policy
 from sos.s3.access.policy.parser import parse_bucket_policy

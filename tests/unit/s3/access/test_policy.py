@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from sos.base.errors import NotAllowed
-from sos.catalog.schema.condition_keys import SEPARATOR, TAG_KEYS
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
+from sos.catalog.schema.security.condition_keys import SEPARATOR, TAG_KEYS
 from sos.s3.access.actions import WITH_SOS_ACTIONS, Permission, required_permissions
 from sos.s3.access.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
 from sos.s3.access.permissions import BucketRules, may, stored_acl

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from sos.catalog.schema.commands import PutBucketSetting
-from sos.catalog.schema.identities import IdentityKind
 from sos.catalog.schema.model import BucketSetting, account_number
+from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access import public_read
 from sos.s3.access.bucket_settings import BLOCKED
 from sos.s3.access.explain import explain

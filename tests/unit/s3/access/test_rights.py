@@ -4,7 +4,7 @@ from unittest.mock import patch
 
 import pytest
 
-from sos.catalog.schema.signers import NO_KEY
+from sos.catalog.schema.security.signers import NO_KEY
 from sos.s3.access import rights
 from sos.s3.access.policy.parser import parse_bucket_policy, with_bindings
 from sos.s3.access.rules_index import IndexEntry, RulesIndex, index_entry

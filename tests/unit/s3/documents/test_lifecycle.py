@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sos.catalog.schema.lifecycle import pack_rules, unpack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import Expiry
 from sos.s3.documents.lifecycle import (
     abort_headers,

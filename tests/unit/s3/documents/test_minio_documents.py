@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from sos.catalog.schema.lifecycle import DAY_MS, pack_rules, unpack_rules
+from sos.catalog.schema.buckets.lifecycle import DAY_MS, pack_rules, unpack_rules
 from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy
 from sos.s3.access.policy.text import normalize_policy
 from sos.s3.documents.lifecycle import parse_lifecycle, render_lifecycle

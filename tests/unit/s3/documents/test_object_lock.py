@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from sos.catalog.schema.buckets.object_lock import DefaultRetention
 from sos.catalog.schema.model import LockMode, ObjectLock
-from sos.catalog.schema.object_lock import DefaultRetention
 from sos.s3.documents.object_lock import (
     lock_headers,
     parse_lock_configuration,

@@ -19,7 +19,7 @@ import pytest
 import uvloop
 
 from sos.base.limits import HEADERS_S_MAX, KIB, MIB
-from sos.base.metrics import Metrics
+from sos.base.reporting.metrics import Metrics
 from sos.catalog.schema.model import ChecksumAlgorithm
 from sos.net.tls import tls_context
 from sos.s3.app import S3App

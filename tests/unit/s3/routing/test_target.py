@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from sos.base.bucket_names import is_bucket_name
 from sos.base.limits import HEADER_BYTES_MAX, KEY_BYTES_MAX
+from sos.base.names.bucket_names import is_bucket_name
 from sos.s3.errors import (
     InvalidArgument,
     InvalidBucketName,

@@ -6,7 +6,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from sos.base.minio_payload import decrypt, encrypt
+from sos.base.crypto.minio_payload import decrypt, encrypt
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.release.interface.admin_port import exchange
 from tests.support.release.interface.declarations import MINIO_PREFIX

@@ -1,0 +1,1 @@
+"""Ciphers, key wrapping and certificates."""

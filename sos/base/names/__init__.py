@@ -1,0 +1,1 @@
+"""The names of buckets, keys, snapshots, nodes, roles and policy actions."""

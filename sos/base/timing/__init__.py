@@ -1,0 +1,1 @@
+"""Clocks, deadlines and the pace of repeated work."""

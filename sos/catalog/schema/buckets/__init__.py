@@ -1,0 +1,1 @@
+"""The settings and the protection of a bucket. Pure."""

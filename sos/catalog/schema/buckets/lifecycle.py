@@ -1,0 +1,271 @@
+"""A bucket's lifecycle rules, and the times at which they expire versions and uploads. Pure.
+
+Apply, the lifecycle scan and S3 responses all use this module. Everything expires at midnight UTC.
+An age in days is added to the start time and rounded up to the next midnight, so nothing expires
+early (S3 User Guide, Lifecycle configuration elements).
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from enum import Enum
+from functools import cached_property
+from math import inf
+from typing import Final
+
+from sos.base.limits import MIB
+from sos.base.packing import pack, unpack
+from sos.base.values import value
+from sos.catalog.schema.buckets.rule_index import Needs, Ranking, RuleSet, Spans
+from sos.catalog.schema.fields import flag, items, number, tags_from, text
+from sos.catalog.schema.model import Expiry, ObjectRecord
+
+DAY_MS: Final = 24 * 3600 * 1000
+_LAST_MIDNIGHT_MS: Final = 253_402_214_400_000  # In the year 9999.
+_VERSION: Final = 1
+# Enough for 100 buckets with 1,000 plain rules, or 2,000 with 50.
+_KEPT_BYTES_MAX: Final = 128 * MIB
+
+
+class FilterForm(Enum):
+    """The XML form of a rule's filter, kept so that it reads back unchanged. The value is
+    stored.
+    """
+
+    PREFIX = 1  # A legacy ``Prefix`` element instead of a ``Filter``.
+    PLAIN = 2  # A ``Filter`` with one condition.
+    AND = 3  # A ``Filter`` with an ``And``.
+    EMPTY = 4  # An empty ``Filter``.
+
+
+@value()
+class LifecycleRule:
+    """One lifecycle rule. None means not specified. Size limits are exclusive and in bytes."""
+
+    name: str
+    is_enabled: bool
+    form: FilterForm = FilterForm.PLAIN
+    prefix: str | None = None
+    tags: tuple[tuple[str, str], ...] = ()
+    larger_than: int | None = None
+    smaller_than: int | None = None
+    days: int | None = None
+    date_ms: int | None = None  # Always a midnight UTC.
+    removes_markers: bool | None = None  # ExpiredObjectDeleteMarker
+    noncurrent_days: int | None = None
+    newer_noncurrent: int | None = None  # This many noncurrent versions are kept regardless of age.
+    abort_days: int | None = None
+
+    def covers(self, key: str, size_bytes: int, tags: tuple[tuple[str, str], ...]) -> bool:
+        """Return whether the rule is enabled and its filter matches a version."""
+        return (
+            self.is_enabled
+            and key.startswith(self.prefix or "")
+            and (self.larger_than is None or size_bytes > self.larger_than)
+            and (self.smaller_than is None or size_bytes < self.smaller_than)
+            and all(tag in tags for tag in self.tags)
+        )
+
+    def expiry_ms(self, modified_ms: int) -> int | None:
+        """Return when a current version expires, or None if this rule never expires it."""
+        if self.days is not None:
+            return midnight_after(modified_ms + self.days * DAY_MS)
+        return None if self.date_ms is None else min(self.date_ms, _LAST_MIDNIGHT_MS)
+
+    def marker_expiry_ms(self, modified_ms: int) -> int | None:
+        """Return when a delete marker expires if it is the only version of its key."""
+        if self.removes_markers:
+            return midnight_after(modified_ms)
+        return self.expiry_ms(modified_ms)
+
+    def noncurrent_expiry_ms(self, since_ms: int) -> int | None:
+        """Return when a version that became noncurrent at ``since_ms`` expires, by age alone."""
+        if self.noncurrent_days is None:
+            return None
+        return midnight_after(since_ms + self.noncurrent_days * DAY_MS)
+
+    def abort_ms(self, initiated_ms: int) -> int | None:
+        """Return when an incomplete multipart upload is aborted."""
+        if self.abort_days is None:
+            return None
+        return midnight_after(initiated_ms + self.abort_days * DAY_MS)
+
+
+class Rules(tuple[LifecycleRule, ...]):
+    """The lifecycle rules of one bucket, in their original order.
+
+    Apply evaluates them for each of the hundreds of writes in an entry. Testing 1,000 rules one by
+    one could outlast an election timeout, so they are indexed once
+    (``sos.catalog.schema.buckets.rule_index``).
+    """
+
+    def covering(self, key: str, size_bytes: int, tags: tuple[tuple[str, str], ...]) -> RuleSet:
+        """Return the set of rules for which ``LifecycleRule.covers`` holds."""
+        prefixes, sizes, needs = self._filters
+        return prefixes.around(_utf8(key)) & sizes.around(size_bytes) & needs.met_by(tags)
+
+    @cached_property
+    def _filters(self) -> tuple[Spans[bytes], Spans[float], Needs]:
+        prefixes = [_utf8(rule.prefix or "") for rule in self]
+        return (
+            # 0xFF never occurs in UTF-8.
+            Spans([(prefix, prefix + b"\xff") for prefix in prefixes]),
+            Spans([_sizes(rule) for rule in self]),
+            Needs([rule.tags for rule in self]),
+        )
+
+    @cached_property
+    def by_days(self) -> Ranking:
+        return Ranking([rule.days for rule in self])
+
+    @cached_property
+    def by_date(self) -> Ranking:
+        return Ranking([rule.date_ms if rule.days is None else None for rule in self])
+
+    @cached_property
+    def by_abort_days(self) -> Ranking:
+        return Ranking([rule.abort_days for rule in self])
+
+
+def _utf8(name: str) -> bytes:
+    return name.encode(errors="surrogatepass")
+
+
+def _sizes(rule: LifecycleRule) -> tuple[float, float]:
+    """Return the half-open range of sizes that a rule covers. It is empty for a disabled rule."""
+    low = 0 if rule.larger_than is None else rule.larger_than + 1
+    high = inf if rule.smaller_than is None else rule.smaller_than
+    return (low, high) if rule.is_enabled else (0, 0)
+
+
+NO_RULES: Final = Rules()
+
+
+def midnight_after(time_ms: int) -> int:
+    """Return the first midnight UTC after ``time_ms``, capped at what an HTTP date can express."""
+    return min((time_ms // DAY_MS + 1) * DAY_MS, _LAST_MIDNIGHT_MS)
+
+
+def is_due(when_ms: int | None, now_ms: int) -> bool:
+    """Return whether the due time has been reached."""
+    return when_ms is not None and when_ms <= now_ms
+
+
+def first_expiry(rules: Rules, key: str, record: ObjectRecord) -> Expiry | None:
+    """Return when a current version expires. If several rules match, the earliest time wins."""
+    if not rules:
+        return None
+    covering = rules.covering(key, record.size_bytes, record.tags)
+    places = rules.by_days.candidates(covering) + rules.by_date.candidates(covering)
+    return _first(
+        (rules[at].expiry_ms(record.modified_ms), rules[at].name) for at in sorted(places)
+    )
+
+
+def first_abort(rules: Rules, key: str, initiated_ms: int) -> Expiry | None:
+    """Return when an incomplete multipart upload to ``key`` is aborted."""
+    places = rules.by_abort_days.candidates(rules.covering(key, 0, ()))
+    return _first((rules[at].abort_ms(initiated_ms), rules[at].name) for at in places)
+
+
+def _first(found: Iterable[tuple[int | None, str]]) -> Expiry | None:
+    due = [Expiry(when_ms, name) for when_ms, name in found if when_ms is not None]
+    return min(due, key=lambda one: one.when_ms, default=None)
+
+
+# --- stored form ----------------------------------------------------------------------------------
+def pack_rules(rules: Sequence[LifecycleRule]) -> bytes:
+    """Return the stored form of the rules."""
+    return pack((_VERSION, [_fields(rule) for rule in rules]))
+
+
+def _fields(rule: LifecycleRule) -> tuple[object, ...]:
+    return (
+        rule.name,
+        rule.is_enabled,
+        rule.form.value,
+        rule.prefix,
+        rule.tags,
+        rule.larger_than,
+        rule.smaller_than,
+        rule.days,
+        rule.date_ms,
+        rule.removes_markers,
+        rule.noncurrent_days,
+        rule.newer_noncurrent,
+        rule.abort_days,
+    )
+
+
+class _RuleCache:
+    """An LRU cache of parsed rules, bounded by memory. Parsing 1,000 rules takes 12 ms.
+
+    The apply thread and the loop share it, so its only state is a dictionary with atomic calls.
+    """
+
+    def __init__(self) -> None:
+        self._parsed: OrderedDict[bytes, tuple[Rules, int]] = OrderedDict()  # With their sizes.
+
+    def get(self, data: bytes) -> Rules:
+        with suppress(KeyError):
+            self._parsed.move_to_end(data)
+            return self._parsed[data][0]
+        rules = _read_rules(data)
+        self._parsed[data] = rules, _memory_bytes(data, rules)
+        total_bytes = sum(size_bytes for _, size_bytes in list(self._parsed.values()))
+        with suppress(KeyError):  # The other thread has evicted the rest.
+            while total_bytes > _KEPT_BYTES_MAX:
+                _, (_, size_bytes) = self._parsed.popitem(last=False)
+                total_bytes -= size_bytes
+        return rules
+
+
+def _memory_bytes(data: bytes, rules: Rules) -> int:
+    """Return an upper estimate of the memory that the indexed rules take."""
+    return 3000 + 7 * len(data) + sum(1100 + 200 * len(rule.tags) for rule in rules)
+
+
+_kept: Final = _RuleCache()
+
+
+def unpack_rules(data: bytes) -> Rules:
+    """Decode the output of ``pack_rules``. Other bytes give no rules, because apply must not
+    fail.
+    """
+    return _kept.get(data)
+
+
+def _read_rules(data: bytes) -> Rules:
+    try:
+        version, rules = items(unpack(data))
+        if version != _VERSION:
+            return NO_RULES
+        return Rules(_rule(items(rule)) for rule in items(rules))
+    except ValueError:
+        return NO_RULES
+
+
+def _rule(fields: list[object]) -> LifecycleRule:
+    name, is_enabled, form, prefix, tags, larger, smaller, *actions = fields
+    days, date_ms, markers, noncurrent_days, newer, abort_days = actions
+    return LifecycleRule(
+        name=text(name),
+        is_enabled=flag(is_enabled),
+        form=FilterForm(number(form)),
+        prefix=None if prefix is None else text(prefix),
+        tags=tags_from(tags),
+        larger_than=_number_or_none(larger),
+        smaller_than=_number_or_none(smaller),
+        days=_number_or_none(days),
+        date_ms=_number_or_none(date_ms),
+        removes_markers=None if markers is None else flag(markers),
+        noncurrent_days=_number_or_none(noncurrent_days),
+        newer_noncurrent=_number_or_none(newer),
+        abort_days=_number_or_none(abort_days),
+    )
+
+
+def _number_or_none(value: object) -> int | None:
+    return None if value is None else number(value)

@@ -1,0 +1,98 @@
+"""The description of a bucket's protection, which every command that moves a bucket uses. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import fields, replace
+from typing import Final
+
+from sos.base.packing import PackingError, pack, unpack
+from sos.base.values import value
+from sos.catalog.schema.fields import items
+from sos.catalog.schema.layout import Layout
+from sos.catalog.schema.model import ROOT_ACCOUNT, BucketSetting, Quota, Versioning
+from sos.catalog.schema.security.encryption_default import BucketEncryption
+
+_SSE_S3: Final = BucketEncryption(has_bucket_key=False, blocks_customer_keys=False).pack()
+
+
+@value()
+class BucketProtection:
+    """What protects a bucket, in the ids of its cluster. It has no counters and no times."""
+
+    bucket: str
+    root_id: str = ""  # The canonical id of the cluster's root account, or "" if it is unknown.
+    owner_id: str = ""  # Likewise, of the bucket's owner.
+    versioning: Versioning = Versioning.NEVER
+    settings: tuple[tuple[int, bytes], ...] = ()  # By number, as a newer release has more.
+    has_cluster_encryption: bool = False
+    is_lifecycle_paused: bool = False  # For the bucket or for its cluster.
+    quota: Quota | None = None
+    is_erasure_exempt: bool = False
+    window_s: int = 0  # The length of the history window.
+    schedule: tuple[int, int] | None = None  # The interval of snapshots, and how many are kept.
+    snapshots_of: int = 0  # The bucket's id if it has snapshots, which no copy shares.
+    accounts: tuple[tuple[str, str], ...] = ()  # The canonical ids that occur, and their names.
+    identities: tuple[tuple[str, str], ...] = ()  # Unique ids, and their ARNs or "" if deleted.
+    # The policy's references that match no caller of this cluster, and whether each is a grant.
+    inactive: tuple[tuple[str, bool], ...] = ()
+    # The holder and a digest of each Deny on the bucket in the policy of an identity or a key.
+    identity_denies: tuple[tuple[str, bytes], ...] = ()
+    identity_grants: tuple[bytes, ...] = ()  # Digests of the Allows and key limits that name it.
+    unknown: tuple[str, ...] = ()  # The names of the aspects that could not be read.
+
+    @classmethod
+    def of_settings(
+        cls,
+        bucket: str,
+        versioning: Versioning,
+        documents: Mapping[BucketSetting, bytes],
+        owner_id: str = "",
+        root_id: str = "",
+    ) -> BucketProtection:
+        """Describe a bucket of another store or of an older release, which show only settings."""
+        return cls(
+            bucket=bucket,
+            root_id=root_id,
+            owner_id=owner_id,
+            versioning=versioning,
+            accounts=((root_id, ROOT_ACCOUNT),) if root_id else (),
+            unknown=(
+                *("changes", "notification", "lifecycle_pause", "quota"),
+                *("erasure", "history", "identities"),
+            ),
+        ).with_documents(documents)
+
+    @property
+    def documents(self) -> dict[BucketSetting, bytes]:
+        """The stored settings that this release knows, with the encryption that is in effect."""
+        stored = dict(self.settings)
+        if self.has_cluster_encryption:
+            stored.setdefault(BucketSetting.ENCRYPTION.value, _SSE_S3)
+        return {each: stored[each.value] for each in BucketSetting if each.value in stored}
+
+    def with_documents(self, documents: Mapping[BucketSetting, bytes | None]) -> BucketProtection:
+        """Return the description with these settings and no others."""
+        stored = [(each.value, data) for each, data in documents.items() if data is not None]
+        return replace(self, settings=tuple(sorted(stored)))
+
+    @property
+    def owner_name(self) -> str:
+        """The name of the owner's account, or "" if it is unknown."""
+        return dict(self.accounts).get(self.owner_id, "")
+
+    def pack(self) -> bytes:
+        return pack(_LAYOUT.encoder(1)(self))
+
+    @classmethod
+    def unpack(cls, data: bytes) -> BucketProtection:
+        """Decode a description, without the fields of newer releases. Raises: PackingError."""
+        try:
+            return cls(**_LAYOUT.decode(items(unpack(data))))
+        except (ValueError, TypeError, LookupError) as error:
+            raise PackingError("not a valid description of a bucket's protection") from error
+
+
+_LAYOUT: Final = Layout(
+    BucketProtection, " ".join([*(each.name for each in fields(BucketProtection)), "..."])
+)

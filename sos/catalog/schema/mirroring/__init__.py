@@ -1,0 +1,1 @@
+"""The records of mirrors and of their sources. Pure."""

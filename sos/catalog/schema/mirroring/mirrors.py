@@ -1,0 +1,285 @@
+"""The records and commands of the cluster that holds a mirror (docs/internals/catalog.md). Pure."""
+
+from __future__ import annotations
+
+from dataclasses import field, replace
+from enum import Enum
+from typing import Annotated, Final
+
+from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.values import value
+from sos.catalog.schema.fields import (
+    ORIGIN_BYTES,
+    SINCE_V2,
+    BucketName,
+    ObjectKey,
+    Tags,
+    fixed_bytes,
+)
+from sos.catalog.schema.model import (
+    BucketSetting,
+    Checksum,
+    ObjectLock,
+    Quota,
+    StoredHeaders,
+    Versioning,
+)
+from sos.catalog.schema.results import Rejection
+
+MIRRORS_MAX: Final = 1000
+CA_CHARS_MAX: Final = 16_384
+STAGED_MAX: Final = 256  # The keys that one command stages or sweeps.
+HISTORY_DEFAULT_S: Final = 86_400
+HISTORY_STOPPED_S: Final = 30 * 86_400
+ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
+ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
+STAGING_PREFIX: Final = "~/"
+# Among a state's settings, this one holds the source's encoded ``Description``. Level 14 stores it
+# and never applies it, so an upgraded cluster can prepare a failover and still be downgraded.
+_DESCRIPTION: Final = BucketSetting.CHANGES
+
+
+def staging_name(bucket: str, round_id: int) -> str:
+    """Return the name of the hidden bucket that collects a round."""
+    return f"{STAGING_PREFIX}{round_id:x}/{bucket}"
+
+
+def is_staging(name: str) -> bool:
+    return name.startswith(STAGING_PREFIX)
+
+
+def destination_of(name: str) -> str:
+    """Return the bucket for which the objects of the bucket ``name`` are meant."""
+    return name.split("/", 2)[-1] if is_staging(name) else name
+
+
+class MirrorAccess(Enum):
+    """What controls the access to a mirror. The value is stored."""
+
+    SOURCE = 1  # The source's Denies, and the settings that were put on the mirror.
+    OWN = 2  # Only the bucket's own settings.
+
+
+@value()
+class MirrorSource:
+    """How to reach the source. ``secret`` has the key id "" while there is no master key."""
+
+    url: str
+    access_key: str
+    secret: WrappedKey = field(repr=False)
+    ca: bytes = b""  # PEM certificates that replace the system's.
+    bandwidth_bytes_per_s: int = 0  # 0 means no limit.
+
+
+@value()
+class SourceState:
+    """A snapshot of the source's bucket, and the bucket's settings at that time."""
+
+    lineage: bytes
+    position: int  # The snapshot's number.
+    time_ms: int  # By the source's clock.
+    seen_ms: int = 0  # By the target's clock, a time at which this state was current.
+    versioning: Versioning = Versioning.NEVER
+    settings: tuple[tuple[BucketSetting, bytes], ...] = ()
+    revision: int = 0  # ``MirrorRecord.revision`` before the source was asked for this state.
+
+    @property
+    def documents(self) -> dict[BucketSetting, bytes]:
+        return {setting: data for setting, data in self.settings if setting is not _DESCRIPTION}
+
+    @property
+    def description(self) -> bytes | None:
+        """The encoded ``Description``, unless 0.6.0 has sent or stored this state."""
+        return dict(self.settings).get(_DESCRIPTION)
+
+    def with_description(self, description: bytes) -> SourceState:
+        return replace(self, settings=(*self.documents.items(), (_DESCRIPTION, description)))
+
+    @classmethod
+    def of_discovery(cls, discovery: bytes, revision: int) -> SourceState:
+        """Return the base that stores ``MirrorRecord.discovery``. It describes no snapshot."""
+        return cls(lineage=discovery, position=0, time_ms=0, revision=revision)
+
+    def is_same_snapshot(self, other: SourceState) -> bool:
+        return (self.lineage, self.position) == (other.lineage, other.position)
+
+
+@value()
+class MirrorRound:
+    """The unfinished transfer of ``state``."""
+
+    round_id: int  # ``Position.number`` of its start, which is also its staging bucket's id.
+    state: SourceState
+    is_full: bool  # Whether it compares all keys instead of reading a diff.
+    cursor: bytes = b""  # Everything before it is staged.
+    refusal: Rejection | None = None  # Why the last task did not apply it.
+
+
+@value()
+class MirrorRecord:
+    """A mirror, or the record ``ALL_BUCKETS``."""
+
+    bucket: str
+    mirror_id: int  # ``Position.number`` of its creation.
+    source: MirrorSource
+    created_ms: int
+    is_paused: bool = False
+    is_from_all: bool = False
+    adopted_snapshot: str = ""  # Holds what the bucket had before it became a mirror.
+    base: SourceState | None = None  # What readers see. None until the first round has ended.
+    round: MirrorRound | None = None
+    revision: int = 0  # Counts the ``ChangeMirror`` commands.
+    finding: str = ""  # The code of what keeps the mirror from advancing.
+    detail: str = ""
+    is_stopped: bool = False  # Whether the finding needs an operator.
+    excluded: tuple[str, ...] = ()  # In ``ALL_BUCKETS``, the promoted and removed mirrors.
+    # None for a mirror from before level 15, which behaves like ``OWN``.
+    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+    # The access settings that ``SOURCE`` has set aside. Only their Denies apply.
+    former_access: tuple[tuple[BucketSetting, bytes], ...] = field(default=(), metadata=SINCE_V2)
+
+    def without_finding(self) -> MirrorRecord:
+        return replace(self, finding="", detail="", is_stopped=False)
+
+    @property
+    def discovery(self) -> bytes:
+        """The encoded list of the buckets that ``ALL_BUCKETS`` skips, or b"" before it is known."""
+        return self.base.lineage if self.base and self.bucket == ALL_BUCKETS else b""
+
+    @property
+    def settings(self) -> dict[BucketSetting, bytes]:
+        """The source's settings, which await a promotion."""
+        return self.base.documents if self.base else {}
+
+    @property
+    def states(self) -> list[SourceState]:
+        """The base and the open round's state, as far as they exist."""
+        return [one for one in (self.base, self.round.state if self.round else None) if one]
+
+    @property
+    def has_source_policy(self) -> bool:
+        return any(BucketSetting.POLICY in state.documents for state in self.states)
+
+    @property
+    def staging(self) -> str:
+        """The name of the open round's staging bucket, or ""."""
+        return "" if self.round is None else staging_name(self.bucket, self.round.round_id)
+
+
+@value()
+class AddMirror:
+    """Create a mirror and its bucket. Without ``source``, it takes that of ``ALL_BUCKETS``."""
+
+    bucket: BucketName
+    source: MirrorSource | None
+    now_ms: int
+    adopts: bool = False  # Whether the bucket may exist.
+    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+
+
+@value()
+class ChangeMirror:
+    """Pause or resume a mirror, or change how it reaches its source. None keeps a value."""
+
+    bucket: BucketName
+    source: MirrorSource | None = None
+    is_paused: bool | None = None
+    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+
+
+@value()
+class Handover:
+    """What changes in a bucket when its mirror ends. Each default keeps what the bucket has."""
+
+    basis: bytes  # From ``basis_of``. Apply rejects a handover that was planned for another state.
+    settings: tuple[tuple[BucketSetting, bytes | None], ...] = ()  # None removes a setting.
+    versioning: Versioning = Versioning.NEVER
+    quota: Quota | None = None
+    pauses_lifecycle: bool = False
+
+
+@value()
+class EndMirror:
+    """Make the bucket writable. A promotion without ``handover`` is one of level 14."""
+
+    bucket: BucketName
+    promotes: bool = False
+    handover: Handover | None = field(default=None, metadata=SINCE_V2)
+    now_ms: int = field(default=0, metadata=SINCE_V2)
+
+
+@value()
+class ReportMirror:
+    """Set or clear the finding, and refresh the times and settings of an unchanged base."""
+
+    bucket: BucketName
+    mirror_id: int
+    base: SourceState | None = None
+    finding: str = ""
+    detail: str = ""
+    is_stopped: bool = False
+
+
+@value()
+class BeginRound:
+    """Open a round in place of any other. ``follows`` is the position of the base, if any."""
+
+    bucket: BucketName
+    mirror_id: int
+    follows: int | None
+    state: SourceState
+    is_full: bool = False
+
+
+@value()
+class SharedObject:
+    """An object whose body the target has: under ``identity``, or in the key's current version."""
+
+    key: ObjectKey
+    identity: Annotated[bytes, fixed_bytes(ORIGIN_BYTES)]
+    modified_ms: int
+    etag: str
+    headers: StoredHeaders
+    tags: Tags = ()
+    lock: ObjectLock | None = None
+    checksum: Checksum | None = None  # A copy can have another algorithm. None keeps the body's.
+    keeps_body: bool = False
+
+
+@value()
+class StageChanges:
+    """Stage the changes that need no bytes, and store the round's cursor unless it is None."""
+
+    bucket: BucketName
+    round_id: int
+    deleted: tuple[ObjectKey, ...] = ()
+    shared: tuple[SharedObject, ...] = ()
+    cursor: bytes | None = None
+
+
+@value()
+class CommitRound:
+    """Apply a completely staged round: at once if it is small, or else by a task."""
+
+    bucket: BucketName
+    round_id: int
+    now_ms: int
+
+
+@value()
+class SweepMirror:
+    """Take one bounded step in deleting what ended rounds and mirrors have left."""
+
+    now_ms: int
+
+
+MirrorCommand = (
+    AddMirror
+    | ChangeMirror
+    | EndMirror
+    | ReportMirror
+    | BeginRound
+    | StageChanges
+    | CommitRound
+    | SweepMirror
+)

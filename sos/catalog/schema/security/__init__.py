@@ -1,0 +1,1 @@
+"""Identities, encryption and the records of keys. Pure."""

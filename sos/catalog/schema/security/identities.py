@@ -1,0 +1,281 @@
+"""The records of users, groups, roles, policies, issuers and token seals, and their command. Pure.
+
+Records refer to each other by unique ids, which are random and never reused. A reference to a
+deleted record grants nothing. Policies are stored as text. Secrets are wrapped by the master key,
+or have the key id "" in a cluster without one. See docs/internals/catalog.md, "Identities".
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import field, fields
+from enum import Enum
+from typing import Annotated, Final, NamedTuple
+
+from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.features import LEVEL_ENCODED_BODIES
+from sos.base.names.admin_actions import ADMINISTRATOR_POLICY
+from sos.base.values import value
+from sos.catalog.schema.fields import SINCE_V2, Codec, account_id, items, refuse, text
+from sos.catalog.schema.layout import Computed, Layout
+from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
+from sos.catalog.schema.security.condition_keys import policy_level
+
+NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
+# Built-in policies that older nodes lack. A stored policy can have one of these names.
+LEVEL_16_POLICIES: Final = frozenset(
+    {ADMINISTRATOR_POLICY, "SOSOwnKeysAccess", "SOSSnapshotReadAccess"}
+)
+DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
+_ID: Final = re.compile(r"[!-~]{1,128}")
+
+
+def _id(item: object) -> str:
+    if not _ID.fullmatch(text(item)):
+        raise refuse("id")
+    return text(item)
+
+
+def _name(item: object) -> str:
+    if not 0 < len(text(item).encode()) <= NAME_BYTES_MAX:
+        raise refuse("name")
+    return text(item)
+
+
+def _account(item: object) -> AccountId:
+    return AccountId("") if item == "" else account_id(item)
+
+
+_Id = Annotated[str, Codec(_id)]
+_Name = Annotated[str, Codec(_name)]
+_Account = Annotated[AccountId, Codec(_account)]  # "" is the root account.
+
+
+class IdentityKind(Enum):
+    USER = 1
+    GROUP = 2
+    ROLE = 3
+
+
+@value()
+class IdentityRecord:
+    """A user, a group or a role. Its name is unique for its account and kind, ignoring case."""
+
+    unique_id: _Id
+    kind: IdentityKind
+    account: _Account
+    name: _Name
+    created_ms: int
+    path: str = "/"
+    description: str = ""
+    enabled: bool = True
+    tags: tuple[tuple[str, str], ...] = ()
+    inline_policies: tuple[tuple[str, str], ...] = ()  # Pairs of name and document.
+    attached_policies: tuple[_Id, ...] = ()  # A built-in policy has an id, but no record.
+    groups: tuple[_Id, ...] = ()  # Of a user.
+    trust_policy: str = ""  # Of a role.
+    max_session_s: int = 3600  # Of a role.
+    revision: int = 0  # Apply counts the changes.
+
+
+@value()
+class PolicyVersion:
+    number: int
+    document: str
+    created_ms: int
+
+
+@value()
+class PolicyRecord:
+    """A managed policy. Its name is unique in its account, ignoring case."""
+
+    unique_id: _Id
+    account: _Account
+    name: _Name
+    created_ms: int
+    versions: tuple[PolicyVersion, ...]
+    default_version: int = 1
+    last_version: int = 1  # The highest number ever given, so that none is reused.
+    path: str = "/"
+    description: str = ""
+    tags: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def document(self) -> str:
+        """The document that is in force."""
+        return next(v.document for v in self.versions if v.number == self.default_version)
+
+
+@value()
+class SignInSettings:
+    """How people sign in to the console through an issuer."""
+
+    client_id: str
+    client_secret: WrappedKey | None = None  # None for a public client.
+    scopes: tuple[str, ...] = ()
+    policy_claim: str = "policy"
+    display_name: str = ""
+
+
+@value()
+class ProviderRecord:
+    """An OpenID Connect issuer. It belongs to the whole cluster."""
+
+    unique_id: _Id
+    url: _Name
+    created_ms: int
+    audiences: tuple[str, ...] = ()
+    thumbprints: tuple[str, ...] = ()
+    ca_certificate: str = ""  # PEM.
+    sign_in: SignInSettings | None = None
+    tags: tuple[tuple[str, str], ...] = ()
+    internal_url: str = field(default="", metadata=SINCE_V2)  # Where nodes reach the issuer.
+    keys: str = field(default="", metadata=SINCE_V2)  # A JWK set that replaces the published one.
+    allows_http: bool = field(default=False, metadata=SINCE_V2)
+    accepts_azp: bool = field(default=False, metadata=SINCE_V2)
+    # Each group with the ids of the policies that its members get when they sign in.
+    grants: tuple[tuple[str, tuple[str, ...]], ...] = field(default=(), metadata=SINCE_V2)
+
+    @property
+    def name(self) -> str:
+        return provider_name(self.url)
+
+    @property
+    def mapped_policy_ids(self) -> set[str]:
+        return {policy_id for _, policy_ids in self.grants for policy_id in policy_ids}
+
+    def needs_level_16(self) -> bool:
+        return any(getattr(self, each.name) for each in fields(self) if each.metadata == SINCE_V2)
+
+
+def issuer_url(url: str) -> str:
+    """Return an issuer's URL, given that or the URL of its discovery document."""
+    return url.rstrip("/").removesuffix(DISCOVERY_PATH).rstrip("/")
+
+
+def provider_name(url: str) -> str:
+    """Return an issuer's URL without its scheme, as ARNs and condition keys have it."""
+    return url.removeprefix("https://").removeprefix("http://")
+
+
+class SessionEnding(NamedTuple):
+    """An administrator has ended the sessions that one person had."""
+
+    owner_id: str  # The unique id of a user or an issuer.
+    subject: str  # At an issuer: a subject, an e-mail address or a user name.
+    ended_ms: int  # Above that of every earlier ending, whatever the clocks say.
+
+
+@value()
+class TokenSeal:
+    """A secret that seals session tokens. New tokens use the seal with the highest number."""
+
+    number: int
+    secret: WrappedKey
+    created_ms: int
+    # Only the newest seal has these, oldest first. They apply to the tokens of all seals.
+    endings: tuple[SessionEnding, ...] = field(default=(), metadata=SINCE_V2)
+
+    @property
+    def unique_id(self) -> str:
+        return f"{self.number:019d}"
+
+
+@value()
+class IdentityState:
+    """``epoch`` counts the commands that edited or deleted a group, policy, issuer or seal."""
+
+    epoch: int = 0
+
+
+@value(kw_only=False)
+class IndexEntry:
+    """A row of the index that apply derives from the records."""
+
+    target: str  # A unique id, or the id of an access key.
+
+
+AnyRecord = IdentityRecord | PolicyRecord | ProviderRecord | TokenSeal | AccessKeyRecord
+
+
+def id_of(record: AnyRecord) -> str:
+    """Return the key of a record in its table."""
+    return record.access_key if isinstance(record, AccessKeyRecord) else record.unique_id
+
+
+# --- the command ----------------------------------------------------------------------------------
+def stored_id(item: object) -> str:
+    """An id or an access key, which has spaces if it is the name of such a user."""
+    _id(text(item).replace(" ", "_"))
+    return text(item)
+
+
+def _key_id(item: object) -> str:
+    if stored_id(item).startswith("!"):  # ``signers`` reserves these ids.
+        raise refuse("access key")
+    return text(item)
+
+
+_KEY_LAYOUT: Final = Layout(
+    AccessKeyRecord,
+    """access_key secret_key sealed_secret enabled created_ms name account read_only buckets
+    prefixes objects_only expires_ms user active policy description""",
+    {
+        "access_key": Computed(_key_id, lambda _, key: key.access_key),
+        "account": Computed(_account, lambda _, key: key.account),
+        "user": Computed(lambda item: text(item) and _id(item), lambda _, key: key.user),
+    },
+)
+_KEY_CODEC: Final = Codec(
+    lambda item: AccessKeyRecord(root=False, **_KEY_LAYOUT.decode(items(item))),
+    _KEY_LAYOUT.encoder(1),
+)
+
+
+class SeenRows(NamedTuple):
+    """A digest of the rows whose database keys are at least ``start`` and below ``end``."""
+
+    start: bytes
+    end: bytes
+    digest: bytes
+
+
+class DeletedRow(NamedTuple):
+    table: bytes  # The table's prefix.
+    key: Annotated[str, Codec(stored_id)]
+
+
+@value()
+class ChangeIdentities:
+    """Store and delete records atomically, unless the rows that its author has ``seen`` changed.
+
+    ``IdentityDraft`` builds this command. ``access_key`` is the author's signer id.
+    """
+
+    access_key: AccessKeyId
+    seen: tuple[SeenRows, ...] = ()
+    identities: tuple[IdentityRecord, ...] = ()
+    policies: tuple[PolicyRecord, ...] = ()
+    providers: tuple[ProviderRecord, ...] = ()
+    seals: tuple[TokenSeal, ...] = ()
+    keys: tuple[Annotated[AccessKeyRecord, _KEY_CODEC], ...] = ()
+    deleted: tuple[DeletedRow, ...] = ()
+
+    @property
+    def records(self) -> tuple[AnyRecord, ...]:
+        return (*self.identities, *self.policies, *self.providers, *self.seals, *self.keys)
+
+    def needs_level_16(self) -> bool:
+        """Whether older nodes would refuse one of the access keys or policies."""
+        if any(provider.needs_level_16() for provider in self.providers):
+            return True
+        if any(seal.endings for seal in self.seals):
+            return True
+        documents = [key.policy for key in self.keys]
+        documents += [version.document for each in self.policies for version in each.versions]
+        for each in self.identities:
+            if not LEVEL_16_POLICIES.isdisjoint(each.attached_policies):
+                return True
+            documents += [each.trust_policy, *dict(each.inline_policies).values()]
+        has_space = any(" " in key.access_key for key in self.keys)
+        return has_space or any(policy_level(text) >= LEVEL_ENCODED_BODIES for text in documents)

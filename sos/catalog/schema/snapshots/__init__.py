@@ -1,0 +1,1 @@
+"""Bucket snapshots, history, and the tasks that use them. Pure."""

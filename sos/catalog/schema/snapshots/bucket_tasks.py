@@ -1,0 +1,209 @@
+"""Rollbacks, forks and snapshot schedules: their records and commands. Pure.
+
+A *task* is a rollback, a fork or a mirror's round. See docs/internals/catalog.md.
+"""
+
+from __future__ import annotations
+
+from dataclasses import field
+from enum import Enum
+from typing import Annotated, Final
+
+from sos.base.values import value
+from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, key_text, number, refuse
+from sos.catalog.schema.model import AccessKeyId, BucketSetting
+from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.history import SnapshotName
+
+TASKS_MAX: Final = 64  # The tasks that can run at once in a cluster.
+TASK_KEPT_MS: Final = 86_400_000  # The outcome of a task can be read for at least this long.
+EVERY_MAX_S: Final = 366 * 86_400
+SCHEDULE_KEEP_MAX: Final = 1000
+# Starts the name of an unfinished fork. No command or request can hold a bucket name this long.
+HIDDEN_PREFIX: Final = "~" * 100
+_TIME_MAX_MS: Final = 253_402_300_799_999  # The end of the year 9999, the last that has a date.
+
+
+class TaskKind(Enum):
+    """What a task does. Values are stored: never reuse one."""
+
+    ROLLBACK = 1
+    FORK = 2
+    MIRROR = 3
+
+
+class TaskPhase(Enum):
+    """The state of a task. Only CHECKING and CANCELLING lead to REFUSED. Values are stored."""
+
+    CHECKING = 1
+    APPLYING = 2
+    DONE = 3
+    REFUSED = 4
+    CANCELLING = 5
+
+
+class TaskEffect(Enum):
+    """How the protection of an object differs from that in the snapshot. Values are stored."""
+
+    ACL_DROPPED = 1
+    ACL_NOT_REVERTED = 2
+    LOCK_DROPPED = 3
+    LOCK_ON_OLD_VERSION = 4
+    LOCK_NOT_REVERTED = 5
+    DEFAULT_RETENTION = 6
+    OLD_ENCRYPTION = 7
+    EXPIRES_AGAIN = 8
+    LOCK_ADDED = 9
+
+
+@value()
+class TaskOptions:
+    """What the caller of a task may do beyond reading and writing objects.
+
+    A task without options follows the rules of level 12: it restores no lock and counts no effect.
+    """
+
+    pauses_lifecycle: bool = False
+    keeps_encryption: bool = False  # Accepts objects that the encryption settings now refuse.
+
+
+@value()
+class BucketTask:
+    """A running or finished task, with all that the next step needs."""
+
+    task_id: int  # ``Position.number`` of the command that started it.
+    kind: TaskKind
+    phase: TaskPhase
+    bucket: str
+    bucket_id: int
+    target: str  # The bucket that is written. For a rollback, this is ``bucket``.
+    snapshot: str  # "" for a fork of the current state.
+    number: int  # The position of the state that is restored, or the id of a round.
+    signer: AccessKeyId
+    started_ms: int
+    updated_ms: int
+    undo_snapshot: str = ""
+    temporary_snapshot: str = ""  # Holds the state for a round, or for a fork without a snapshot.
+    prefix: str = ""
+    cursor: bytes = b""  # Where the current phase continues.
+    total: int = 0  # The keys to change. It grows during CHECKING, and is an estimate for a fork.
+    restored: int = 0
+    deleted: int = 0
+    # What the remaining steps add to the target's counters, and remove from them.
+    adds_bytes: int = 0
+    frees_bytes: int = 0
+    adds_objects: int = 0
+    frees_objects: int = 0
+    refusal: Rejection | None = None
+    refused_key: str = ""
+    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
+    effects: tuple[tuple[TaskEffect, int], ...] = field(default=(), metadata=SINCE_V2)  # In keys.
+    cancelled_at: int = field(default=0, metadata=SINCE_V2)  # A ``Position.number``.
+
+    @property
+    def is_running(self) -> bool:
+        return self.phase not in (TaskPhase.DONE, TaskPhase.REFUSED)
+
+    @property
+    def net_bytes(self) -> int:
+        return self.adds_bytes - self.frees_bytes
+
+    @property
+    def net_objects(self) -> int:
+        return self.adds_objects - self.frees_objects
+
+
+@value()
+class SnapshotSchedule:
+    """Takes a snapshot at each multiple of ``every_s``, and keeps the newest ``keep`` of them."""
+
+    bucket: str
+    every_s: int
+    keep: int
+    due_ms: int
+    has_surplus: bool = False  # Whether more than ``keep`` of its snapshots may exist.
+
+
+def _prefix(item: object) -> str:
+    return "" if item == "" else key_text(item)
+
+
+def _at_most(limit: int) -> Codec:
+    def decode(item: object) -> int:
+        if (amount := number(item)) > limit:
+            raise refuse("schedule")
+        return amount
+
+    return Codec(decode)
+
+
+@value()
+class StartRollback:
+    """Take ``undo_snapshot``, and start to return the keys under ``prefix`` to ``snapshot``."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    snapshot: SnapshotName
+    undo_snapshot: SnapshotName
+    now_ms: int
+    prefix: Annotated[str, Codec(_prefix)] = ""
+    access_epoch: int = 0
+    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
+
+
+@value()
+class StartFork:
+    """Start to fill the new bucket ``target`` from a snapshot, or from the current state."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    target: BucketName
+    now_ms: int
+    snapshot: SnapshotName | None = None
+    settings: tuple[tuple[BucketSetting, bytes], ...] = ()  # As in ``CreateBucket``.
+    access_epoch: int = 0
+    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
+
+
+@value()
+class CancelTask:
+    """Make the next steps of a rollback or fork of ``bucket`` revert what it has written."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    task_id: int
+    access_epoch: int = 0
+    is_operator: bool = False  # The operator needs no key, and no access setting applies.
+
+
+@value()
+class AdvanceTask:
+    """Take the next step of the task that writes ``target``. Any node may propose this."""
+
+    target: BucketName
+    now_ms: int
+
+
+@value()
+class SetSnapshotSchedule:
+    """Set the bucket's schedule. A 0 in either amount removes it, and keeps its snapshots."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    every_s: Annotated[int, _at_most(EVERY_MAX_S)]
+    keep: Annotated[int, _at_most(SCHEDULE_KEEP_MAX)]
+    now_ms: Annotated[int, _at_most(_TIME_MAX_MS)]
+    access_epoch: int = 0
+
+
+@value()
+class RunSchedule:
+    """Delete surplus snapshots of the schedule, or else take the one that is due."""
+
+    bucket: BucketName
+    now_ms: Annotated[int, _at_most(_TIME_MAX_MS)]
+
+
+TaskCommand = (
+    StartRollback | StartFork | CancelTask | AdvanceTask | SetSnapshotSchedule | RunSchedule
+)

@@ -1,0 +1,129 @@
+"""The commands and records of bucket snapshots and history windows. Pure.
+
+The state of a bucket *at a number* includes every command up to that ``Position.number``.
+"""
+
+from __future__ import annotations
+
+from dataclasses import field
+from typing import Annotated, Final, NamedTuple
+
+from sos.base.names.snapshot_names import alias_of, is_snapshot_name
+from sos.base.values import value
+from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, Tags, refuse, text
+from sos.catalog.schema.model import AccessKeyId
+
+SNAPSHOTS_MAX: Final = 10_000  # In one bucket.
+TRIM_ROWS_MAX: Final = 256  # The before-images or time marks that one command examines.
+
+
+def _snapshot_name(item: object) -> str:
+    name = text(item)
+    if not is_snapshot_name(name):
+        raise refuse("snapshot name")
+    return name
+
+
+SnapshotName = Annotated[str, Codec(_snapshot_name)]
+
+
+@value()
+class BucketSnapshot:
+    """A name for the state of a bucket at ``number``."""
+
+    bucket: str
+    name: str
+    number: int
+    time_ms: int  # The time of that state. It precedes ``created_ms`` if it came from the window.
+    created_ms: int
+    creator: str = ""  # The id of an access key, if one signed the request.
+    owner: str = ""  # The feature that manages the snapshot, such as a schedule. Empty for a user.
+
+    @property
+    def alias(self) -> str:
+        """The bucket name under which S3 clients read the snapshot."""
+        return alias_of(self.bucket, self.name)
+
+
+class ImageSpan(NamedTuple):
+    """A before-image shows ``key`` at the numbers from ``since`` up to, but not at, ``until``."""
+
+    key: str
+    since: int
+    until: int
+
+
+@value(kw_only=False)
+class TimeMark:
+    """At the start of the second ``time_s``, the bucket was in the state at ``number``."""
+
+    opened: int  # ``Window.opened`` of the window that wrote the mark.
+    time_s: int
+    number: int
+    # During the rollback of a prefix, ``number`` lacks the writes to other keys since this time.
+    frozen_ms: int | None = field(default=None, metadata=SINCE_V2)
+
+
+class LastTags(NamedTuple):
+    """The tags that the object in a before-image was given afterwards."""
+
+    tags: Tags
+
+
+class TrimRange(NamedTuple):
+    """The before-images after ``start`` and through ``end``, which may no longer be needed."""
+
+    start: int
+    end: int
+    cursor: bytes = b""
+
+
+class HistoryOwner(NamedTuple):
+    """A bucket that has history rows. It may have been deleted since."""
+
+    bucket_id: int
+    bucket: str
+
+
+@value()
+class CreateSnapshot:
+    """Name the bucket's current state, or its state at the start of the second of ``at_ms``."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    name: SnapshotName
+    now_ms: int
+    at_ms: int | None = None
+    access_epoch: int = 0
+
+
+@value()
+class DeleteSnapshot:
+    """Delete a snapshot. ``TrimHistory`` then releases what only this snapshot kept."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    name: SnapshotName
+    access_epoch: int = 0
+
+
+@value()
+class SetHistoryWindow:
+    """Keep every state of the bucket for ``keep_s`` seconds. 0 discards the window."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    keep_s: int
+    now_ms: int
+    access_epoch: int = 0
+
+
+@value()
+class TrimHistory:
+    """Take one bounded step in deleting the history that no snapshot or window needs."""
+
+    bucket_id: int
+    now_ms: int
+
+
+HistoryCommand = CreateSnapshot | DeleteSnapshot | SetHistoryWindow | TrimHistory

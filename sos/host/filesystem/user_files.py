@@ -1,0 +1,64 @@
+"""Finds and reads the files that a user names in a flag, a variable or the config file."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from typing import BinaryIO, Final
+
+from sos.base.text.text_input import BYTE_ORDER_MARK, decode_text, trim
+from sos.host.filesystem import files
+
+_FILE_BYTES_MAX: Final = 1 << 20
+
+
+def resolve_path(text: str, warn: Callable[[str], None]) -> str:
+    """Remove surrounding blanks and expand ``~``, unless the path exists exactly as typed.
+
+    Release 0.2.0 took every path literally, so a node may keep its data in a directory named ``~``.
+
+    Raises: ValueError.
+    """
+    if "\0" in text:
+        raise ValueError("a path cannot contain a NUL character")
+    path = os.path.expanduser(trim(text))
+    if os.path.exists(text):
+        if path != text:
+            warn(
+                f"using {os.path.abspath(text)!r}, which exists, and not {path!r}; "
+                "move it there or give its full path"
+            )
+        return text
+    if path.startswith("~"):
+        raise ValueError("the home directory is unknown; give the full path")
+    return path
+
+
+def read_file(path: str) -> bytes:
+    """The content of a small file. Raises: ValueError that names the cause."""
+    try:
+        with open(path, "rb", opener=files.open_file) as stream:
+            return read_stream(stream)
+    except OSError as error:
+        raise ValueError(error.strerror) from error
+
+
+def read_stream(stream: BinaryIO) -> bytes:
+    """The content of a small open file. Raises: ValueError if it is too large."""
+    content = stream.read(_FILE_BYTES_MAX + 1)
+    if len(content) > _FILE_BYTES_MAX:
+        raise ValueError("the file is larger than 1 MiB")
+    return content
+
+
+def clean_pem(content: bytes) -> bytes:
+    """PEM as OpenSSL reads it, also if it was indented or joined from several files.
+
+    Content that is not text is returned unchanged: OpenSSL skips anything between the blocks.
+    """
+    try:
+        text = decode_text(content)
+    except ValueError:
+        return content
+    text = text.replace(BYTE_ORDER_MARK, "").replace("----------BEGIN", "-----\n-----BEGIN")
+    return "\n".join(line.strip() for line in text.split("\n")).encode()

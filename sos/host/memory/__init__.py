@@ -1,0 +1,1 @@
+"""Memory limits, budgets and the allocator."""
