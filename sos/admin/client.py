@@ -16,7 +16,7 @@ from sos.admin.fallback_server import HTTPS_FIELD, WAITING_FIELD
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
 from sos.admin.older_nodes import error_fields
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Operation, Reply
+from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError
 from sos.host.imports import preload
@@ -111,14 +111,15 @@ class Answer(NamedTuple, Generic[Reply]):
 
 
 def perform(
-    address: Address, secret: str, operation: Operation[Any, Reply], body: JsonObject
+    address: Address, secret: str, operation: Operation[Body, Reply], body: Body
 ) -> Answer[Reply]:
-    """Run an operation. Raises: AdminUnreachable, AdminRefused.
-
-    ``body`` has only the fields that are needed, because an older node refuses unknown ones.
-    """
+    """Run an operation. Raises: AdminUnreachable, AdminRefused."""
     document = request_json(
-        address, operation.method, operation.path, body=body, root_secret_key=secret
+        address,
+        operation.method,
+        operation.path,
+        body=operation.encode(body),
+        root_secret_key=secret,
     )
     return Answer(decode(document, operation.reply), document)
 
@@ -126,12 +127,12 @@ def perform(
 def attempt(
     address: Address,
     secret: str,
-    operation: Operation[Any, Any],
-    body: JsonObject,
+    operation: Operation[Body, Any],
+    body: Body,
     timeout_s: float = RESPONSE_S_MAX,
 ) -> AdminResponse:
     """Like ``perform``, for a caller that handles error replies itself."""
-    payload = json.dumps(body).encode()
+    payload = json.dumps(operation.encode(body)).encode()
     source = fixed_secret(secret)
     return send_signed(
         address, operation.method, operation.path, payload, source, timeout_s=timeout_s

@@ -12,7 +12,7 @@ import click
 
 from sos.admin.client import Answer, decode, perform
 from sos.admin.messages import JsonObject
-from sos.admin.operations.declaration import Operation, Page
+from sos.admin.operations.declaration import Body, Operation, Page
 from sos.cli.credentials import signing_secret
 from sos.net.address import Address
 
@@ -25,9 +25,7 @@ def checked(document: object, kind: type[_T]) -> _T:
     return cast("_T", document)
 
 
-def ask(
-    admin: Address, data: str | None, operation: Operation[Any, _T], body: JsonObject
-) -> Answer[_T]:
+def ask(admin: Address, data: str | None, operation: Operation[Body, _T], body: Body) -> Answer[_T]:
     """Run an operation with the command's credential. Any failure ends the command."""
     return perform(admin, signing_secret(data), operation, body)
 
@@ -39,7 +37,7 @@ def list_all(
     [field] = operation.reply.__struct_fields__
     rows: list[JsonObject] = []
     after = ""
-    while page := ask(admin, data, operation, {"after": after}).document[field]:
+    while page := ask(admin, data, operation, Page(after)).document[field]:
         if page[-1][by] == after:  # an older node ignores ``after`` and returns every row
             break
         rows += page

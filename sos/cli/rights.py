@@ -5,24 +5,26 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from msgspec.structs import replace
+
 from sos.admin.client import Answer, UnknownRoute, decode
 from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
 from sos.admin.messages import JsonObject
 from sos.admin.operations.declaration import Operation
-from sos.admin.operations.identities import SHOW_RIGHTS
+from sos.admin.operations.identities import SHOW_RIGHTS, Subjects
 from sos.base.errors import SosError
 from sos.cli.options import warn
 
 
 def fetch_rights(
-    post: Callable[[Operation[Any, Any], JsonObject], Answer[Any]], kind: str, names: list[str]
+    post: Callable[[Operation[Subjects, Any], Subjects], Answer[Any]], subjects: Subjects
 ) -> JsonObject:
     """Return the rights by name. A node of an older release reports none."""
     found: JsonObject = {}
-    for start in range(0, len(names), RIGHTS_NAMES_MAX):
-        batch = names[start : start + RIGHTS_NAMES_MAX]
+    for start in range(0, len(subjects.names), RIGHTS_NAMES_MAX):
+        batch = replace(subjects, names=subjects.names[start : start + RIGHTS_NAMES_MAX])
         try:
-            found |= post(SHOW_RIGHTS, {"kind": kind, "names": batch}).document["rights"]
+            found |= post(SHOW_RIGHTS, batch).document["rights"]
         except UnknownRoute:
             break
         except SosError as error:  # The listing is still needed, for example to delete a key.

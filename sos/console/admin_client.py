@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 import secrets
 from dataclasses import replace
-from typing import Any
 
 import msgspec
 
 from sos.admin import console_calls
 from sos.admin.messages import JsonObject, Request, RequestHandler, Response
-from sos.admin.operations.declaration import Operation, Reply
+from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature, signer_headers
 from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable
@@ -45,11 +44,9 @@ class AdminClient:
         request = Request(method="GET", path=path, headers={}, body=b"", is_console_call=True)
         return _checked(await self._exchange(request))
 
-    async def perform(
-        self, caller: Caller, operation: Operation[Any, Reply], body: JsonObject
-    ) -> Reply:
+    async def perform(self, caller: Caller, operation: Operation[Body, Reply], body: Body) -> Reply:
         """Run an operation with the user's key. Raises: ConsoleError."""
-        response = await self.send(caller, operation.method, operation.path, body)
+        response = await self.send(caller, operation.method, operation.path, operation.encode(body))
         return msgspec.json.decode(_checked(response).body, type=operation.reply)
 
     async def send(self, caller: Caller, method: str, path: str, body: JsonObject) -> Response:

@@ -15,6 +15,7 @@ from aiohttp import web
 
 from sos.admin.console_messages import CLUSTER_ACTION
 from sos.admin.messages import JsonObject
+from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.admin.operations.public import METRICS_PATH, SCRUB_PATH, STATUS_PATH
 from sos.admin.routes import ROUTES
@@ -133,7 +134,7 @@ class ClusterRoutes:
         if (now_s := self._clock.monotonic()) >= self._protection_due_s:
             self._protection_due_s = now_s + _PROTECTION_INTERVAL_S
             with suppress(ConsoleError):
-                reply = await self._admin.perform(call.caller, LIST_FINDINGS, {})
+                reply = await self._admin.perform(call.caller, LIST_FINDINGS, NoArguments())
                 self._protection = [*map(Finding.from_row, reply.findings)]
         return self._protection
 

@@ -9,15 +9,25 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
 from weakref import WeakSet
 
-from sos.admin.operations.buckets import DELETE_BUCKET, DISABLE_FEED, ENABLE_FEED
-from sos.admin.operations.declaration import Operation
-from sos.admin.operations.keys import CREATE_KEY, REVOKE_KEY
+from msgspec.structs import replace
+
+from sos.admin.operations.buckets import (
+    DELETE_BUCKET,
+    DISABLE_FEED,
+    ENABLE_FEED,
+    Deletion,
+    ExistingBucket,
+    NewFeed,
+)
+from sos.admin.operations.declaration import Body, Operation
+from sos.admin.operations.keys import CREATE_KEY, REVOKE_KEY, ExistingKey, NewKey
+from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.host.platform import can_supervise, needs_linux
 from sos.testing import _clients
 from sos.testing._keeper import Keeper, KeptProcess, borrow_keeper
@@ -87,7 +97,7 @@ class Cluster:
         self._keeper: Keeper | LocalKeeper | None = None
         self._clients: WeakSet[Any] = WeakSet()
         self._resources = ExitStack()
-        self._keys: dict[AccessKey, dict[str, Any]] = {}  # The valid ones, with their limits.
+        self._keys: dict[AccessKey, NewKey] = {}  # The valid ones, with their limits.
 
     def __enter__(self) -> Self:
         if self._count > 1:
@@ -193,7 +203,7 @@ class Cluster:
         """Create an access key with the limits of `sos key create`. Raises: ValueError."""
         if isinstance(buckets, str) or isinstance(prefixes, str):
             raise TypeError('buckets and prefixes must be lists, as in buckets=["photos"]')
-        limits = {"access": access, "buckets": list(buckets), "prefixes": list(prefixes)}
+        limits = NewKey(access=access, buckets=tuple(buckets), prefixes=tuple(prefixes))
         pair = self._post("create a key", CREATE_KEY, limits)
         key = AccessKey(pair["access_key"], pair["secret_key"])
         self._keys[key] = limits
@@ -201,21 +211,19 @@ class Cluster:
 
     def revoke_key(self, key: AccessKey) -> None:
         """Make every node refuse ``key``."""
-        self._post("revoke the key", REVOKE_KEY, {"access_key": _checked(key).access_key})
+        self._post("revoke the key", REVOKE_KEY, ExistingKey(_checked(key).access_key))
         self._keys.pop(key, None)
 
     def enable_changes(self, bucket: str, *, keep_s: int | None = None) -> None:
         """Turn on the change feed of an existing bucket. Raises: ValueError."""
-        body = {"name": bucket, "keep_s": keep_s}
+        body = NewFeed(name=bucket, keep_s=keep_s)
         self._post("enable the change feed", ENABLE_FEED, body)
 
     def disable_changes(self, bucket: str) -> None:
         """Turn off the change feed of a bucket. Raises: ValueError."""
-        self._post("disable the change feed", DISABLE_FEED, {"name": bucket})
+        self._post("disable the change feed", DISABLE_FEED, ExistingBucket(name=bucket))
 
-    def _post(
-        self, what: str, operation: Operation[Any, Any], body: dict[str, Any]
-    ) -> dict[str, Any]:
+    def _post(self, what: str, operation: Operation[Body, Any], body: Body) -> dict[str, Any]:
         """Send an admin request to a node of the majority, and outlast an election."""
         from sos.testing._admin import post  # It imports aiohttp, which is slow.
 
@@ -348,7 +356,10 @@ class Cluster:
         shutil.rmtree(node.data)
         self.start(0)
         for key, limits in self._keys.items():
-            self._post("restore a key", CREATE_KEY, {**limits, **asdict(key)})
+            salt = secrets.token_bytes(RANDOM_BYTES)
+            sealed = seal_secret(self.secret_key, key.secret_key, salt=salt)
+            imported = replace(limits, access_key=key.access_key, sealed_secret_key=sealed)
+            self._post("restore a key", CREATE_KEY, imported)
 
     def _end_faults_of_single_node(self) -> None:
         if self._paused:
@@ -360,7 +371,7 @@ class Cluster:
         """Delete a bucket with all its contents. Raises: ClusterError if a version is locked."""
         progress: dict[str, Any] = {}
         while progress.get("state") != "deleted":
-            body = {"name": name, "force": True, "position": progress.get("position")}
+            body = Deletion(name, force=True, position=progress.get("position"))
             progress = self._post(f"delete the bucket {name}", DELETE_BUCKET, body)
 
     def _wait(self, condition: Callable[[], Found | None], what: str, timeout_s: float) -> Found:

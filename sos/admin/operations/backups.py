@@ -142,6 +142,7 @@ PAUSE_LIFECYCLE = Operation(
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.BUCKET_OR_ALL, PUT_LIFECYCLE),
     audit=Audit("lifecycle.pause", arguments=("bucket", "reason"), result=("changed",)),
+    always_sends=("bucket", "reason"),
 )
 RESUME_LIFECYCLE = Operation(
     "POST",
@@ -152,6 +153,7 @@ RESUME_LIFECYCLE = Operation(
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.BUCKET_OR_ALL, PUT_LIFECYCLE),
     audit=Audit("lifecycle.resume", arguments=("bucket", "reason"), result=("changed",)),
+    always_sends=("bucket",),
 )
 OPEN_SESSION = Operation(
     "POST", "/bulk/session", body=NoArguments, reply=Session, audit=Audit("bulk.session")

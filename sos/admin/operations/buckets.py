@@ -225,6 +225,7 @@ DELETE_BUCKET = Operation(
         is_polled=True,
         final_states=("deleted",),
     ),
+    always_sends=("force",),
 )
 MAKE_PUBLIC = Operation(
     "POST",
@@ -235,6 +236,7 @@ MAKE_PUBLIC = Operation(
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, _PUBLISH),
     audit=Audit("bucket.public", arguments=("name", "prefix")),
+    always_sends=("prefix",),
 )
 MAKE_PRIVATE = Operation(
     "POST",
@@ -295,6 +297,7 @@ ENABLE_FEED = Operation(
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, PUT_NOTIFICATION),
     audit=Audit("bucket.changes.enable", arguments=NewFeed.__struct_fields__),
+    always_sends=("keep_s",),
 )
 DISABLE_FEED = Operation(
     "POST",

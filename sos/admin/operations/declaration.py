@@ -10,7 +10,7 @@ from typing import Annotated, Final, Generic, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from sos.admin.messages import OperationFailed
+from sos.admin.messages import JsonObject, OperationFailed
 from sos.admin.operations.codes import Code
 from sos.admin.operations.resources import OnBuckets
 from sos.base.names.admin_actions import Admin
@@ -71,13 +71,24 @@ class Operation(Generic[Body, Reply]):
     method: str
     path: str
     _: KW_ONLY
-    body: type[Body]
+    body: type[Body]  # The node calls its method ``check``, if it has one.
     reply: type[Reply]  # A field that an older node omits needs a default.
     errors: tuple[Code, ...] = ()  # besides ``COMMON_CODES``
     needs: Admin | None = None  # without an action, no policy opens the route
     resource: OnBuckets | None = None  # None for the cluster as a whole
     auth: AuthPolicy = DEFAULT_AUTH
     audit: Audit
+    always_sends: tuple[str, ...] = ()  # fields whose default belongs in the audit log
+
+    def encode(self, body: Body) -> JsonObject:
+        """Omit the fields that have their default, because an older node refuses unknown ones."""
+        document: JsonObject = msgspec.to_builtins(body)
+        if isinstance(body, Struct):
+            for field in msgspec.structs.fields(body):
+                is_default = getattr(body, field.name) == field.default
+                if is_default and field.name not in self.always_sends:
+                    document.pop(field.name, None)
+        return document
 
     def decode(self, payload: bytes) -> Body:
         """Decode and validate a body. An empty body counts as ``{}``. Raises: ValueError."""
@@ -96,9 +107,12 @@ class Operation(Generic[Body, Reply]):
                 message = f"unknown: {', '.join(unknown)}"
                 raise OperationFailed(400, message, Code.UNKNOWN_FIELD, fields=unknown)
         try:
-            return msgspec.convert(document, self.body)
+            decoded = msgspec.convert(document, self.body)
         except msgspec.ValidationError as error:
             raise ValueError(in_words(error)) from error
+        if hasattr(decoded, "check"):
+            decoded.check()
+        return decoded
 
 
 class NoArguments(Struct, frozen=True, forbid_unknown_fields=True):
@@ -112,7 +126,7 @@ class Page(Struct, frozen=True):
         str, Meta(description="The last `access_key`, `number` or `name` of the previous page.")
     ] = ""
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         if len(self.after.encode()) > _ID_BYTES_MAX:
             raise ValueError("after must be the last id of the previous page")
 

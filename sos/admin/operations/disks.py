@@ -21,7 +21,7 @@ class NamedDisk(Struct, frozen=True, forbid_unknown_fields=True):
         str, Meta(max_length=1024, description="The absolute path of a directory on the node.")
     ]
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         if not self.path.startswith("/") or not self.path.isprintable():
             raise ValueError("path must be absolute, and have no control characters")
 
@@ -68,6 +68,7 @@ ADD_DISK = Operation(
     reply=DiskRow,
     errors=(Code.CONFLICT,),
     audit=Audit("disk.add", arguments=("path", "replace", "take_back")),
+    always_sends=("replace",),
 )
 DRAIN_DISK = Operation(
     "POST",

@@ -15,10 +15,11 @@ from sos.base.names.admin_actions import Admin
 # The actions of a request run without a pause, in the event loop that Raft shares.
 _ACTIONS_MAX: Final = 100
 
+SubjectKind = Literal["user", "group", "role", "key"]
 _Account = Annotated[str, Meta(description="The account's name, number or canonical id.")]
 
 
-class NamedAction(Struct, frozen=True, forbid_unknown_fields=True):
+class NamedAction(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     action: Annotated[str, Meta(max_length=64)]
     arguments: JsonObject = {}
     sealed_arguments: dict[str, str] = {}
@@ -34,7 +35,7 @@ class Actions(Struct, frozen=True, forbid_unknown_fields=True):
     ]
     account: _Account = ROOT_ACCOUNT
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         if not 0 < len(self.actions) <= _ACTIONS_MAX:
             raise ValueError(f"one request makes 1 to {_ACTIONS_MAX} changes")
 
@@ -47,7 +48,7 @@ class OwnAction(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Subjects(Struct, frozen=True, forbid_unknown_fields=True):
-    kind: Annotated[Literal["user", "group", "role", "key"], Meta(description="What is named.")]
+    kind: Annotated[SubjectKind, Meta(description="What is named.")]
     names: Annotated[
         tuple[Annotated[str, Meta(min_length=1, max_length=128)], ...],
         Meta(max_length=RIGHTS_NAMES_MAX, description="Up to 20 names, or ids of keys."),
@@ -114,6 +115,7 @@ RUN_ACTIONS = Operation(
     errors=(Code.CONFLICT, Code.UNKNOWN_ACTION, *IAM_CODES),
     needs=Admin.IDENTITIES,
     audit=Audit("iam.run", arguments=("account",)),
+    always_sends=("account",),
 )
 MANAGE_OWN_KEYS = Operation(
     "POST",
@@ -140,6 +142,7 @@ EXPLAIN_ACCESS = Operation(
     errors=(Code.NOT_FOUND,),
     needs=Admin.IDENTITIES,
     audit=Audit("policy.explain", arguments=("account", "name", "action")),
+    always_sends=("account",),
 )
 CHECK_ISSUER = Operation(
     "POST",
@@ -148,4 +151,5 @@ CHECK_ISSUER = Operation(
     reply=IssuerSteps,
     audit=Audit("issuer.check", arguments=("account", "url")),
     needs=Admin.IDENTITIES,
+    always_sends=("url", "account"),
 )

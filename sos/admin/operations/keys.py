@@ -57,7 +57,7 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
         str | None, Meta(description="Its secret, encrypted with the signer's secret key.")
     ] = None
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         check_name(self.name)
         check_level(self.level)
         if (self.access_key is None) != (self.sealed_secret_key is None):
@@ -103,7 +103,7 @@ class NewAccount(Struct, frozen=True):
         str, Meta(description="Required: 1 to 64 letters, digits, dots, underscores or hyphens.")
     ] = ""
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         if not _ACCOUNT_NAME.fullmatch(self.name):
             raise ValueError(
                 f"an account's name has 1 to {_NAME_CHARS_MAX} of A-Z, a-z, 0-9, . _ -"

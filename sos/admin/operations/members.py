@@ -26,7 +26,7 @@ class NewReplicas(Struct, frozen=True, forbid_unknown_fields=True):
     confirm: Annotated[bool, Meta(description="Required to lower the number.")] = False
     dry_run: Annotated[bool, Meta(description="Check and describe, but change nothing.")] = False
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         if self.replicas != "all" and self.replicas < 1:
             raise ValueError("replicas must be at least 1, or all")
 

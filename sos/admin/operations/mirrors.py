@@ -20,6 +20,8 @@ from sos.base.names.bucket_names import check_bucket_name
 from sos.base.text.validation import text_form
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 
+MirrorAccess = Literal["source", "own"]
+PreviewedCommand = Literal["add", "verify", "promote", "remove"]
 _AccessKey = Annotated[str, text_form("[!-~]{1,128}", "1 to 128 ASCII characters without spaces")]
 _Secret = Annotated[str, Meta(min_length=1, max_length=1024)]
 _Pem = Annotated[str, Meta(max_length=CA_CHARS_MAX)]
@@ -29,7 +31,7 @@ _Rate = Annotated[int, Meta(ge=0, le=2**62)]
 class Selection(Struct, frozen=True, forbid_unknown_fields=True):
     bucket: Annotated[str, Meta(description="Required: a bucket, or `*` for all.")] = ""
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         if self.bucket != ALL_BUCKETS:
             check_bucket_name(self.bucket)
 
@@ -43,9 +45,7 @@ class Promotion(Selection, frozen=True):
 
 
 class Preview(Promotion, frozen=True):
-    command: Annotated[
-        Literal["add", "verify", "promote", "remove"], Meta(description="The command to report on.")
-    ] = "verify"
+    command: Annotated[PreviewedCommand, Meta(description="The command to report on.")] = "verify"
 
 
 class Connection(Selection, frozen=True):
@@ -56,7 +56,7 @@ class Connection(Selection, frozen=True):
     ca: Annotated[_Pem | None, Meta(description="Trusted PEM certificates, or empty.")] = None
     bandwidth_bytes_per_s: Annotated[_Rate | None, Meta(description="0 means no limit.")] = None
     access: Annotated[
-        Literal["source", "own"] | None, Meta(description="As `--access` of `sos mirror create`.")
+        MirrorAccess | None, Meta(description="As `--access` of `sos mirror create`.")
     ] = None
 
 
@@ -135,6 +135,7 @@ ADD_MIRROR = Operation(
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.NEW_MIRRORS, ("s3:CreateBucket", *_MANAGE, *_REPLACE)),
     audit=_audit("add", "url", "access_key", "adopt", "access", "force", "bandwidth_bytes_per_s"),
+    always_sends=("bandwidth_bytes_per_s", "adopt", "force"),
 )
 SET_SOURCE = Operation(
     "POST",
@@ -145,6 +146,7 @@ SET_SOURCE = Operation(
     needs=Admin.MIRRORS,
     resource=OnBuckets(Lookup.MIRRORS, _MANAGE, if_set={"url": _REPLACE, "access": PUT_POLICY}),
     audit=_audit("set", "url", "access_key", "access", "bandwidth_bytes_per_s"),
+    always_sends=("url", "bandwidth_bytes_per_s"),
 )
 PAUSE_MIRROR = Operation(
     "POST",

@@ -54,4 +54,5 @@ POLL_TRACE = Operation(
         poller="trace",
     ),
     auth=AuthPolicy(barrier=Barrier.BEST_EFFORT),  # A trace is most useful during an outage.
+    always_sends=("bucket", "key", "prefix", "stop"),
 )

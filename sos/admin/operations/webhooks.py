@@ -52,7 +52,7 @@ class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
         bool, Meta(description="Keep a replaced webhook's secret if `secret` is null.")
     ] = False
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         _check_name(self.name)
         if self.secret is not None:
             _check_secret(self.secret)
@@ -69,14 +69,14 @@ class WebhookRemoval(Struct, frozen=True, forbid_unknown_fields=True):
     name: _Name = ""
     force: Annotated[bool, Meta(description="Remove it although buckets use it.")] = False
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         _check_name(self.name)
 
 
 class ExistingWebhook(Struct, frozen=True, forbid_unknown_fields=True):
     name: _Name = ""
 
-    def __post_init__(self) -> None:
+    def check(self) -> None:
         _check_name(self.name)
 
 
@@ -185,6 +185,7 @@ ADD_WEBHOOK = Operation(
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.WEBHOOK, PUT_NOTIFICATION),
     audit=Audit("webhook.add", arguments=("name", "replace"), result=("origin",)),
+    always_sends=("replace",),
 )
 SEND_TEST_EVENT = Operation(
     "POST",
@@ -204,4 +205,5 @@ REMOVE_WEBHOOK = Operation(
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.WEBHOOK, PUT_NOTIFICATION),
     audit=Audit("webhook.remove", arguments=("name", "force")),
+    always_sends=("force",),
 )

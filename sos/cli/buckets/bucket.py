@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 
 import click
+from msgspec.structs import replace
 from rich.console import Console
 
 from sos.admin.client import decode, for_terminal
-from sos.admin.messages import JsonObject
+from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.buckets import (
     ALLOW_NAMESAKES,
     CREATE_BUCKET,
@@ -22,9 +23,16 @@ from sos.admin.operations.buckets import (
     MAKE_PUBLIC,
     SET_BUCKET_ERASURE,
     SET_QUOTA,
+    BucketErasure,
     BucketRow,
+    Deletion,
     DeletionProgress,
+    ExistingBucket,
     FeedRow,
+    NewBucket,
+    NewFeed,
+    NewQuota,
+    PublicPrefix,
 )
 from sos.base.errors import SosError
 from sos.base.names.bucket_names import check_bucket_name
@@ -157,7 +165,7 @@ def create(admin: Address, data: str | None, as_json: bool, account: str | None,
     """Create the bucket NAME."""
     if account == "":
         raise click.UsageError("--account is empty: leave it out for the root account")
-    body = {"name": name} if account is None else {"name": name, "account": account}
+    body = NewBucket(name, account or ROOT_ACCOUNT)
     row, document = ask(admin, data, CREATE_BUCKET, body)
     print_reply(document, as_json, f"created {name} in the account {row.account}")
 
@@ -175,14 +183,14 @@ def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: s
     continues until the bucket is empty, so stop its writers first.
     """
     confirm(lambda: losses.deleted_bucket(_read(admin, data, name)[0]))
-    body: JsonObject = {"name": name, "force": force}
+    body = Deletion(name, force)
     progress: DeletionProgress | None = None
     try:
         with LiveLine(Console(stderr=True)) as line:
             while progress is None or progress.state != "deleted":
                 answer = ask(admin, data, DELETE_BUCKET, body)
                 progress = answer.reply
-                body["position"] = answer.document["position"]  # With any newer field.
+                body = Deletion(name, force, answer.document["position"])  # With any newer field.
                 line.show(_deletion_state(progress))
     except KeyboardInterrupt:
         fail(f"interrupted: {_UNFINISHED}", 130)
@@ -213,7 +221,7 @@ def public(admin: Address, data: str | None, as_json: bool, prefix: str | None, 
     """
     if prefix == "":  # An unset shell variable must not publish the whole bucket.
         raise click.UsageError("--prefix is empty: leave it out to publish the whole bucket")
-    body = {"name": name, "prefix": prefix or ""}
+    body = PublicPrefix(name, prefix=prefix or "")
     row, document = ask(admin, data, MAKE_PUBLIC, body)
     print_reply(document, as_json, f"{name} is {_access(row)}")
 
@@ -226,7 +234,7 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 
     The exit code is 1 if another statement or the bucket's ACL still makes the bucket public.
     """
-    row, document = ask(admin, data, MAKE_PRIVATE, {"name": name})
+    row, document = ask(admin, data, MAKE_PRIVATE, ExistingBucket(name))
     if as_json or not row.is_public:
         print_reply(document, as_json, f"{name} is private")
     if row.allows_public_acls:
@@ -252,7 +260,7 @@ def allow_namesakes(admin: Address, data: str | None, as_json: bool, name: str) 
     The existing users, roles and accounts of this cluster get the Allows, and the exemptions from
     Denies, that the policy of NAME has for those of the same name.
     """
-    reply, document = ask(admin, data, ALLOW_NAMESAKES, {"name": name})
+    reply, document = ask(admin, data, ALLOW_NAMESAKES, ExistingBucket(name))
     lines = [f"allowed: {each}" for each in reply.allowed]
     lines += [f"no namesake: {each}" for each in reply.missing]
     text = "\n".join(map(for_terminal, lines))
@@ -291,9 +299,10 @@ def quota(
     given = {field: limit for field, limit in limits.items() if limit is not None}
     if clear and given:
         raise click.UsageError("--disable contradicts --bytes and --objects: give one or the other")
-    operation = SET_QUOTA if clear or given else DESCRIBE_BUCKET
-    body = {"name": name, **(limits if clear else given)}
-    row, document = ask(admin, data, operation, body)
+    if clear or given:
+        row, document = ask(admin, data, SET_QUOTA, NewQuota(name, **(limits if clear else given)))
+    else:
+        row, document = ask(admin, data, DESCRIBE_BUCKET, ExistingBucket(name))
     print_reply(document, as_json, f"quota of {name}: {_quota(row)}")
 
 
@@ -312,10 +321,10 @@ def erasure(
     stay replicated. Blobs that are already encoded stay encoded.
     """
     if setting is not None:
-        body = {"name": name, "enabled": setting == "enable"}
+        body = BucketErasure(name, enabled=setting == "enable")
         with LiveLine(Console(stderr=True)) as line:
             while ask(admin, data, SET_BUCKET_ERASURE, body).reply.state != "done":
-                body["resume"] = True
+                body = replace(body, resume=True)
                 line.show("applying the setting to the existing blobs")
     row, document = _read(admin, data, name)
     print_reply(document, as_json, f"erasure coding of {name}: {_erasure(row)}")
@@ -346,7 +355,7 @@ def enable(admin: Address, data: str | None, as_json: bool, keep_s: int | None, 
     """Record every change to the objects of NAME from now on, or change the retention."""
     if keep_s:
         confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, keep_s))
-    body = {"name": name, "keep_s": keep_s}
+    body = NewFeed(name, keep_s)
     feed, document = ask(admin, data, ENABLE_FEED, body)
     print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
 
@@ -361,7 +370,7 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     Its events are deleted and its cursors expire, unless notifications or listeners need them.
     """
     confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, 0))
-    feed, document = ask(admin, data, DISABLE_FEED, {"name": name})
+    feed, document = ask(admin, data, DISABLE_FEED, ExistingBucket(name))
     print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
 
 
@@ -370,7 +379,7 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 @_name_argument
 def show_changes(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show whether NAME records its changes, and which events it keeps."""
-    feed, document = ask(admin, data, DESCRIBE_FEED, {"name": name})
+    feed, document = ask(admin, data, DESCRIBE_FEED, ExistingBucket(name))
     lines = [f"change feed of {name}: {_feed(feed)}"]
     if feed.oldest_event and feed.newest_event:
         oldest, newest = map(format_iso_time, (feed.oldest_event, feed.newest_event))
@@ -414,4 +423,4 @@ def _access(row: BucketRow) -> str:
 
 
 def _read(admin: Address, data: str | None, name: str) -> tuple[BucketRow, object]:
-    return ask(admin, data, DESCRIBE_BUCKET, {"name": name})
+    return ask(admin, data, DESCRIBE_BUCKET, ExistingBucket(name))

@@ -9,8 +9,16 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.admin.operations.backups import LIST_PAUSES, PAUSE_LIFECYCLE, RESUME_LIFECYCLE, PauseRow
-from sos.admin.operations.buckets import DESCRIBE_BUCKET, LIST_BUCKETS, BucketRow
+from sos.admin.operations.backups import (
+    LIST_PAUSES,
+    PAUSE_LIFECYCLE,
+    RESUME_LIFECYCLE,
+    Pause,
+    PauseRow,
+    Resumption,
+)
+from sos.admin.operations.buckets import DESCRIBE_BUCKET, LIST_BUCKETS, BucketRow, ExistingBucket
+from sos.admin.operations.declaration import Page
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
@@ -46,7 +54,7 @@ def lifecycle() -> None:
 def show(admin: Address, data: str | None, as_json: bool, bucket: str | None) -> None:
     """Show the pauses of the cluster and of every bucket, or those that affect BUCKET."""
     if bucket is not None:  # This fails if the bucket does not exist.
-        ask(admin, data, DESCRIBE_BUCKET, {"name": bucket})
+        ask(admin, data, DESCRIBE_BUCKET, ExistingBucket(name=bucket))
     _show_pauses(admin, data, bucket, as_json=as_json)
 
 
@@ -60,7 +68,7 @@ def pause(admin: Address, data: str | None, as_json: bool, bucket: str | None) -
 
     The rules stay editable, and the header x-amz-expiration still gives their dates.
     """
-    ask(admin, data, PAUSE_LIFECYCLE, {"bucket": bucket})
+    ask(admin, data, PAUSE_LIFECYCLE, Pause(bucket))
     _show_pauses(admin, data, bucket, as_json=as_json)
 
 
@@ -76,7 +84,7 @@ def resume(admin: Address, data: str | None, as_json: bool, bucket: str | None) 
     Everything that has become due meanwhile is deleted within an hour.
     """
     confirm(lambda: _resume_question(admin, data, bucket))
-    ask(admin, data, RESUME_LIFECYCLE, {"bucket": bucket})
+    ask(admin, data, RESUME_LIFECYCLE, Resumption(bucket))
     _show_pauses(admin, data, bucket, as_json=as_json)
 
 
@@ -102,7 +110,7 @@ def _pauses(
     rows: list[JsonObject] = []
     after = ""
     while True:
-        page, document = ask(admin, data, LIST_PAUSES, {"after": after})
+        page, document = ask(admin, data, LIST_PAUSES, Page(after))
         if not page.buckets:
             return document["cluster"], rows
         rows += [row for row in document["buckets"] if bucket in (None, row["name"])]

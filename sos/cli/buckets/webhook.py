@@ -9,7 +9,15 @@ from typing import Final
 import click
 
 from sos.admin.client import decode
-from sos.admin.operations.webhooks import ADD_WEBHOOK, LIST_WEBHOOKS, REMOVE_WEBHOOK, WebhookRow
+from sos.admin.operations.declaration import NoArguments
+from sos.admin.operations.webhooks import (
+    ADD_WEBHOOK,
+    LIST_WEBHOOKS,
+    REMOVE_WEBHOOK,
+    NewWebhook,
+    WebhookRemoval,
+    WebhookRow,
+)
 from sos.base.text.durations import approximate_duration
 from sos.base.text.text_input import decode_text, trim
 from sos.cli.confirmation import confirm, yes_option
@@ -75,13 +83,11 @@ def create(
     if url == "-":
         url = trim(sys.stdin.buffer.readline(_LINE_BYTES_MAX).decode(errors="replace"))
     secret = None if secret_file is None else _read_secret("--secret-file", secret_file)
-    body = {"name": name, "url": url, "secret": secret, "replace": replace}
-    # An older node refuses these fields, so they are sent only if they are used.
+    sealed = None
     if auth_token_file is not None:
         token = _read_secret("--auth-token-file", auth_token_file)
-        body["sealed_auth_token"] = seal_for_node(data, token)
-    if keep_secret:
-        body["keep_secret"] = True
+        sealed = seal_for_node(data, token)
+    body = NewWebhook(name, url, secret, replace, sealed_auth_token=sealed, keep_secret=keep_secret)
     added, document = ask(admin, data, ADD_WEBHOOK, body)
     if secret is not None:
         del document["secret"]
@@ -112,7 +118,7 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
     that events were trimmed before their delivery. Skipped events are those of arn:minio: rules
     that the receiver rejected.
     """
-    listing, document = ask(admin, data, LIST_WEBHOOKS, {})
+    listing, document = ask(admin, data, LIST_WEBHOOKS, NoArguments())
     rows = listing.webhooks
     if as_json:
         click.echo(json.dumps(document["webhooks"], indent=2))
@@ -156,7 +162,7 @@ def delete(admin: Address, data: str | None, force: bool, as_json: bool, name: s
     down, until a webhook of the same name is added.
     """
     confirm(f"Permanently remove the webhook {name} with its signing secret?")
-    removed = ask(admin, data, REMOVE_WEBHOOK, {"name": name, "force": force}).document
+    removed = ask(admin, data, REMOVE_WEBHOOK, WebhookRemoval(name, force)).document
     if as_json:
         click.echo(json.dumps(removed, indent=2))
         return

@@ -6,15 +6,15 @@ import functools
 import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from sos.admin.client import AdminRefused, Answer, decode, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Operation, Reply
-from sos.admin.operations.identities import RUN_ACTIONS
+from sos.admin.operations.declaration import Body, Operation, Reply
+from sos.admin.operations.identities import RUN_ACTIONS, Actions, NamedAction
 from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.replies import ask
@@ -48,13 +48,13 @@ class Client:
     account: str
     as_json: bool
 
-    def post(self, operation: Operation[Any, Reply], body: JsonObject) -> Answer[Reply]:
-        body = {"account": self.account, **body}
+    def post(self, operation: Operation[Body, Reply], body: Body) -> Answer[Reply]:
         return ask(self.admin, self.data, operation, body)
 
     def run_all(self, actions: Iterable[JsonObject]) -> list[JsonObject]:
         """Run the actions as one change, and return their results."""
-        return self.post(RUN_ACTIONS, {"actions": list(actions)}).reply.results
+        steps = tuple(NamedAction(**step) for step in actions)
+        return self.post(RUN_ACTIONS, Actions(steps, self.account)).reply.results
 
     def run(self, name: str, **arguments: object) -> JsonObject:
         return self.run_all([action(name, **arguments)])[0]

@@ -10,7 +10,7 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.admin.operations.identities import CHECK_ISSUER
+from sos.admin.operations.identities import CHECK_ISSUER, IssuerQuestion
 from sos.base.text.text_input import trim
 from sos.catalog.schema.security.identities import issuer_url
 from sos.cli.confirmation import confirm, yes_option
@@ -268,15 +268,17 @@ def check(client: Client, token_file: str | None, url: str | None) -> None:
     Exits with 1 if a step fails. Roles are tried without the condition keys of a connection, such
     as aws:SourceIp. Only a real sign-in tests the client secret and the redirect URI.
     """
-    body = {"url": url or ""}
+    sealed_token = ""
     if token_file is not None:
         token = trim(read_text("--token-file", token_file))
         if not 0 < len(token.encode()) <= TOKEN_CHARS_MAX:
             fail(f"--token-file {token_file}: expected 1 to {TOKEN_CHARS_MAX} characters", 2)
-        body["sealed_token"] = seal_for_node(client.data, token)
+        sealed_token = seal_for_node(client.data, token)
     elif not url:
         raise click.UsageError("give the issuer's URL or --token-file")
-    reply, answer = client.post(CHECK_ISSUER, body)
+    reply, answer = client.post(
+        CHECK_ISSUER, IssuerQuestion(url or "", sealed_token, client.account)
+    )
     steps = reply.steps
     client.report(answer, *columns((one.result, one.step, one.detail) for one in steps))
     if steps[-1].result == "failed":

@@ -7,7 +7,7 @@ import json
 import click
 
 from sos.admin.client import decode
-from sos.admin.operations.identities import EXPLAIN_ACCESS
+from sos.admin.operations.identities import EXPLAIN_ACCESS, Question
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
@@ -138,8 +138,8 @@ def explain(
 
     Example: `sos policy explain alice s3:GetObject reports/2026/q1.csv`
     """
-    question = {"name": user, "is_role": is_role, "action": permission, "resource": resource}
-    answer, reply = client.post(EXPLAIN_ACCESS, {**question, "context": pairs})
+    question = Question(user, permission, resource, is_role, context=pairs, account=client.account)
+    answer, reply = client.post(EXPLAIN_ACCESS, question)
     lines = [f"{'allowed' if answer.is_allowed else 'denied'}: {answer.reason}"]
     if answer.statement:
         lines += policy_lines(answer.statement)

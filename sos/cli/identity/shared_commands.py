@@ -6,13 +6,14 @@ from collections.abc import Callable, Iterator
 from copy import copy
 from dataclasses import dataclass
 from functools import partial, wraps
-from typing import Final
+from typing import Final, cast
 
 import click
 
 from sos.admin.client import decode
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
+from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
@@ -146,7 +147,7 @@ def list_identities(client: Client, kind: Kind, prefix: str | None) -> None:
     rows = client.rows(f"List{kind.title}s", f"{kind.title}s", NamePrefix=prefix)
     identities = [decode(row, named(Identity, kind.title)) for row in rows]
     listed = [identity.name or "" for identity in identities]
-    rights = fetch_rights(client.post, str(kind), listed)
+    rights = _rights(client, kind, listed)
     cells = [("name", "state", "policies", "may")]
     for row, identity, name in zip(rows, identities, listed, strict=True):
         found = row["Rights"] = rights.get(name)
@@ -165,7 +166,7 @@ def show(client: Client, kind: Kind, name: str) -> None:
     if kind is GROUP:
         details["Users"] = client.rows("GetGroup", "Users", GroupName=name)
     members = [decode(row, named(Identity, "User")) for row in details.get("Users", ())]
-    rights = details["Rights"] = fetch_rights(client.post, str(kind), [name]).get(name)
+    rights = details["Rights"] = _rights(client, kind, [name]).get(name)
     lines = columns(_facts(kind, found, members, rights_text(rights)))
     if trust := found.content.assume_role_policy_document:
         lines += ["", "trust policy", *policy_lines(trust)]
@@ -295,3 +296,8 @@ def delete_policy(client: Client, kind: Kind, name: str, policy: str) -> None:
     confirm(f"Permanently delete the inline policy {policy} of the {kind} {name}?")
     client.run_all([kind.action("Delete{}Policy", name, PolicyName=policy)])
     client.report_change(f"deleted inline policy {policy} of {kind} {name}")
+
+
+def _rights(client: Client, kind: Kind, names: list[str]) -> JsonObject:
+    subjects = Subjects(cast(SubjectKind, str(kind)), tuple(names), client.account)
+    return fetch_rights(client.post, subjects)

@@ -10,7 +10,14 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.admin.operations.identities import MANAGE_OWN_KEYS, RUN_ACTIONS
+from sos.admin.operations.identities import (
+    MANAGE_OWN_KEYS,
+    RUN_ACTIONS,
+    Actions,
+    NamedAction,
+    OwnAction,
+    Subjects,
+)
 from sos.base.text.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import has_root_secret
@@ -99,12 +106,13 @@ def _run(client: Client, name: str | None, step: JsonObject) -> JsonObject:
     """Run an action on the keys of the user ``name``, or else on the signer's."""
     if name is not None:
         step["arguments"]["UserName"] = name
-        return client.post(RUN_ACTIONS, {"actions": [step]}).document
+        return client.post(RUN_ACTIONS, Actions((NamedAction(**step),), client.account)).document
     if has_root_secret(client.data):
         raise click.UsageError("an argument is missing: with the root key, name a user")
     if client.account != "root":
         raise click.UsageError("--account needs the NAME of a user")
-    return ask(client.admin, client.data, MANAGE_OWN_KEYS, {"actions": [step]}).document
+    own = OwnAction((NamedAction(**step),))
+    return ask(client.admin, client.data, MANAGE_OWN_KEYS, own).document
 
 
 def _key_arguments(function: Callable[..., None]) -> Callable[..., None]:
@@ -164,7 +172,11 @@ def list_keys(client: Client, name: str | None) -> None:
     rows = rows_of(results_of(reply), "AccessKeyMetadata")
     keys = decode(rows, list[AccessKey])
     ids = [one.access_key_id for one in keys]
-    rights = reply.get("rights", {}) if name is None else fetch_rights(client.post, "key", ids)
+    rights = (
+        reply.get("rights", {})
+        if name is None
+        else fetch_rights(client.post, Subjects("key", tuple(ids), client.account))
+    )
     cells = [("access key", "state", "created", "expires", "may")]
     for row, one in zip(rows, keys, strict=True):
         found = row["Rights"] = rights.get(one.access_key_id)

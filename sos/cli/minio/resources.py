@@ -105,7 +105,9 @@ def _webhook(variables: Variables, name: str, suffix: str) -> DeclaredWebhook | 
     if not is_enabled:
         variables.take(*(f"NOTIFY_WEBHOOK_CLIENT_{kind}{suffix}" for kind in ("CERT", "KEY")))
         return None
-    origin = NewWebhook(name=name, url=url, auth_token=token).origin  # checks all fields
+    webhook = NewWebhook(name=name, url=url, auth_token=token)
+    webhook.check()
+    origin = webhook.origin
     return DeclaredWebhook(name=name, origin=origin, url=url, token=token)
 
 

@@ -7,18 +7,23 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from functools import partial
+from typing import Final, TypeVar
 
 from rich.console import Console
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable, decode
-from sos.admin.operations.declaration import Operation
+from sos.admin.operations.declaration import Body, Operation
 from sos.admin.operations.mirrors import (
     LIST_MIRRORS,
     PREVIEW_PROTECTION,
     SYNC_MIRROR,
+    Listing,
     MirrorReply,
     MirrorRow,
+    Preview,
+    PreviewedCommand,
+    Selection,
 )
 from sos.base.timing.backoff import Backoff
 from sos.catalog.schema.buckets.differences import Consequence, ProtectionDifference
@@ -45,18 +50,21 @@ class MirrorClient:
     bucket: str
 
     def rows(self) -> list[MirrorRow]:
-        return self.request(LIST_MIRRORS)["mirrors"]
+        return self.request(LIST_MIRRORS, Listing(self.bucket))["mirrors"]
 
-    def request(self, operation: Operation[Any, MirrorReply], **fields: object) -> MirrorReply:
-        answer = ask(self.admin, self.data, operation, {"bucket": self.bucket, **fields})
+    def request(self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
+        answer = ask(self.admin, self.data, operation, body)
         return checked(answer.document, MirrorReply)
 
-    def protection(self, command: str = "verify", **fields: object) -> list[MirrorRow]:
+    def protection(
+        self, command: PreviewedCommand = "verify", *, allow_namesakes: bool = False
+    ) -> list[MirrorRow]:
         """Return the rows, each with the ``protection_differences`` that ``command`` reports."""
         rows = self.rows()
         if not all("access" in row for row in rows):
             return [_of_older_node(row) for row in rows]
-        return self.request(PREVIEW_PROTECTION, command=command, **fields)["mirrors"]
+        preview = Preview(self.bucket, allow_namesakes, command)
+        return self.request(PREVIEW_PROTECTION, preview)["mirrors"]
 
     def await_settings(self, ids: set[str]) -> None:
         """Wait a short time for new mirrors to receive their source's settings."""
@@ -77,9 +85,8 @@ class MirrorClient:
         a bucket of the source may lack a mirror.
         """
         deadline_s = time.monotonic() + (timeout_s or math.inf)
-        synced = _retrying(lambda: self.request(SYNC_MIRROR), deadline_s, AdminUnavailable)[
-            "mirrors"
-        ]
+        sync = partial(self.request, SYNC_MIRROR, Selection(self.bucket))
+        synced = _retrying(sync, deadline_s, AdminUnavailable)["mirrors"]
         backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
         goals = {row["id"]: row["revision"] for row in synced}
         with LiveLine(Console(stderr=True)) as line:
@@ -99,12 +106,12 @@ class MirrorClient:
                     return [row for row in rows if not _has_found_all(row)]
                 line.show(describe(awaited[0]))
 
-    def end(self, operation: Operation[Any, MirrorReply], **fields: object) -> MirrorReply:
+    def end(self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
         """Promote or remove. A round that is being applied has to finish first."""
         ended, backoff = [], Backoff(_POLL_S_MIN, _POLL_S_MAX)
         with LiveLine(Console(stderr=True)) as line:
             while True:
-                result = self.request(operation, **fields)
+                result = self.request(operation, body)
                 ended += [
                     row if "access" in row else _of_older_node(row) for row in result["mirrors"]
                 ]

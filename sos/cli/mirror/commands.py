@@ -10,9 +10,9 @@ from dataclasses import replace
 from typing import Final
 
 import click
+from msgspec import structs
 
 from sos.admin.client import AdminRefused, decode, for_terminal
-from sos.admin.messages import JsonObject
 from sos.admin.operations.mirrors import (
     ADD_MIRROR,
     LIST_MIRRORS,
@@ -21,8 +21,14 @@ from sos.admin.operations.mirrors import (
     REMOVE_MIRROR,
     RESUME_MIRROR,
     SET_SOURCE,
+    Connection,
+    Listing,
+    MirrorAccess,
     MirrorReply,
     MirrorRow,
+    NewMirror,
+    Promotion,
+    Selection,
 )
 from sos.base.text.durations import approximate_duration
 from sos.base.text.text_input import trim
@@ -145,14 +151,26 @@ def create(
     secret_key_file: str | None,
     ca_file: str | None,
     bandwidth: int | None,
-    access: str | None,
+    access: MirrorAccess | None,
 ) -> None:
     """Create BUCKET as a read-only mirror of the source's bucket with the same name.
 
     The source's key comes from --access-key, or from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     """
-    fields = _link(url, ca_file, bandwidth) | _source_key(client, access_key, secret_key_file)
-    result = client.request(ADD_MIRROR, adopt=adopt, force=force, **fields, **_given(access=access))
+    ca = _read_ca(ca_file)
+    access_key, sealed = _source_key(client, access_key, secret_key_file)
+    new = NewMirror(
+        client.bucket,
+        url,
+        access_key,
+        sealed_secret_key=sealed,
+        ca=ca,
+        bandwidth_bytes_per_s=bandwidth,
+        access=access,
+        adopt=adopt,
+        force=force,
+    )
+    result = client.request(ADD_MIRROR, new)
     client.await_settings({row["id"] for row in result["mirrors"]})
     try:
         _add_differences(result["mirrors"], client.protection("add"))
@@ -188,16 +206,17 @@ def set_source(
     secret_key_file: str | None,
     ca_file: str | None,
     bandwidth: int | None,
-    access: str | None,
+    access: MirrorAccess | None,
 ) -> None:
     """Change a mirror's access, or how it reaches its source. The mirror continues where it was."""
-    fields = _link(url, ca_file, bandwidth)
+    ca = _read_ca(ca_file)
+    change = Connection(client.bucket, url, ca=ca, bandwidth_bytes_per_s=bandwidth, access=access)
     if new_key or access_key is not None or secret_key_file is not None:
-        fields |= _source_key(client, access_key, secret_key_file)
-    fields |= _given(access=access)
-    if all(value is None for value in fields.values()):
+        access_key, sealed = _source_key(client, access_key, secret_key_file)
+        change = structs.replace(change, access_key=access_key, sealed_secret_key=sealed)
+    if change == Connection(client.bucket):
         raise click.UsageError("give --from, --new-key, --ca-file, --bandwidth or --access")
-    result = client.request(SET_SOURCE, **fields)
+    result = client.request(SET_SOURCE, change)
     _warn_of_root_key(client, result)
     _report(result)
 
@@ -211,7 +230,7 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
 
     A source also shows who mirrors its buckets. `sos bucket list --json` has that as JSON.
     """
-    listing = checked(ask(admin, data, LIST_MIRRORS, {}).document, MirrorReply)
+    listing = checked(ask(admin, data, LIST_MIRRORS, Listing()).document, MirrorReply)
     rows = listing["mirrors"]
     remote = decode(listing.get("mirrored_by", []), list[RemoteMirror])
     heads = ("bucket", "source", "state", "reached", "lag", "staged", "limit", "error")
@@ -229,7 +248,7 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
 @_on_mirrors()
 def pause(client: MirrorClient) -> None:
     """Stop following the source. The bucket stays read-only."""
-    _report(client.request(PAUSE_MIRROR))
+    _report(client.request(PAUSE_MIRROR, Selection(client.bucket)))
 
 
 @mirror.command()
@@ -237,7 +256,7 @@ def pause(client: MirrorClient) -> None:
 def resume(client: MirrorClient) -> None:
     """Continue a paused mirror, or retry one that has stopped."""
     # The state says nothing until the source has been asked.
-    result = client.request(RESUME_MIRROR)
+    result = client.request(RESUME_MIRROR, Selection(client.bucket))
     lines = [f"resumed the mirror of {row['bucket']}" for row in result["mirrors"]]
     _report(result, [*lines, "`sos mirror wait` shows whether the source can be followed"])
 
@@ -326,9 +345,8 @@ def promote(
     for row in rows:
         for warning in () if allow_namesakes else row["promotion_warnings"]:
             warn(warning)
-    fields = _given(allow_namesakes=allow_namesakes)
     if dry_run:
-        lines = _preview_promotion(client, rows, fields)
+        lines = _preview_promotion(client, rows, allow_namesakes)
         incomplete = [row["bucket"] for row in rows if row["reached_ms"] is None]
         refused = dict.fromkeys(incomplete, "there is nothing to promote yet")
         _report({"mirrors": rows, "refused": refused}, [*lines, "This dry run changed nothing."])
@@ -336,13 +354,13 @@ def promote(
     if any(row["caught_up"] for row in rows):
         warn("the source is up and stays writable, but its later writes will not be mirrored")
     if not yes:
-        click.echo("\n".join(map(for_terminal, _preview_promotion(client, rows, fields))))
+        click.echo("\n".join(map(for_terminal, _preview_promotion(client, rows, allow_namesakes))))
         if any(row["staged_objects"] and not (row["caught_up"] or row["error"]) for row in rows):
             click.echo("A promotion discards the unfinished round. `sos mirror wait` waits for it.")
         report_differences(_differences(rows))
         confirm("Stop mirroring, and make each complete copy writable?", is_required=True)
     complete = {row["id"] for row in rows if row["caught_up"]}
-    result = client.end(PROMOTE_MIRROR, **fields)
+    result = client.end(PROMOTE_MIRROR, Promotion(client.bucket, allow_namesakes))
     promoted = [row for row in result["mirrors"] if row["bucket"] != ALL_BUCKETS]
     for row in promoted:
         row["caught_up"] = row["id"] in complete
@@ -368,16 +386,11 @@ def delete(client: MirrorClient, yes: bool) -> None:
             "Stop mirroring, and keep the objects without the source's settings and locks?",
             is_required=True,
         )
-    result = client.end(REMOVE_MIRROR)
+    result = client.end(REMOVE_MIRROR, Selection(client.bucket))
     _report(
         result,
         _with_changes(result["mirrors"], lambda row: f"removed the mirror of {row['bucket']}"),
     )
-
-
-def _given(**fields: object) -> JsonObject:
-    """Omit the fields that are not set, because a node of 0.6.0 refuses their names."""
-    return {name: value for name, value in fields.items() if value}
 
 
 def _add_differences(rows: list[MirrorRow], previews: list[MirrorRow]) -> None:
@@ -389,10 +402,10 @@ def _add_differences(rows: list[MirrorRow], previews: list[MirrorRow]) -> None:
 
 
 def _preview_promotion(
-    client: MirrorClient, rows: list[MirrorRow], fields: JsonObject
+    client: MirrorClient, rows: list[MirrorRow], allow_namesakes: bool
 ) -> Iterable[str]:
     """Add the planned differences and changes to ``rows``, and return the lines to show."""
-    _add_differences(rows, client.protection("promote", **fields))
+    _add_differences(rows, client.protection("promote", allow_namesakes=allow_namesakes))
     return _with_changes(rows, lambda row: f"{row['bucket']} {_possible_loss(row)}")
 
 
@@ -407,14 +420,14 @@ def _with_changes(rows: list[MirrorRow], headline: Callable[[MirrorRow], str]) -
         yield from (f"  change: {change}" for change in row["changes"])
 
 
-def _link(url: str | None, ca_file: str | None, bandwidth: int | None) -> JsonObject:
+def _read_ca(ca_file: str | None) -> str | None:
     ca = None if ca_file is None else read_text("--ca-file", ca_file)
     if ca and len(ca) > CA_CHARS_MAX:
         fail(f"--ca-file exceeds {CA_CHARS_MAX:,} characters: give only the source's authority", 2)
-    return {"url": url, "ca": ca, "bandwidth_bytes_per_s": bandwidth}
+    return ca
 
 
-def _source_key(client: MirrorClient, access_key: str | None, path: str | None) -> JsonObject:
+def _source_key(client: MirrorClient, access_key: str | None, path: str | None) -> tuple[str, str]:
     if access_key is None and path is None:
         access_key, secret = _source_key_in_variables(client)
     elif access_key is None or path is None:
@@ -423,7 +436,7 @@ def _source_key(client: MirrorClient, access_key: str | None, path: str | None) 
         secret = read_secret("--secret-key-file", path, "secret key")
     if not re.fullmatch("[!-~]{1,128}", access_key) or not secret.isprintable():
         fail("an access key has up to 128 visible ASCII characters, and a secret is one line", 2)
-    return {"access_key": access_key, "sealed_secret_key": seal_for_node(client.data, secret)}
+    return access_key, seal_for_node(client.data, secret)
 
 
 def _source_key_in_variables(client: MirrorClient) -> tuple[str, str]:

@@ -12,8 +12,8 @@ import click
 
 from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.endpoint import AdminEndpoint
-from sos.admin.messages import JsonObject
-from sos.admin.operations.encryption import ROTATE_CLUSTER_KEY
+from sos.admin.operations.declaration import NoArguments
+from sos.admin.operations.encryption import ROTATE_CLUSTER_KEY, NewClusterKey
 from sos.admin.operations.members import RAISE_LEVEL
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.cli.confirmation import confirm, require_terminal
@@ -61,7 +61,7 @@ def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool
     if not yes:
         require_terminal("raising the level rules out a downgrade")
         confirm("Raise the feature level, and rule out a downgrade?", is_required=True)
-    levels, document = ask(admin, data, RAISE_LEVEL, {})
+    levels, document = ask(admin, data, RAISE_LEVEL, NoArguments())
     if as_json:
         click.echo(json.dumps(document, indent=2))
     elif levels.level == levels.previous:
@@ -92,7 +92,7 @@ def rotate_key(
     """
     secret = root_secret(data)
     key = _new_key(new_key_file)
-    body = {"sealed_key": seal_secret(secret, key, salt=secrets.token_bytes(RANDOM_BYTES))}
+    body = NewClusterKey(seal_secret(secret, key, salt=secrets.token_bytes(RANDOM_BYTES)))
     progress = _follow(admin, data, body, timeout_s)
     if as_json:
         click.echo(json.dumps(progress, indent=2))
@@ -103,7 +103,9 @@ def rotate_key(
         )
 
 
-def _follow(admin: AdminEndpoint, data: str | None, body: JsonObject, timeout_s: float) -> object:
+def _follow(
+    admin: AdminEndpoint, data: str | None, body: NewClusterKey, timeout_s: float
+) -> object:
     """Repeat the request until the rotation is done. Once it has begun, errors are retried."""
     deadline_s, phase = time.monotonic() + timeout_s, None
     while True:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, Literal
 
 import click
 
 from sos.admin.client import for_terminal
 from sos.admin.endpoint import AdminEndpoint
-from sos.admin.messages import JsonObject
+from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.members import (
     SET_ERASURE,
     SET_ERASURE_AGE,
@@ -18,6 +18,10 @@ from sos.admin.operations.members import (
     SET_REPLICAS,
     SHOW_SETTINGS,
     ErasureChange,
+    NewErasure,
+    NewErasureAge,
+    NewRepairDelay,
+    NewReplicas,
     Replication,
 )
 from sos.base.text.durations import format_duration
@@ -43,7 +47,7 @@ _json_option: Final = click.option("--json", "as_json", is_flag=True, help="Prin
 @_json_option
 def show(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
     """Show the settings and the losses that they survive."""
-    settings, document = ask(admin, data, SHOW_SETTINGS, {})
+    settings, document = ask(admin, data, SHOW_SETTINGS, NoArguments())
     delay = format_duration(settings.repair_after_s)
     lines = [*_guarantee(settings), f"repair-after: {delay}"]
     lines += [f"erasure: {settings.erasure}", _erasure_age(settings)]
@@ -70,10 +74,10 @@ def set_replicas(
     New writes follow the setting at once. Existing blobs gain or lose replicas in the background,
     and `sos status` shows the progress. Bodies of up to 16 KiB stay on every node.
     """
-    body: JsonObject = {"replicas": _parse_replicas(count)}
+    wanted = _parse_replicas(count)
 
     def request(**flags: bool) -> tuple[Replication, object]:
-        return ask(admin, data, SET_REPLICAS, {**body, **flags})
+        return ask(admin, data, SET_REPLICAS, NewReplicas(wanted, **flags))
 
     if dry_run:
         plan, document = request(dry_run=True)
@@ -112,7 +116,7 @@ def set_erasure(
     erasure = parse_erasure(" ".join(scheme))
 
     def request(**flags: bool) -> tuple[ErasureChange, object]:
-        body = {"erasure": erasure, **flags}
+        body = NewErasure(erasure, **flags)
         return ask(admin, data, SET_ERASURE, body)
 
     if dry_run:
@@ -146,7 +150,7 @@ def set_erasure_after(
     DURATION is from 1s to 1y, such as 90s or 1h30m. Every upload is replicated until it has that
     age. With `default`, uploads are encoded on arrival where possible, and otherwise after 10m.
     """
-    body = {"erasure_after_s": age_s}
+    body = NewErasureAge(erasure_after_s=age_s)
     settings, document = ask(admin, data, SET_ERASURE_AGE, body)
     print_reply(document, as_json, _erasure_age(settings))
 
@@ -162,7 +166,7 @@ def set_repair_after(delay_s: int, admin: AdminEndpoint, data: str | None, as_js
     DURATION is from 1s to 1y, such as 90s or 1h30m. The default is 10m. Choose more than a reboot
     takes. Under `replicas all`, the setting applies only to erasure-coded blobs.
     """
-    body = {"repair_after_s": delay_s}
+    body = NewRepairDelay(repair_after_s=delay_s)
     settings, document = ask(admin, data, SET_REPAIR_DELAY, body)
     is_unused = settings.replicas == "all" and settings.erasure == "off"
     note = " (no effect while replicas is all)" if is_unused else ""
@@ -176,10 +180,10 @@ def parse_erasure(text: str) -> str:
         raise click.BadParameter(str(error), param_hint="K+M|off") from error
 
 
-def _parse_replicas(text: str) -> int | str:
+def _parse_replicas(text: str) -> int | Literal["all"]:
     text = trim(text).lower()
     if text == "all":
-        return text
+        return "all"
     if not re.fullmatch("[0-9]{1,9}", text) or not int(text):
         raise click.BadParameter("expected a whole number from 1, or all", param_hint="N|all")
     return int(text)

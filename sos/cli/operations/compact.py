@@ -13,7 +13,12 @@ import click
 from rich.console import Console
 
 from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
-from sos.admin.operations.compaction import COMPACTION_PROGRESS, START_COMPACTION, CompactionRow
+from sos.admin.operations.compaction import (
+    COMPACTION_PROGRESS,
+    START_COMPACTION,
+    CompactionRow,
+    StartCompaction,
+)
 from sos.base.limits import MIB
 from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, fail
@@ -90,7 +95,7 @@ def _compact_member(admin: Address, data: str | None, name: str, line: LiveLine)
                 heard_at_s = time.monotonic()
             elif not row.obstacle and time.monotonic() - sent_at_s >= _RESEND_S:
                 sent_at_s = time.monotonic()
-                body = {"name": name, "request": request}
+                body = StartCompaction(name, request)
                 ask(admin, data, START_COMPACTION, body)
         except (AdminRefused, AdminUnreachable) as error:
             problem = str(error)

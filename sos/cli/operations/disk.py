@@ -10,7 +10,15 @@ from rich.console import Console
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.admin.operations.disks import ADD_DISK, DRAIN_DISK, LIST_DISKS, REMOVE_DISK
+from sos.admin.operations.declaration import NoArguments
+from sos.admin.operations.disks import (
+    ADD_DISK,
+    DRAIN_DISK,
+    LIST_DISKS,
+    REMOVE_DISK,
+    NamedDisk,
+    NewDisk,
+)
 from sos.base.text.durations import approximate_duration
 from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option
@@ -79,9 +87,7 @@ def add(
     The node remembers the disk, so it needs no --blob-dir. This command also cancels a drain,
     tries a failed disk again, and follows disks that were mounted in each other's places.
     """
-    body: JsonObject = {"path": path, "replace": replace}
-    if take_back:  # Earlier releases reject this field.
-        body["take_back"] = True
+    body = NewDisk(path, replace=replace, take_back=take_back)
     row, document = ask(admin, data, ADD_DISK, body)
     if row.state != "active":
         fail(f"{row.path} is {row.state}: {row.reason}")
@@ -102,7 +108,7 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
 
     A corrupt replica that cannot be repaired blocks the drain until you run `sos disk remove PATH`.
     """
-    row, document = ask(admin, data, DRAIN_DISK, {"path": path})
+    row, document = ask(admin, data, DRAIN_DISK, NamedDisk(path))
     path = row.path
     if no_wait:
         print_reply(document, as_json, f"{path} is {row.state}: `sos disk list` shows the progress")
@@ -134,12 +140,12 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
 @_path_argument
 def remove(admin: Address, data: str | None, as_json: bool, path: str) -> None:
     """Give up the missing or failed disk PATH. Its files are left as they are."""
-    row, document = ask(admin, data, REMOVE_DISK, {"path": path})
+    row, document = ask(admin, data, REMOVE_DISK, NamedDisk(path))
     print_reply(document, as_json, f"{row.path} is removed: take it out of --blob-dir")
 
 
 def _list(admin: Address, data: str | None) -> list[JsonObject]:
-    return list(ask(admin, data, LIST_DISKS, {}).document["disks"])
+    return list(ask(admin, data, LIST_DISKS, NoArguments()).document["disks"])
 
 
 def _cells(row: DiskRow) -> tuple[str, ...]:

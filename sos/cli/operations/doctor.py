@@ -8,6 +8,7 @@ import click
 from rich.console import Console
 
 from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
+from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cli.credentials import data_option
@@ -70,7 +71,7 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
 def _protection_findings(admin: Address, data: str | None, *, is_expected: bool) -> list[Finding]:
     """Ask as root. Health checks run without a key, so only ``is_expected`` reports a failure."""
     try:
-        rows = ask(admin, data, LIST_FINDINGS, {}).reply.findings
+        rows = ask(admin, data, LIST_FINDINGS, NoArguments()).reply.findings
     except (CommandFailed, AdminRefused, AdminUnreachable) as error:
         what = f"policies and the protection of mirrors were not checked: {error}"
         do = "run `sos doctor` with the root key, against a node of this release"

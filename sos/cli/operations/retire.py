@@ -7,16 +7,15 @@ import re
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import click
 from rich.console import Console
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable, for_terminal
 from sos.admin.messages import JsonObject
-from sos.admin.operations.declaration import Operation
-from sos.admin.operations.disks import SET_RETIRING
-from sos.admin.operations.members import SET_ERASURE, SET_REPLICAS
+from sos.admin.operations.disks import SET_RETIRING, Retiring
+from sos.admin.operations.members import SET_ERASURE, SET_REPLICAS, NewErasure, NewReplicas
 from sos.base.errors import Conflict
 from sos.base.timing.progress_deadline import ProgressDeadline
 from sos.cli.confirmation import confirm, yes_option
@@ -119,7 +118,7 @@ def _confirm(plan: Retirement, drive: DriveStatus, *, is_scheme_chosen: bool) ->
 
 
 def _record(admin: Address, data: str | None, row: MemberStatus, *, is_retiring: bool) -> None:
-    body = {"name": row.name, "is_retiring": is_retiring}
+    body = Retiring(row.name, is_retiring)
     ask(admin, data, SET_RETIRING, body)
 
 
@@ -139,8 +138,10 @@ def _prepare(
 ) -> None:
     _record(admin, data, row, is_retiring=True)
     for name, new in plan.settings.items():
-        operation: Operation[Any, Any] = SET_ERASURE if name == "erasure" else SET_REPLICAS
-        ask(admin, data, operation, {name: new, "confirm": True})
+        if name == "erasure":
+            ask(admin, data, SET_ERASURE, NewErasure(str(new), confirm=True))
+        else:
+            ask(admin, data, SET_REPLICAS, NewReplicas(int(new), confirm=True))
         click.echo(f"{name} is now {new}")
     if "erasure" in plan.settings:  # That may have raised the level to what the record needs.
         _record(admin, data, row, is_retiring=True)

@@ -24,7 +24,7 @@ from sos.admin.client import (
     request_json,
 )
 from sos.admin.operations.public import SCRUB_PATH
-from sos.admin.operations.scrub import DAMAGED_OBJECTS, START_SCRUB
+from sos.admin.operations.scrub import DAMAGED_OBJECTS, START_SCRUB, StartScrub
 from sos.base.reporting.scrub_figures import ScrubReply, ScrubRow
 from sos.base.text.advice import OTHER_REPLICAS_ADVICE
 from sos.base.text.durations import approximate_duration
@@ -114,7 +114,7 @@ def _start(admin: Address, secret: str) -> str:
     """Start a scrub and return its id. Authentication needs a leader, so wait for an election."""
     deadline_s = time.monotonic() + _LEADERLESS_S_MAX
     while True:
-        response = attempt(admin, secret, START_SCRUB, {})
+        response = attempt(admin, secret, START_SCRUB, StartScrub())
         if response.status == 200:
             return decode(response.body, START_SCRUB.reply).request
         check_own_key(response, admin, secret)
@@ -269,7 +269,7 @@ def _resend(
         )
         console.print(for_terminal(text), soft_wrap=True, markup=False)
     try:
-        return perform(admin, secret, START_SCRUB, {"request": request}).reply.request
+        return perform(admin, secret, START_SCRUB, StartScrub(request)).reply.request
     except (AdminRefused, AdminUnreachable):  # these members are reported as not scrubbed
         return request
 

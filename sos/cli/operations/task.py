@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from sos.admin.operations.tasks import CANCEL_TASK, LIST_TASKS
+from sos.admin.operations.tasks import CANCEL_TASK, LIST_TASKS, TaskId
 from sos.cli.buckets.arguments import BUCKET
 from sos.cli.buckets.snapshot_api import connect
 from sos.cli.credentials import data_option
@@ -85,6 +85,6 @@ def cancel(task_id: str, bucket: str | None, endpoint: str | None, as_json: bool
 def _cancel_as_operator(task_id: str) -> None:
     data = click.get_current_context().params["data"]
     admin = current_target().admins[0]
-    ask(admin, data, CANCEL_TASK, {"id": task_id})
+    ask(admin, data, CANCEL_TASK, TaskId(task_id))
     while any(row.id == task_id for row in ask(admin, data, LIST_TASKS, {}).reply.tasks):
         time.sleep(_POLL_S)

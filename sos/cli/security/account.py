@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from sos.admin.client import decode
-from sos.admin.operations.keys import CREATE_ACCOUNT, LIST_ACCOUNTS, AccountRow
+from sos.admin.operations.keys import CREATE_ACCOUNT, LIST_ACCOUNTS, AccountRow, NewAccount
 from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED
 from sos.cli.replies import ask, list_all, print_reply
@@ -39,6 +39,6 @@ def list_accounts(admin: Address, data: str | None, as_json: bool) -> None:
 @click.argument("name", type=TRIMMED)
 def create(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Create the account NAME. An existing account is left unchanged."""
-    row, document = ask(admin, data, CREATE_ACCOUNT, {"name": name})
+    row, document = ask(admin, data, CREATE_ACCOUNT, NewAccount(name))
     text = f"account {row.name}\nnumber {row.number}\ncanonical id {row.canonical_id}"
     print_reply(document, as_json, text)

@@ -8,7 +8,11 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.admin.operations.encryption import SET_DEFAULT_ENCRYPTION, SHOW_DEFAULT_ENCRYPTION
+from sos.admin.operations.encryption import (
+    SET_DEFAULT_ENCRYPTION,
+    SHOW_DEFAULT_ENCRYPTION,
+    DefaultEncryption,
+)
 from sos.cli.credentials import data_option
 from sos.cli.options import Function
 from sos.cli.replies import ask
@@ -42,7 +46,7 @@ def enable(admin: Address, data: str | None, as_json: bool) -> None:
     Every node needs the master key. Existing objects stay as they are. Multipart uploads that
     began without encryption must be started again.
     """
-    state = ask(admin, data, SET_DEFAULT_ENCRYPTION, {"is_enabled": True}).document
+    state = ask(admin, data, SET_DEFAULT_ENCRYPTION, DefaultEncryption(is_enabled=True)).document
     _print(state, as_json=as_json)
 
 
@@ -50,7 +54,7 @@ def enable(admin: Address, data: str | None, as_json: bool) -> None:
 @_common_options
 def disable(admin: Address, data: str | None, as_json: bool) -> None:
     """Turn the cluster-wide default off. Buckets keep their own, and objects stay encrypted."""
-    state = ask(admin, data, SET_DEFAULT_ENCRYPTION, {"is_enabled": False}).document
+    state = ask(admin, data, SET_DEFAULT_ENCRYPTION, DefaultEncryption(is_enabled=False)).document
     _print(state, as_json=as_json)
 
 

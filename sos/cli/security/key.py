@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 import click
+from msgspec import UNSET
 
 from sos.admin.client import (
     AdminRefused,
@@ -21,9 +22,10 @@ from sos.admin.client import (
     send_signed,
 )
 from sos.admin.directory_proof import placed_secret
-from sos.admin.messages import ACCESS_LEVELS, JsonObject
+from sos.admin.messages import ACCESS_LEVELS, ROOT_ACCOUNT, JsonObject
 from sos.admin.operations.buckets import LIST_BUCKETS, BucketRow
 from sos.admin.operations.codes import Code
+from sos.admin.operations.identities import Subjects
 from sos.admin.operations.keys import (
     CREATE_KEY,
     LIMIT_KEY,
@@ -31,7 +33,10 @@ from sos.admin.operations.keys import (
     REVOKE_KEY,
     ROTATE_KEY,
     ROTATE_ROOT_KEY,
+    ExistingKey,
     KeyReply,
+    NewKey,
+    NewLimits,
 )
 from sos.base.errors import SosError
 from sos.base.names.bucket_names import is_bucket_name
@@ -111,7 +116,7 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
 
 def _add_rights(admin: Address, data: str | None, rows: list[KeyReply]) -> None:
     post = partial(ask, admin, data)
-    rights = fetch_rights(post, "key", [row["access_key"] for row in rows])
+    rights = fetch_rights(post, Subjects("key", tuple(row["access_key"] for row in rows)))
     for row in rows:
         if row["access_key"] in rights:
             row["rights"] = rights[row["access_key"]]
@@ -179,19 +184,20 @@ def create(
     _check_buckets(buckets)
     if read_only and access not in (None, "read"):
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
-    limits = {
-        "name": name,
-        "account": account,
-        "buckets": buckets,
-        "prefixes": prefixes,
+    read_only = read_only or access == "read"
+    sealed = sealed_import(data, access_key, secret_key_file)
+    body = NewKey(
+        name=name or "",
+        account=account or ROOT_ACCOUNT,
+        buckets=buckets,
+        prefixes=prefixes,
         # A node of release 0.2.0 knows read_only, and refuses a request that has an access field.
-        "read_only": read_only or access == "read",
-        "access": access if access == "write" else None,
-        "expires_s": expires_s,
-    }
-    body: JsonObject = {field: value for field, value in limits.items() if value}
-    if sealed := sealed_import(data, access_key, secret_key_file):
-        body |= {"access_key": access_key, "sealed_secret_key": sealed}
+        read_only=read_only or UNSET,
+        access="write" if access == "write" else UNSET,
+        expires_s=expires_s or None,
+        access_key=access_key if sealed else None,
+        sealed_secret_key=sealed or None,
+    )
     try:
         pair = ask(admin, data, CREATE_KEY, body).document
     except AdminRefused as error:
@@ -200,7 +206,7 @@ def create(
         raise
     print_pair(pair, as_json)
     warn_of_likely_mistakes(admin, data, buckets, prefixes)
-    if not (limits["read_only"] or as_json):
+    if not (read_only or as_json):
         level = access or "admin"
         power = (
             "old versions"
@@ -280,16 +286,16 @@ def limit(
         raise click.UsageError("--all-buckets contradicts --bucket: give one of them")
     if prefixes and all_prefixes:
         raise click.UsageError("--all-prefixes contradicts --prefix: give one of them")
-    fields = {
-        "name": name,
-        "access": access,
-        "buckets": buckets if buckets or all_buckets else None,
-        "prefixes": prefixes if prefixes or all_prefixes else None,
-    }
-    change = {field: value for field, value in fields.items() if value is not None}
-    if not change:
+    change = NewLimits(
+        access_key,
+        name=UNSET if name is None else name,
+        access=access or UNSET,
+        buckets=buckets if buckets or all_buckets else UNSET,
+        prefixes=prefixes if prefixes or all_prefixes else UNSET,
+    )
+    if change == NewLimits(access_key):
         raise click.UsageError("nothing to change: give --access, --bucket, --prefix or --name")
-    reply = ask(admin, data, LIMIT_KEY, {"access_key": access_key, **change}).document
+    reply = ask(admin, data, LIMIT_KEY, change).document
     row = checked(reply, KeyReply)
     with suppress(SosError):  # The change is stored, so the command has succeeded.
         _add_rights(admin, data, [row])
@@ -309,7 +315,7 @@ def rotate(admin: Address, data: str | None, revoke: bool, as_json: bool, access
     """Create a key with the limits of ACCESS_KEY, which stays valid until it is revoked."""
     if revoke:
         confirm(f"Replace the key {access_key}, and permanently revoke it?")
-    body = {"access_key": access_key}
+    body = ExistingKey(access_key)
     print_pair(ask(admin, data, ROTATE_KEY, body).document, as_json)
     # The old key is revoked last, because the response with the new secret could have been lost.
     if revoke:
@@ -390,7 +396,7 @@ def print_pair(body: JsonObject, as_json: bool) -> None:
 def delete(admin: Address, data: str | None, access_key: str) -> None:
     """Delete ACCESS_KEY on every node, with immediate effect."""
     confirm(f"Permanently revoke the key {access_key}?")
-    result = ask(admin, data, REVOKE_KEY, {"access_key": access_key}).reply
+    result = ask(admin, data, REVOKE_KEY, ExistingKey(access_key)).reply
     click.echo(f"revoked {access_key}")
     if result.get("root"):
         click.echo(

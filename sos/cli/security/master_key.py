@@ -12,6 +12,7 @@ from rich.console import Console
 
 from sos.admin.client import AdminUnreachable
 from sos.admin.endpoint import AdminEndpoint
+from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.encryption import ROTATE_MASTER_KEY
 from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.cli.credentials import data_option
@@ -57,7 +58,7 @@ def rotate(admin: AdminEndpoint, data: str | None, as_json: bool) -> None:
 
     A retired key cannot be adopted again.
     """
-    is_changed = ask(admin, data, ROTATE_MASTER_KEY, {}).reply.changed
+    is_changed = ask(admin, data, ROTATE_MASTER_KEY, NoArguments()).reply.changed
     keys = _status_of(admin)
     if not (is_changed or keys.is_rewrapping or _retired_in_use(keys)):
         fail(

@@ -18,10 +18,9 @@ from msgspec import Struct
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
-from sos.admin.operations.trace import TracePage
+from sos.admin.operations.trace import StrictPoll, TracePage
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.reporting.log_text import printable
-from sos.base.reporting.trace import Poll
 from sos.base.text.durations import parse_duration_s
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
@@ -139,7 +138,9 @@ def trace(
     """
     if key and prefix:
         raise click.UsageError("give --key or --prefix, not both")
-    poll = Poll(secrets.token_hex(8), bucket, key, prefix, access_key, statuses, slower_than_ms)
+    poll = StrictPoll(
+        secrets.token_hex(8), bucket, key, prefix, access_key, statuses, slower_than_ms
+    )
     for stop_signal in (signal.SIGINT, signal.SIGTERM):
         signal.signal(stop_signal, lambda number, _: sys.exit(128 + number))
     with closing(Poller(admins, signing_secret(data), poll)) as poller:

@@ -19,9 +19,9 @@ from sos.admin.client import (
     decode,
 )
 from sos.admin.operations.codes import Code
-from sos.admin.operations.trace import POLL_TRACE, TracePage
+from sos.admin.operations.trace import POLL_TRACE, StrictPoll, TracePage
 from sos.base.errors import SosError
-from sos.base.reporting.trace import LEASE_S, Poll
+from sos.base.reporting.trace import LEASE_S
 from sos.base.timing.backoff import Backoff
 from sos.host.imports import preload
 from sos.net.address import Address
@@ -36,7 +36,7 @@ _STOP_S_MAX: Final = 1.5
 class Poller:
     """Polls the first of ``admins`` that answers, from now until ``close``."""
 
-    def __init__(self, admins: Sequence[Address], root_secret_key: str, poll: Poll) -> None:
+    def __init__(self, admins: Sequence[Address], root_secret_key: str, poll: StrictPoll) -> None:
         preload(["sos.admin.http_client"])  # This is faster while there is only one thread.
         self._admins = deque(admins)
         self._root_secret_key = root_secret_key
@@ -98,10 +98,9 @@ class Poller:
             self._admins.rotate(-1)
         return self._ask(self._poll)
 
-    def _ask(self, poll: Poll) -> TracePage:
+    def _ask(self, poll: StrictPoll) -> TracePage:
         admin = self._admins[0]
-        body = msgspec.to_builtins(poll)
-        response = attempt(admin, self._root_secret_key, POLL_TRACE, body, _RESPONSE_S_MAX)
+        response = attempt(admin, self._root_secret_key, POLL_TRACE, poll, _RESPONSE_S_MAX)
         if response.status == 200:
             return decode(response.body, POLL_TRACE.reply)
         if response.code == Code.UNKNOWN_OPERATION:

@@ -6,7 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from typing import Any, Final
+from typing import Final
 
 from sos.admin.client import (
     AdminRefused,
@@ -15,16 +15,20 @@ from sos.admin.client import (
     attempt,
     decode,
 )
-from sos.admin.messages import HOLD_LEASE_S, JsonObject
+from sos.admin.messages import HOLD_LEASE_S
 from sos.admin.operations.backups import (
     BEGIN_HOLD,
     COMPLETE_BACKUP,
     NARROW_HOLD,
     RELEASE_HOLD,
     RENEW_HOLD,
+    ExistingHold,
+    FinishedBackup,
+    HeldSnapshot,
+    NewHold,
 )
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Operation, Reply
+from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.base.errors import SosError
 from sos.net.address import Address
 
@@ -53,7 +57,7 @@ class _Nodes:
         self._secret = root_secret_key
 
     async def post(
-        self, operation: Operation[Any, Reply], body: JsonObject, *, within_s: float
+        self, operation: Operation[Body, Reply], body: Body, *, within_s: float
     ) -> Reply:
         """Retry until ``within_s`` has passed and every node was tried.
 
@@ -73,7 +77,7 @@ class _Nodes:
             await asyncio.sleep(_RETRY_S)
 
     def _post(
-        self, admin: Address, operation: Operation[Any, Reply], body: JsonObject, within_s: float
+        self, admin: Address, operation: Operation[Body, Reply], body: Body, within_s: float
     ) -> Reply:
         timeout_s = min(_REQUEST_S_MAX, within_s)
         response = attempt(admin, self._secret, operation, body, timeout_s)
@@ -105,7 +109,7 @@ class Hold:
     async def narrow(self, snapshot_index: int) -> None:
         """Keep only the blobs of this snapshot. This needs feature level 19. Raises: HoldLost."""
         self._is_narrow = True
-        body = {"hold": self._id, "index": snapshot_index}
+        body = HeldSnapshot(hold=self._id, index=snapshot_index)
         try:
             await self._nodes.post(NARROW_HOLD, body, within_s=self._lease_s)
         except (AdminRefused, AdminUnreachable) as error:
@@ -115,7 +119,7 @@ class Hold:
         """Replace the hold if it was narrowed to an earlier snapshot. Raises: HoldLost."""
         if not self._is_narrow:
             return
-        body = {"lease_s": self._lease_s}
+        body = NewHold(self._lease_s)
         try:
             begun = await self._nodes.post(BEGIN_HOLD, body, within_s=_REPLACE_S_MAX)
         except (AdminRefused, AdminUnreachable) as error:
@@ -133,7 +137,7 @@ class Hold:
         """
         hold_id = self._id
         try:
-            await self._nodes.post(RENEW_HOLD, {"hold": hold_id}, within_s=self._lease_s)
+            await self._nodes.post(RENEW_HOLD, ExistingHold(hold=hold_id), within_s=self._lease_s)
         except (AdminRefused, AdminUnreachable) as error:
             # A renewal can overlap with the end or the replacement of the hold.
             if not self._has_ended and hold_id == self._id:
@@ -145,7 +149,7 @@ class Hold:
         Raises: AdminRefused, AdminUnreachable. The backup is complete nevertheless.
         """
         self._has_ended = True
-        body = {"hold": self._id, "index": index, "size_bytes": size_bytes}
+        body = FinishedBackup(hold=self._id, index=index, size_bytes=size_bytes)
         await self._nodes.post(COMPLETE_BACKUP, body, within_s=self._lease_s)
 
     async def release(self) -> None:
@@ -156,7 +160,9 @@ class Hold:
 
     async def _abort(self, hold_id: str) -> None:
         with suppress(AdminRefused, AdminUnreachable):
-            await self._nodes.post(RELEASE_HOLD, {"hold": hold_id}, within_s=_RELEASE_S_MAX)
+            await self._nodes.post(
+                RELEASE_HOLD, ExistingHold(hold=hold_id), within_s=_RELEASE_S_MAX
+            )
 
     async def renew_until_lost(self) -> HoldLost:
         """Renew the hold periodically, and return the error of the first renewal that fails."""
@@ -179,7 +185,7 @@ async def hold_garbage(
     Raises: HoldLost; AdminRefused or AdminUnreachable, if the hold cannot begin.
     """
     nodes = _Nodes(admins, root_secret_key)
-    begun = await nodes.post(BEGIN_HOLD, {"lease_s": lease_s}, within_s=_BEGIN_S_MAX)
+    begun = await nodes.post(BEGIN_HOLD, NewHold(lease_s), within_s=_BEGIN_S_MAX)
     hold = Hold(nodes, hold_id=begun.hold, index=begun.index, lease_s=lease_s)
     # Unlike a task group, a timeout cancels the block without wrapping the block's own errors.
     scope = asyncio.timeout(None)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from sos.admin.client import perform
+from sos.admin.operations.declaration import Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import StartRefused
 from sos.base.timing.clock import SystemClock
@@ -109,7 +110,7 @@ async def import_into(
     store: RunningStore, source: LocalStore, options: Options, report: Report, meter: Meter
 ) -> None:
     admin, secret = store
-    _, reply = await asyncio.to_thread(perform, admin, secret, LIST_ACCOUNTS, {})
+    _, reply = await asyncio.to_thread(perform, admin, secret, LIST_ACCOUNTS, Page())
     await run_import(nullcontext(source), admin, secret, reply["accounts"], options, report, meter)
 
 

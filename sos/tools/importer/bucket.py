@@ -7,12 +7,11 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
-from sos.admin.messages import JsonObject
-from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE
-from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA
-from sos.admin.operations.declaration import Operation, Reply
+from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE, Pause, Resumption
+from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota
+from sos.admin.operations.declaration import Body, NoArguments, Operation, Reply
 from sos.admin.operations.webhooks import LIST_WEBHOOKS
 from sos.base import failpoints
 from sos.base.concurrency import for_each
@@ -44,7 +43,7 @@ from sos.tools.transfer.s3_replies import S3ClientError
 
 # Sends a signed request to an admin route, given its method, path and body.
 class AdminRequest(Protocol):
-    async def __call__(self, operation: Operation[Any, Reply], body: JsonObject) -> Reply: ...
+    async def __call__(self, operation: Operation[Body, Reply], body: Body) -> Reply: ...
 
 
 _STEPS_PER_YIELD: Final = 1000
@@ -156,7 +155,7 @@ class BucketImport:
             )
         else:
             failpoints.hit("import.before_resume")
-            await self._set_lifecycle(RESUME_LIFECYCLE)
+            await self._job.admin(RESUME_LIFECYCLE, Resumption(self._name, "import"))
         await self._compare_protection(source, protection.description)
 
     async def _verify(self) -> None:
@@ -183,7 +182,7 @@ class BucketImport:
         """Return the rules to store after the copy, which must cause no events."""
         if not self._job.options.event_rules or settings.event_rules is None:
             return ()
-        webhooks = (await self._job.admin(LIST_WEBHOOKS, {})).webhooks
+        webhooks = (await self._job.admin(LIST_WEBHOOKS, NoArguments())).webhooks
         return carried_rules(settings.event_rules, [row.name for row in webhooks], self._report)
 
     async def _put_event_rules(self, rules: tuple[NotificationRule, ...]) -> Outcome:
@@ -205,9 +204,9 @@ class BucketImport:
         """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
         if (quota := original.quota) is None:
             return
-        info = await self._job.admin(DESCRIBE_BUCKET, {"name": self._name})
+        info = await self._job.admin(DESCRIBE_BUCKET, ExistingBucket(self._name))
         if info.quota.bytes is None and info.quota.objects is None:
-            body = {"name": self._name, "bytes": quota.size_bytes, "objects": quota.object_count}
+            body = NewQuota(self._name, quota.size_bytes, objects=quota.object_count)
             await self._job.admin(SET_QUOTA, body)
 
     async def _compare_protection(self, source: SourceBucket, original: BucketProtection) -> None:
@@ -331,12 +330,11 @@ class BucketImport:
             # The rules that an earlier run has stored would report the versions of this run.
             if job.options.event_rules and not (outcome := await self._put_event_rules(())).is_ok:
                 raise SosError(f"cannot suspend the event rules: {outcome.reason}")
-        await self._set_lifecycle(PAUSE_LIFECYCLE)
+        await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "import"))
         has_rules = BucketSetting.LIFECYCLE in settings.documents
         if has_rules and protection.description.is_lifecycle_paused:
-            await self._set_lifecycle(
-                PAUSE_LIFECYCLE, reason="operator"
-            )  # This outlasts the import.
+            # This outlasts the import.
+            await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "operator"))
             self._report.note(
                 "its lifecycle rules are paused as at the source, until"
                 f" `sos lifecycle resume {self._name}`"
@@ -353,10 +351,6 @@ class BucketImport:
             keeps_encryption=not job.options.decrypt,
             allows_namesakes=job.options.allow_namesakes,
         ).run()
-
-    async def _set_lifecycle(self, operation: Operation[Any, Any], reason: str = "import") -> None:
-        body = {"bucket": self._name, "reason": reason}
-        await self._job.admin(operation, body)
 
     async def _delete(self, source: SourceBucket, scan: Scan) -> None:
         job, counts, inventory = self._job, self._report.counts, scan.inventory

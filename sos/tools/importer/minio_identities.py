@@ -15,8 +15,8 @@ from typing import Final
 
 from sos.admin.client import AdminRefused
 from sos.admin.messages import JsonObject
-from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA
-from sos.admin.operations.identities import RUN_ACTIONS
+from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota
+from sos.admin.operations.identities import RUN_ACTIONS, Actions, NamedAction
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.errors import SosError
 from sos.s3.access.policy.ineffective import ineffective_denies
@@ -174,11 +174,11 @@ class IdentityImport:
                 )
 
     async def _call(self, action: str, arguments: JsonObject, secret: str = "") -> JsonObject:
-        step = {"action": action, "arguments": arguments}
+        step = NamedAction(action, arguments)
         if secret:
             sealed = seal_secret(self._root_secret, secret, salt=os.urandom(RANDOM_BYTES))
-            step["sealed_arguments"] = {"SecretAccessKey": sealed}
-        body = {"account": self._job.owner or "root", "actions": [step]}
+            step = NamedAction(action, arguments, sealed_arguments={"SecretAccessKey": sealed})
+        body = Actions(account=self._job.owner or "root", actions=(step,))
         return (await self._job.admin(RUN_ACTIONS, body)).results[0]
 
     def _report_external(
@@ -227,14 +227,14 @@ async def import_quota(job: Job, name: str, report: Report) -> None:
     try:
         wanted, current = await job.source.quota(name) or None, None
         if (await job.ingest.find_bucket(name)).bucket is not None:
-            current = (await job.admin(DESCRIBE_BUCKET, {"name": name})).quota.bytes
+            current = (await job.admin(DESCRIBE_BUCKET, ExistingBucket(name))).quota.bytes
         if current not in (None, wanted):
             counts.left_out += 1
             message = f"SOS keeps its quota of {current} bytes, and MinIO has {wanted or 'none'}"
             part.problem(Kind.CONFLICT, message)
         elif wanted:
             if current is None and not job.options.dry_run:
-                await job.admin(SET_QUOTA, {"name": name, "bytes": wanted})
+                await job.admin(SET_QUOTA, NewQuota(name, bytes=wanted))
             counts.count(is_new=current is None)
     except SosError as error:
         counts.left_out += 1

@@ -8,12 +8,11 @@ import sqlite3
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from dataclasses import replace
-from typing import Any
 
 from sos.admin.client import AdminUnreachable, Answer, perform
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import LIST_BUCKETS
-from sos.admin.operations.declaration import Operation, Reply
+from sos.admin.operations.declaration import Body, Operation, Page, Reply
 from sos.base.errors import SosError, StartRefused
 from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.net.address import Address
@@ -48,7 +47,7 @@ async def run_import(
     owner = _find_owner(accounts, options.account)
     async with store as source, BulkClient(admin, root_secret) as bulk, AsyncExitStack() as stack:
 
-        async def request(operation: Operation[Any, Reply], body: JsonObject) -> Reply:
+        async def request(operation: Operation[Body, Reply], body: Body) -> Reply:
             async def attempt() -> Answer[Reply]:
                 try:
                     return await asyncio.to_thread(perform, admin, root_secret, operation, body)
@@ -120,7 +119,7 @@ async def _import_identities(
 
 async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
     others, after = Sample(), ""
-    while rows := (await job.admin(LIST_BUCKETS, {"after": after})).buckets:
+    while rows := (await job.admin(LIST_BUCKETS, Page(after))).buckets:
         for row in rows:
             if row.account == "root" and row.name not in found.created_ms:
                 others.add(row.name)

@@ -11,9 +11,16 @@ from typing import Any
 
 from sos.admin.client import perform
 from sos.admin.messages import JsonObject
-from sos.admin.operations.backups import PAUSE_LIFECYCLE
-from sos.admin.operations.buckets import DESCRIBE_BUCKET, ENABLE_FEED, SET_QUOTA
-from sos.admin.operations.declaration import Operation
+from sos.admin.operations.backups import PAUSE_LIFECYCLE, Pause
+from sos.admin.operations.buckets import (
+    DESCRIBE_BUCKET,
+    ENABLE_FEED,
+    SET_QUOTA,
+    ExistingBucket,
+    NewFeed,
+    NewQuota,
+)
+from sos.admin.operations.declaration import Body, Operation, Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
@@ -80,7 +87,7 @@ class BucketSetup:
         if is_unfinished:
             await self._create(original)
             hit("restore.bucket.created")
-        await self._request(PAUSE_LIFECYCLE, {"bucket": self._name, "reason": "restore"})
+        await self._request(PAUSE_LIFECYCLE, Pause(bucket=self._name, reason="restore"))
         if is_unfinished:
             hit("restore.bucket.before_settings")
             await self._put_settings(original, on_omission)
@@ -119,8 +126,8 @@ class BucketSetup:
             await self._enable_feed(keep_s)
         quota = original.quota
         if quota and (await self._describe())["quota"] == {"bytes": None, "objects": None}:
-            limits = {"bytes": quota.size_bytes, "objects": quota.object_count}
-            await self._request(SET_QUOTA, {"name": self._name, **limits})
+            limits = NewQuota(self._name, bytes=quota.size_bytes, objects=quota.object_count)
+            await self._request(SET_QUOTA, limits)
             self.notes.append(f"{self._name} has the quota that {original.bucket} had.")
 
     async def _enable_feed(self, keep_s: int) -> None:
@@ -128,7 +135,7 @@ class BucketSetup:
         if changes is None:
             self.notes.append(f"{self._name} has no change feed: this cluster's release has none.")
         elif not changes["is_enabled"]:
-            body = {"name": self._name, "keep_s": keep_s}
+            body = NewFeed(self._name, keep_s)
             await self._request(ENABLE_FEED, body)
             self.notes.append(f"{self._name} has a new change feed, without the old events.")
 
@@ -162,7 +169,7 @@ class BucketSetup:
 
     async def _find_account(self, original: BucketProtection) -> str | None:
         after = ""
-        while rows := (await self._request(LIST_ACCOUNTS, {"after": after}))["accounts"]:
+        while rows := (await self._request(LIST_ACCOUNTS, Page(after)))["accounts"]:
             for row in rows:
                 is_namesake = self._allows_namesakes and row["name"] == original.owner_name
                 if is_namesake or row["canonical_id"] == original.owner_id:
@@ -193,9 +200,9 @@ class BucketSetup:
         return bool((await self._describe())["created"] == created)
 
     async def _describe(self) -> JsonObject:
-        return await self._request(DESCRIBE_BUCKET, {"name": self._name})
+        return await self._request(DESCRIBE_BUCKET, ExistingBucket(self._name))
 
-    async def _request(self, operation: Operation[Any, Any], body: JsonObject) -> JsonObject:
+    async def _request(self, operation: Operation[Body, Any], body: Body) -> JsonObject:
         answer = await asyncio.to_thread(perform, self._admin, self._root_secret, operation, body)
         return answer.document
 

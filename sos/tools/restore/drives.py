@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import partial
 
 from sos.admin.client import perform
-from sos.admin.operations.members import SET_ERASURE_AGE
+from sos.admin.operations.members import SET_ERASURE_AGE, NewErasureAge
 from sos.base.errors import SosError, StartRefused
 from sos.base.limits import MIB
 from sos.base.reporting.status_warnings import WarningCode
@@ -140,7 +140,9 @@ def _root_secret(paths: tuple[str, ...]) -> str:
 
 
 async def _set_encoding_age(admin: Address, secret: str, age_s: int | None) -> None:
-    await asyncio.to_thread(perform, admin, secret, SET_ERASURE_AGE, {"erasure_after_s": age_s})
+    await asyncio.to_thread(
+        perform, admin, secret, SET_ERASURE_AGE, NewErasureAge(erasure_after_s=age_s)
+    )
 
 
 async def _send_blobs(

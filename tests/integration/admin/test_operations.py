@@ -5,10 +5,11 @@ import json
 import pytest
 
 from sos.admin.client import AdminRefused, attempt, decode, decode_response, perform, send_request
-from sos.admin.operations.buckets import CREATE_BUCKET
+from sos.admin.operations.buckets import CREATE_BUCKET, SET_QUOTA, NewBucket, NewQuota
 from sos.admin.operations.codes import COMMON_CODES
+from sos.admin.operations.disks import ADD_DISK, NewDisk
 from sos.admin.operations.identities import RUN_ACTIONS
-from sos.admin.operations.keys import CREATE_KEY, ROTATE_ROOT_KEY
+from sos.admin.operations.keys import CREATE_KEY, ROTATE_ROOT_KEY, NewKey
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.net.address import Address
@@ -53,7 +54,7 @@ def test_operations_give_their_declared_reply_or_a_declared_code(admin, has_buck
         fields = getattr(operation.body, "__struct_fields__", ())
         body = {field: values[field] for field in fields if field in values}
         if has_bucket and name in body.values():
-            perform(admin, ROOT_SECRET_KEY, CREATE_BUCKET, {"name": name})
+            perform(admin, ROOT_SECRET_KEY, CREATE_BUCKET, NewBucket(name))
         response = attempt(admin, ROOT_SECRET_KEY, operation, body)
         seen.add(response.code)
         if response.status == 200:
@@ -91,3 +92,14 @@ def test_refusal_carries_the_nodes_code_and_fields(admin):
     with pytest.raises(AdminRefused) as refused:
         perform(admin, ROOT_SECRET_KEY, CREATE_KEY, {"color": 1})
     assert refused.value.fields == ["color"]
+
+
+def test_request_omits_the_defaults_that_the_audit_log_does_not_need():
+    assert CREATE_KEY.encode(NewKey(name="ci")) == {"name": "ci"}
+    assert ADD_DISK.encode(NewDisk("/mnt")) == {"path": "/mnt", "replace": False}
+    assert SET_QUOTA.encode(NewQuota("logs", bytes=None)) == {"name": "logs", "bytes": None}
+
+
+def test_the_node_refuses_an_invalid_request(admin):
+    with pytest.raises(AdminRefused, match="path must be absolute"):
+        perform(admin, ROOT_SECRET_KEY, ADD_DISK, NewDisk("relative"))
