@@ -22,7 +22,7 @@ from sos.base.errors import (
     is_shortage,
 )
 from sos.base.reporting.telemetry import log
-from sos.base.text.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE, without_advice
+from sos.base.text.advice import LOST_DIRECTORY_ADVICE, has_advice, without_advice
 from sos.base.timing.clock import SystemIds, node_clock
 from sos.base.timing.slowdown import slowdown
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
@@ -107,7 +107,7 @@ def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
             startup.undo_first_start(opened, config.node.data)
             if _note_damage(config, opened, error):
                 return error.exit_code
-            if error.exit_code == EXIT_DAMAGE and REJOIN_ADVICE not in str(error):
+            if error.exit_code == EXIT_DAMAGE and not has_advice(str(error)):
                 advice = f": {LOST_DIRECTORY_ADVICE}"
         sys.stderr.write(f"sos: {error}{advice}\n")
         return error.exit_code

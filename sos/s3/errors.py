@@ -58,7 +58,7 @@ ARGUMENT = ("ArgumentName", "ArgumentValue")
 
 
 # --- authentication and authorization -------------------------------------------------------------
-class AccessDenied(S3Error, status=403, message="Access Denied"):
+class AccessDenied(S3Error, status=403, message="Access Denied", fields=("BlockedBy",)):
     """The request has no credentials, or its principal lacks a permission."""
 
 
@@ -192,7 +192,7 @@ class InvalidArgument(S3Error, status=400, message="Invalid Argument", fields=AR
     """A header or parameter has an invalid value. ``message`` names it."""
 
 
-class InvalidRequest(S3Error, status=400, message="Invalid Request"):
+class InvalidRequest(S3Error, status=400, message="Invalid Request", fields=("Encryption",)):
     """The request is invalid for the reason in ``message``."""
 
 

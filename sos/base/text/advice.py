@@ -34,6 +34,10 @@ KEEP_ADVICE: Final = (
 )
 
 
+def has_advice(why: str) -> bool:
+    return REJOIN_ADVICE in why
+
+
 def without_advice(why: str) -> str:
     """Strip ``REJOIN_ADVICE`` from a message, for callers whose next step is a different one."""
     return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")

@@ -41,6 +41,7 @@ from sos.host.storage.disk_interface import Disk
 QUARANTINE_NAME: Final = "quarantine"
 WHY_NAME: Final = "why"
 KEPT: Final = 2
+# These two texts are stored, so their wording is part of the format.
 # A directory whose reason starts with this text is never deleted automatically.
 ONLY_COPY: Final = "the only copy"
 # A directory with this reason has nothing to inspect, and is deleted once the node is a member.
@@ -76,6 +77,14 @@ class QuarantineEntry:
     path: str
     why: str
     is_only_copy: bool
+
+    @property
+    def is_superseded(self) -> bool:
+        return self.why == SUPERSEDED
+
+
+def _marks_only_copy(why: str) -> bool:
+    return why.startswith(ONLY_COPY)
 
 
 # --- The damage note ------------------------------------------------------------------------------
@@ -121,7 +130,7 @@ def move_to_quarantine(disk: Disk, path: str, *, name: str, part: str, why: str)
             disk.mkdir(child)
         disk.fsync_directory(parent)
     if not disk.exists(os.path.join(directory, WHY_NAME)):
-        if why.startswith(ONLY_COPY):
+        if _marks_only_copy(why):
             write_file(disk, directory, _ONLY_COPY_NAME, b"")
         if earlier := [os.fsencode(one) for one in disk.listing(quarantine) if one != name]:
             write_file(disk, directory, _EARLIER_NAME, b"\n".join(earlier))
@@ -151,7 +160,7 @@ def list_entries(disk: Disk, path: str) -> tuple[QuarantineEntry, ...]:
         written = read_file(disk, os.path.join(directory, WHY_NAME)) or b""
         why = written.decode(errors="replace").strip()
         is_marked = disk.exists(os.path.join(directory, _ONLY_COPY_NAME))
-        is_only_copy = is_marked or why.startswith(ONLY_COPY)
+        is_only_copy = is_marked or _marks_only_copy(why)
         found.append(QuarantineEntry(path=directory, why=why, is_only_copy=is_only_copy))
     return tuple(found)
 
@@ -202,7 +211,7 @@ def drop_oldest(disk: Disk, path: str) -> None:
     asides = [one for one in list_entries(disk, path) if _is_deletable(disk, one)]
     later = Counter(name for one in asides for name in _earlier(disk, one))
     for aside in asides:
-        if aside.why == SUPERSEDED or later[os.path.basename(aside.path)] >= KEPT:
+        if aside.is_superseded or later[os.path.basename(aside.path)] >= KEPT:
             remove_content(disk, aside.path)
             disk.rmdir(aside.path)
 

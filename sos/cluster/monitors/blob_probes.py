@@ -13,6 +13,7 @@ from typing import Final
 
 from sos.base.timing.clock import Clock
 from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.errors import PeerUnreachable
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.jobs import Jobs, JobSlot
 from sos.cluster.join_candidates import JoinCandidate
@@ -24,21 +25,25 @@ _PROBE_PERIOD_S: Final = 10.0  # The delay after a successful probe of a member.
 _FAILURES_MIN: Final = 4
 
 
-class ProbeBlobPort(Job[None, None], frozen=True):
-    """Fails unless ``node`` answers at ``address``."""
+class ProbeBlobPort(Job[None, str | None], frozen=True):
+    """Returns why ``node`` does not answer at ``address``, or None if it does."""
 
     node: NodeId
     address: str
     is_learner: bool = False
 
-    async def run(self, peers: PeerClient, members: MemberAddresses) -> None:
+    async def run(self, peers: PeerClient, members: MemberAddresses) -> str | None:
         probe = peers.try_out if self.is_learner else peers.ping
-        await probe(members.at(self.node, self.address))
+        try:
+            await probe(members.at(self.node, self.address))
+        except PeerUnreachable as error:
+            return str(error)
+        return None
 
 
 @dataclass(slots=True)
 class _Probe:
-    slot: JobSlot[None, None]
+    slot: JobSlot[None, str | None]
     error: str | None = ""  # None after a success; empty before the first result.
     has_answered: bool = False  # At least one probe has succeeded.
     failures: int = 0
@@ -78,12 +83,12 @@ class BlobProbes:
                 self._send_probe(ProbeBlobPort(NodeId(member.node), member.blob_address), probe)
 
     def _send_probe(self, job: ProbeBlobPort, probe: _Probe) -> None:
-        def ended(failure: JobFailed | None) -> None:
+        def ended(failure: str | JobFailed | None) -> None:
             if failure is None:
                 probe.error, probe.failures, probe.has_answered = None, 0, True
                 probe.due_at = self._clock.monotonic() + _PROBE_PERIOD_S
             else:
-                probe.error = str(failure).removeprefix("PeerUnreachable: ")
+                probe.error = str(failure)
                 probe.failures += 1
 
         probe.slot.start(job, ended)

@@ -54,8 +54,9 @@ OPEN_NEW_BUCKETS_HINT: Final = (
 def public_access_blocked(what: str, flag: str) -> AccessDenied:
     """Return the error for a public policy or ACL (``what``) that ``flag`` blocks."""
     return AccessDenied(
+        flag,
         message=f"Access Denied: the {what} is public, and the bucket's public access block has"
-        f" {flag} set. Remove the block with DeletePublicAccessBlock. {OPEN_NEW_BUCKETS_HINT}"
+        f" {flag} set. Remove the block with DeletePublicAccessBlock. {OPEN_NEW_BUCKETS_HINT}",
     )
 
 

@@ -185,8 +185,9 @@ def customer_key_error(error: CustomerKeyError) -> S3Error:
     """Return the error for a key that does not fit the object of a read or the source of a copy."""
     if isinstance(error, CustomerKeyMissing):
         return InvalidRequest(
+            "SSE-C",
             message="The object was stored using a form of Server Side Encryption. The correct"
-            " parameters must be provided to retrieve the object."
+            " parameters must be provided to retrieve the object.",
         )
     if isinstance(error, CustomerKeyWrong):
         return AccessDenied(message=f"{_REQUESTS} provide the correct secret key.")

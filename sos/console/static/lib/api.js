@@ -35,7 +35,11 @@ export function answerError(status, text) {
     const xml = new DOMParser().parseFromString(text, "application/xml");
     const code = xml.querySelector("Code")?.textContent ?? "";
     const message = xml.querySelector("Message")?.textContent || code || `HTTP ${status}`;
-    return new ApiError(message, status, code);
+    const fields = [...xml.documentElement.children].map((field) => [
+      field.localName,
+      field.textContent,
+    ]);
+    return new ApiError(message, status, code, Object.fromEntries(fields));
   }
   try {
     const details = JSON.parse(text);

@@ -55,7 +55,7 @@ export async function head(object) {
 function needsCustomerKey(object) {
   return s3("GET", { ...target(object), headers: { Range: "bytes=0-0" } }).then(
     () => false,
-    (error) => error.message.includes("Server Side Encryption"),
+    (error) => error.details?.Encryption === "SSE-C",
   );
 }
 

@@ -58,7 +58,7 @@ async function putPolicy(request) {
   try {
     await s3("PUT", request);
   } catch (error) {
-    if (error.status !== 403 || !error.message.includes("BlockPublicPolicy")) throw error;
+    if (error.details?.BlockedBy !== "BlockPublicPolicy") throw error;
     const isSaved = await formDialog({
       title: "Allow a public policy?",
       content: [
