@@ -9,11 +9,7 @@ from msgspec import Meta, Struct
 from sos.admin.messages import HOLD_LEASE_S
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, Changed, Empty, NoArguments, Operation, Page
-from sos.admin.operations.resources import (
-    PUT_LIFECYCLE,
-    Lookup,
-    OnBuckets,
-)
+from sos.admin.operations.resources import PUT_LIFECYCLE, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import text_form
 from sos.base.values import value

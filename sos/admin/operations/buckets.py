@@ -153,15 +153,11 @@ class DeletionProgress:
     state: Literal["checking", "deleting", "deleted"]
     position: DeletionPosition
     left: int
+    name: str
 
 
 @value()
 class NamedFeed(FeedRow):
-    name: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NamedDeletion(DeletionProgress):
     name: str
 
 
@@ -214,7 +210,7 @@ DELETE_BUCKET = Operation(
     "POST",
     "/buckets/delete",
     body=Deletion,
-    reply=NamedDeletion,
+    reply=DeletionProgress,
     errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, ("s3:DeleteBucket",), if_set={"force": _EMPTY}),

@@ -9,10 +9,7 @@ from msgspec import Meta, Struct
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, Changed, NoArguments, Operation
-from sos.admin.operations.resources import (
-    Lookup,
-    OnBuckets,
-)
+from sos.admin.operations.resources import Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 
 

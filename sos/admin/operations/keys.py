@@ -7,11 +7,7 @@ from typing import Annotated, Final, TypedDict
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from sos.admin.messages import (
-    ACCESS_LEVELS,
-    ROOT_ACCOUNT,
-    JsonObject,
-)
+from sos.admin.messages import ACCESS_LEVELS, ROOT_ACCOUNT, JsonObject
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import (
     Audit,

@@ -9,12 +9,7 @@ from msgspec import Meta, Struct
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, Operation
-from sos.admin.operations.resources import (
-    DELETE_OBJECTS,
-    PUT_POLICY,
-    Lookup,
-    OnBuckets,
-)
+from sos.admin.operations.resources import DELETE_OBJECTS, PUT_POLICY, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.text.validation import text_form

@@ -7,13 +7,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from sos.admin.messages import JsonObject
-from sos.admin.operations.declaration import (
-    Audit,
-    AuthPolicy,
-    Barrier,
-    Operation,
-    Started,
-)
+from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation, Started
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import text_form
 

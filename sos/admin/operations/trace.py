@@ -8,11 +8,7 @@ from msgspec import Struct
 
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation
-from sos.admin.operations.resources import (
-    LIST,
-    Lookup,
-    OnBuckets,
-)
+from sos.admin.operations.resources import LIST, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.reporting.trace import Poll
 

@@ -12,11 +12,7 @@ from msgspec import Meta, Struct
 
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
-from sos.admin.operations.resources import (
-    PUT_NOTIFICATION,
-    Lookup,
-    OnBuckets,
-)
+from sos.admin.operations.resources import PUT_NOTIFICATION, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.values import value
 from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME

@@ -37,18 +37,15 @@ async def create_bucket(call: Call, bucket: ops.NewBucket) -> ops.BucketRow:
 
 
 @ROUTES.serves(ops.DELETE_BUCKET)
-async def delete_bucket(call: Call, deletion: ops.Deletion) -> ops.NamedDeletion:
+async def delete_bucket(call: Call, deletion: ops.Deletion) -> ops.DeletionProgress:
     """Delete a bucket and its unfinished uploads, or take the next steps toward that.
 
     While the `state` of the response is `checking` or `deleting`, repeat the request with the
     response's `position`. The final state is `deleted`. A bucket with a locked version gives 409,
     as does a bucket with objects, snapshots or history unless `force` is set.
     """
-    progress = await call.stores.buckets.delete(
+    return await call.stores.buckets.delete(
         deletion.name, force=deletion.force, position=deletion.position
-    )
-    return ops.NamedDeletion(
-        name=deletion.name, state=progress.state, position=progress.position, left=progress.left
     )
 
 

@@ -76,11 +76,11 @@ class BucketDeletion:
             elif not isinstance(command, DeleteBucket):
                 await self._catalog.propose(name, command)  # A rejected step is repeated.
             elif await self._delete_bucket(command):
-                return DeletionProgress(state="deleted", position=position, left=0)
+                return DeletionProgress(name=name, state="deleted", position=position, left=0)
         assert position is not None
         is_checking = left > 0 and has_lock(bucket) and not position.is_checked
         return DeletionProgress(
-            state="checking" if is_checking else "deleting", position=position, left=left
+            name=name, state="checking" if is_checking else "deleting", position=position, left=left
         )
 
     def _check_locks(

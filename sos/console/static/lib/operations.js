@@ -15,7 +15,7 @@
 /** @typedef {{access?: string, access_key?: string, account?: string, active?: boolean, buckets?: Array<string>, enabled?: boolean, expires?: string, has_policy?: boolean, is_expired?: boolean, name?: string, prefixes?: Array<string>, read_only?: boolean, rights?: Record<string, any>, root?: boolean, secret_key?: string, user?: string}} KeyReply */
 /** @typedef {{bucket_id: string, checked?: number, deleted?: number, is_checked?: boolean, key?: string, version?: string, order?: string}} DeletionPosition */
 /** @typedef {{name: string, force?: boolean, position?: DeletionPosition | null}} Deletion */
-/** @typedef {{state: "checking" | "deleted" | "deleting", position: DeletionPosition, left: number, name: string}} NamedDeletion */
+/** @typedef {{state: "checking" | "deleted" | "deleting", position: DeletionPosition, left: number, name: string}} DeletionProgress */
 /** @typedef {{name: string}} ExistingBucket */
 /** @typedef {{name: string, is_enabled: boolean, has_notifications: boolean, has_listeners: boolean, keep_s: number | null, oldest_event: string | null, newest_event: string | null}} NamedFeed */
 /** @typedef {{name: string, keep_s?: number | null}} NewFeed */
@@ -58,7 +58,7 @@ export const ADD_WEBHOOK = { method: "POST", path: "/webhooks" };
 export const CREATE_BUCKET = { method: "POST", path: "/buckets" };
 /** @type {Operation<NewKey, KeyReply>} */
 export const CREATE_KEY = { method: "POST", path: "/keys" };
-/** @type {Operation<Deletion, NamedDeletion>} */
+/** @type {Operation<Deletion, DeletionProgress>} */
 export const DELETE_BUCKET = { method: "POST", path: "/buckets/delete" };
 /** @type {Operation<ExistingBucket, NamedFeed>} */
 export const DISABLE_FEED = { method: "POST", path: "/buckets/changes/disable" };
