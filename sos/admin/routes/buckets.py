@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
-from msgspec import UNSET
-
 from sos.admin.operations import buckets as ops
 from sos.admin.operations.declaration import Page
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.admin.stores.buckets import QuotaChange
 from sos.base.errors import Conflict
 
 
@@ -73,12 +70,7 @@ async def allow_namesakes(call: Call, bucket: ops.ExistingBucket) -> ops.Namesak
 @ROUTES.serves(ops.SET_QUOTA)
 async def set_quota(call: Call, quota: ops.NewQuota) -> ops.BucketRow:
     """Change the quota of a bucket, and return the bucket. An omitted limit stays as it is."""
-    change = QuotaChange()
-    if quota.bytes is not UNSET:
-        change["bytes"] = quota.bytes
-    if quota.objects is not UNSET:
-        change["objects"] = quota.objects
-    await call.stores.buckets.set_quota(quota.name, change)
+    await call.stores.buckets.set_quota(quota.name, quota)
     return await call.stores.buckets.describe(quota.name)
 
 

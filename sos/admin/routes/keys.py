@@ -9,15 +9,9 @@ from typing import Final, cast
 
 from msgspec import UNSET
 
-from sos.admin.messages import (
-    ROOT_ACCOUNT,
-    OperationFailed,
-)
+from sos.admin.messages import ROOT_ACCOUNT, OperationFailed
 from sos.admin.operations import keys as ops
-from sos.admin.operations.declaration import (
-    NoArguments,
-    Page,
-)
+from sos.admin.operations.declaration import NoArguments, Page
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from sos.admin.messages import JsonObject, Response, error_response, json_response
 from sos.admin.operations import members as ops
-from sos.admin.operations.declaration import (
-    NoArguments,
-)
+from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.catalog.schema.replicas.erasure import parse_scheme

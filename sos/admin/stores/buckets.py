@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import Final, TypedDict
+from typing import Final
 
+import msgspec
 from msgspec import structs
 
 from sos.admin.messages import ROOT_ACCOUNT
@@ -14,6 +15,7 @@ from sos.admin.operations.buckets import (
     DeletionPosition,
     DeletionProgress,
     FeedRow,
+    NewQuota,
     QuotaRow,
 )
 from sos.admin.stores.bucket_deletion import BucketDeletion
@@ -82,13 +84,6 @@ class _CatalogAccess:
             access_epoch=self._epoch,
         )
         return isinstance(await self._catalog.propose(self.bucket, command), Done)
-
-
-class QuotaChange(TypedDict, total=False):
-    """The limits of a bucket to replace. None removes a limit."""
-
-    bytes: int | None
-    objects: int | None
 
 
 class Buckets:
@@ -160,8 +155,9 @@ class Buckets:
         if await self._catalog.propose(bucket, command) is Rejection.ACCESS_CHANGED:
             raise Unavailable(f"the access settings of {bucket} have just changed: try again")
 
-    async def set_quota(self, name: str, change: QuotaChange) -> None:
-        """Change the quota of a bucket."""
+    async def set_quota(self, name: str, new: NewQuota) -> None:
+        """Change the quota of a bucket. None removes a limit."""
+        change = msgspec.to_builtins(new)  # without the limits that are unset
         async with self._catalog.bucket(name) as (view, bucket):
             old = view.usage(bucket).quota
         wanted = change.get("bytes", old.size_bytes), change.get("objects", old.object_count)

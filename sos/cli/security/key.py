@@ -42,12 +42,7 @@ from sos.base.errors import SosError
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.text.times import format_iso_time
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import (
-    cluster_key,
-    data_option,
-    environment_root_secret,
-    seal_for_node,
-)
+from sos.cli.credentials import cluster_key, data_option, environment_root_secret, seal_for_node
 from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
 from sos.cli.replies import ask, checked, list_all

@@ -11,13 +11,7 @@ from typing import Final
 
 import msgspec
 
-from sos.admin.client import (
-    AdminRefused,
-    AdminUnreachable,
-    attempt,
-    check_own_key,
-    decode,
-)
+from sos.admin.client import AdminRefused, AdminUnreachable, attempt, check_own_key, decode
 from sos.admin.operations.codes import Code
 from sos.admin.operations.trace import POLL_TRACE, StrictPoll, TracePage
 from sos.base.errors import SosError

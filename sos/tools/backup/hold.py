@@ -8,13 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
-from sos.admin.client import (
-    AdminRefused,
-    AdminResponse,
-    AdminUnreachable,
-    attempt,
-    decode,
-)
+from sos.admin.client import AdminRefused, AdminResponse, AdminUnreachable, attempt, decode
 from sos.admin.messages import HOLD_LEASE_S
 from sos.admin.operations.backups import (
     BEGIN_HOLD,

@@ -23,12 +23,7 @@ from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.text import in_minio_dialect
 from sos.tools.importer.bucket import Job
-from sos.tools.importer.minio_source import (
-    EXTERNAL_CLAIMS,
-    Attachment,
-    Export,
-    ServiceAccount,
-)
+from sos.tools.importer.minio_source import EXTERNAL_CLAIMS, Attachment, Export, ServiceAccount
 from sos.tools.importer.report import (
     SETTING_REMEDY,
     BucketReport,
