@@ -330,7 +330,10 @@ class BucketImport:
             # The rules that an earlier run has stored would report the versions of this run.
             if job.options.event_rules and not (outcome := await self._put_event_rules(())).is_ok:
                 raise SosError(f"cannot suspend the event rules: {outcome.reason}")
-        await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "import"))
+        pause = await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "import"))
+        writer = ProtectionWriter(job.ingest, protection.description, self._name)
+        if not pause.changed and before is not None and before.is_empty:
+            await writer.resume()  # An earlier run has stopped before its first object.
         has_rules = BucketSetting.LIFECYCLE in settings.documents
         if has_rules and protection.description.is_lifecycle_paused:
             # This outlasts the import.
@@ -341,7 +344,7 @@ class BucketImport:
             )
         return await SettingsImport(
             ingest=job.ingest,
-            writer=ProtectionWriter(job.ingest, protection.description, self._name),
+            writer=writer,
             source=settings,
             protection=protection,
             before=before,

@@ -16,12 +16,20 @@ from sos.tools.transfer.ingest_client import IngestClient
 _BLOCK: Final = BucketSetting.PUBLIC_ACCESS_BLOCK
 
 
+def _suspending_policy(block: PublicAccessBlock) -> PublicAccessBlock:
+    return block._replace(block_policy=False, restrict=True)
+
+
+def _suspending_acls(block: PublicAccessBlock) -> PublicAccessBlock:
+    return block._replace(block_acls=False, ignore_acls=True)
+
+
 class ProtectionWriter:
     """Takes the settings in the order of ``SETTINGS``, in which restrictions precede grants.
 
     The original's public access block may be newer than a public policy or ACL, which it would
     refuse. For that one write, the block suspends such grants instead, so an interruption exposes
-    nothing. A block that this writer has not stored is never changed.
+    nothing. A block that no writer has stored is never changed.
     """
 
     def __init__(self, ingest: IngestClient, original: BucketProtection, bucket: str) -> None:
@@ -29,6 +37,15 @@ class ProtectionWriter:
         self._original = original
         self._bucket = bucket
         self.block: PublicAccessBlock | None = None  # Set once the bucket has the original's.
+
+    async def resume(self) -> None:
+        """Put back the original's block, if an interrupted writer has left its temporary one."""
+        block = block_of(self._original.documents.get(_BLOCK))
+        present = block_of((await self._ingest.protection(self._bucket)).documents.get(_BLOCK))
+        if (block.block_policy and present == _suspending_policy(block)) or (
+            block.block_acls and present == _suspending_acls(block)
+        ):
+            await self._replace_block(block)
 
     async def put(self, new: Setting, *, replaces: bool = True) -> Outcome:
         if new.setting is BucketSetting.ACL and new.document.decode() not in OWNER_ONLY_ACLS:
@@ -42,9 +59,9 @@ class ProtectionWriter:
         if outcome.status is not Status.INVALID or self.block is None:
             return outcome
         if new.setting is BucketSetting.POLICY and self.block.block_policy:
-            await self._replace_block(self.block._replace(block_policy=False, restrict=True))
+            await self._replace_block(_suspending_policy(self.block))
         elif new.setting is BucketSetting.ACL and self.block.block_acls:
-            await self._replace_block(self.block._replace(block_acls=False, ignore_acls=True))
+            await self._replace_block(_suspending_acls(self.block))
         else:
             return outcome
         try:

@@ -6,6 +6,7 @@ import os
 import pytest
 from botocore.exceptions import ClientError
 
+from sos.base.errors import SosError
 from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import http_status, run_json, s3_client
@@ -236,6 +237,39 @@ def test_grants_that_predate_the_block_are_kept(source, node, monkeypatch, name,
     for seen in blocks:
         assert seen["RestrictPublicBuckets"] or (seen["BlockPublicPolicy"] and status == 200)
         assert seen["IgnorePublicAcls"] or (seen["BlockPublicAcls"] and status == 200)
+
+
+@pytest.mark.parametrize("lifted", ["BlockPublicPolicy", "BlockPublicAcls"])
+def test_rerun_restores_the_block_after_an_interruption(source, node, monkeypatch, lifted):
+    name = lifted.lower()
+    publish_and_then_block(s3_client(source), name, {lifted: True})
+    put_setting = IngestClient.put_setting
+
+    async def interrupted(*arguments, **options):
+        reply = s3_client(node).get_public_access_block(Bucket=name)
+        if not reply["PublicAccessBlockConfiguration"][lifted]:
+            raise SosError("interrupted")
+        return await put_setting(*arguments, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(IngestClient, "put_setting", interrupted)
+        assert import_report(node, source.endpoint, KEYS, name)["problems"]
+
+    report = import_report(node, source.endpoint, KEYS, name)
+    assert report["problems"] == differences(report) == []
+
+
+def test_operators_block_is_not_taken_for_an_interruption(source, node):
+    publish_and_then_block(s3_client(source), "restricted", {"BlockPublicPolicy": True})
+    new = s3_client(node)
+    new.create_bucket(Bucket="restricted")
+    block = {"RestrictPublicBuckets": True}
+    new.put_public_access_block(Bucket="restricted", PublicAccessBlockConfiguration=block)
+    for _ in range(2):
+        assert ("conflict", "") in problems(
+            import_report(node, source.endpoint, KEYS, "restricted")
+        )
+        assert http_status(f"{node.endpoint}/restricted/k") == 403
 
 
 def test_policy_that_the_targets_own_block_refuses_keeps_its_deny(source, node):
