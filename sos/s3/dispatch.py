@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from sos.base.errors import Unavailable
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.model import ALWAYS
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
@@ -15,6 +17,7 @@ from sos.s3.access.policy.context import PRESIGNED, SIGNED
 from sos.s3.access.transactions import equivalent_copy
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.cluster_info import ClusterInfo
+from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
 from sos.s3.handlers.bucket_config import SettingHandlers
@@ -29,7 +32,9 @@ from sos.s3.handlers.object_read import ObjectReadHandlers
 from sos.s3.handlers.object_write import ObjectWriteHandlers
 from sos.s3.handlers.post import PostHandlers
 from sos.s3.handlers.transaction import TransactionHandlers
-from sos.s3.leading_slash import WITH_OTHER_KEY, other_key, resolve_operation
+from sos.s3.leading_slash import WITH_OTHER_KEY, other_key, resolve_deletes, resolve_operation
+from sos.s3.protocol.body import read_document
+from sos.s3.protocol.xml import parse_delete
 from sos.s3.routing import operations as ops
 from sos.s3.routing.parsing import parse_operation, without_empty_values
 from sos.service.encryption.defaults import EncryptionDefaults
@@ -74,6 +79,7 @@ class Handlers:
         )
         self._settings = settings
         self._sessions = sessions
+        self._admission = admission
         self._resolver = _Resolver(sessions.catalog, self.authorizer)
         self.settings = SettingHandlers(buckets, defaults, sessions, checker, settings)
         self._handlers = bind_handlers(
@@ -168,8 +174,26 @@ class Handlers:
         """Begin the authorization of ``operation`` and call its handler."""
         if exchange.client.audit is not None:
             exchange.client.audit.note_operation(operation)
-        self.authorizer.begin(exchange, operation, auth_type)
+        try:
+            self.authorizer.begin(exchange, operation, auth_type)
+        except AccessDenied as refusal:
+            if auth_type and isinstance(operation, ops.DeleteObjects):
+                return self._refuse_deletes(exchange, operation, refusal)
+            raise
         return self._handlers[type(operation)](exchange, operation)
+
+    async def _refuse_deletes(
+        self, exchange: Exchange, operation: ops.DeleteObjects, refusal: AccessDenied
+    ) -> NoReturn:
+        """Read the keys for the audit log. An unreadable document does not change the refusal."""
+        with suppress(S3Error, Unavailable):
+            document = await read_document(exchange, operation.body)
+            with self._admission.document(len(document)):
+                session = self._sessions.internal()
+                request = await resolve_deletes(session, operation.bucket, parse_delete(document))
+                for entry in request.entries:
+                    exchange.audit.note_key("DeleteObject", entry.key, version_id=entry.version_id)
+        raise refusal
 
 
 class _Resolver:

@@ -251,6 +251,19 @@ def test_mc_rm_names_its_file(node, ann, bucket, logged, tmp_path):
     assert set(columns(lines, "key", "outcome")) == {("old", "done"), ("kept", "AccessDenied")}
 
 
+@pytest.mark.parametrize("limit", [{"access": "read"}, {"buckets": ["other"]}])
+def test_delete_outside_a_keys_limits_names_its_file(node, root, bucket, logged, limit):
+    created = root.admin("POST", "/keys", limit).json
+    key = {name: created[name] for name in ROOT}
+    send(node, ROOT, "PUT", f"{bucket}/old")
+    for body in ("<malformed", xml("Delete/Object/Key", "old")):
+        assert send(node, key, "POST", f"{bucket}?delete", body=body).status == 403
+
+    lines = logged("s3.key.done", bucket=bucket, access_key=key["access_key"])
+    assert columns(lines, "action", "key", "outcome") == [("DeleteObject", "old", "AccessDenied")]
+    assert send(node, ROOT, "GET", f"{bucket}/old").status == 200
+
+
 # --- the admin port -------------------------------------------------------------------------------
 def test_every_changing_admin_operation_has_a_case_and_logs_its_fields():
     assert ADMIN_CASES.keys() == ADMIN_OPERATIONS.keys()
