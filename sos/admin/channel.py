@@ -27,6 +27,7 @@ _REQUEST_FIELDS: Final = (
     "body",
     "client",
     "scheme",
+    "is_from_browser",
     "is_console_call",
 )
 _REQUEST_BYTES_MAX: Final = 1024 * 1024

@@ -29,6 +29,7 @@ class Request:
     body: bytes
     client: str = ""  # the peer's IP address
     scheme: str = "http"
+    is_from_browser: bool = False  # the console has signed it for the browser at ``client``
     is_console_call: bool = False  # see console_calls.py; no HTTP request can set this
 
 

@@ -73,6 +73,7 @@ class AdminClient:
                 body=payload,
                 client=browser.address,
                 scheme=browser.scheme,
+                is_from_browser=True,
             )
         )
         plaintext = proof.unseal(response.body)

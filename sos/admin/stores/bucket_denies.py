@@ -43,7 +43,9 @@ class BucketDenies:
         for name in names:
             rules = self._rules_of(name)
             for action in resource.actions_for(body):
-                if reason := bucket_denial(login, rules, action.lower()):
+                if reason := bucket_denial(
+                    login.caller, login.bucket_context, rules, action.lower()
+                ):
                     raise _Denied(
                         f"this counts as {action} on the bucket {name}, and {reason}: "
                         "change that policy, or use the root key"

@@ -90,7 +90,15 @@ class ConsoleLogins:
         context = context_of_connection(
             request.client, request.scheme, region=self._region, now_ms=now_ms
         )
-        return Login(caller=caller, context=context, denials=admin_denials(caller, context))
+        # A signed request cannot be replayed, carries no object, and gets an encrypted reply. A
+        # browser's cookie and replies have only the protection of its connection.
+        secure = {} if request.is_from_browser else {"aws:securetransport": "true"}
+        return Login(
+            caller=caller,
+            context=context,
+            bucket_context=context | secure,
+            denials=admin_denials(caller, context),
+        )
 
     def profile(self, access_key: str, session_token: str, address: str, scheme: str) -> Profile:
         """Describe credentials that a gateway has accepted, for a browser at ``address``."""

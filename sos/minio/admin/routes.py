@@ -20,6 +20,8 @@ from sos.s3.access.decisions import decide
 from sos.s3.errors import AccessDenied
 
 Function = TypeVar("Function", bound=Callable[..., object])
+# Gets the arguments and the caller's own scope, after the permission. Raises: AccessDenied.
+Check = Callable[[Scope, dict[str, Any]], None]
 
 
 class Reply(Struct, frozen=True):
@@ -35,6 +37,7 @@ class Route(Action):
     is_encrypted: bool  # applies to the bodies in both directions
     status: int
     concerns_identities: bool
+    check: Check | None
 
     @property
     def is_write(self) -> bool:
@@ -47,9 +50,11 @@ class Route(Action):
     def run(self, scope: Scope, given: Struct) -> Struct | None:
         if self.is_write:
             _require_unlimited(signed(scope))
-        if self.permission:
-            scope = require(scope, self.permission)
-        return self.function(scope, **structs.asdict(given))
+        permitted = require(scope, self.permission) if self.permission else scope
+        arguments = structs.asdict(given)
+        if self.check is not None:
+            self.check(scope, arguments)
+        return self.function(permitted, **arguments)
 
 
 ROUTES: Final[dict[tuple[str, str], Route]] = {}
@@ -62,6 +67,7 @@ def route(
     encrypted: bool = False,
     status: int = 200,
     identities: bool = True,
+    check: Check | None = None,
 ) -> Callable[[Function], Function]:
     """Declare a call, given as its method and its path below /minio/admin/v3/."""
 
@@ -84,6 +90,7 @@ def route(
             is_encrypted=encrypted,
             status=status,
             concerns_identities=identities,
+            check=check,
         )
         return function
 

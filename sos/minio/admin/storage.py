@@ -13,7 +13,9 @@ from sos.iam.scope import Scope
 from sos.iam.shapes import date_of
 from sos.link.protocol import NodeState
 from sos.minio.admin.errors import XMinioAdminInvalidArgument
-from sos.minio.admin.routes import route
+from sos.minio.admin.routes import route, signed
+from sos.s3.access.administration import bucket_denial
+from sos.s3.access.rules_cache import read_rules
 from sos.s3.errors import AccessDenied, NoSuchBucket
 
 _Bytes = Annotated[int, Meta(ge=0, le=2**62)]
@@ -85,7 +87,18 @@ def get_quota(scope: Scope, *, bucket: _BucketName) -> object:
     return {"quota": limit, "size": limit, "quotatype": "hard"}
 
 
-@route("PUT set-bucket-quota", "SetBucketQuota", identities=False)
+def _check_denies(scope: Scope, arguments: dict[str, Any]) -> None:
+    """Apply the same Denies as to `sos bucket quota`."""
+    actor = signed(scope)
+    bucket = scope.view.bucket(arguments["bucket"])
+    if bucket is None or bucket.owner != scope.account:
+        return  # The call itself refuses these.
+    rules = read_rules(scope.view, bucket)
+    if reason := bucket_denial(actor.caller, actor.context, rules, "s3:putbucketpolicy"):
+        raise AccessDenied(message=f"Setting a quota counts as s3:PutBucketPolicy, and {reason}.")
+
+
+@route("PUT set-bucket-quota", "SetBucketQuota", identities=False, check=_check_denies)
 def set_quota(
     scope: Scope,
     *,

@@ -23,6 +23,7 @@ class Login:
 
     caller: Caller
     context: Mapping[str, str]  # the condition keys of the request
+    bucket_context: Mapping[str, str]  # the same, as the Denies on buckets see them
     denials: Mapping[Admin, str]  # the reason is "" for an action that is allowed
 
 
@@ -31,17 +32,18 @@ def admin_denials(caller: Caller, context: Mapping[str, str]) -> dict[Admin, str
     return {action: _denial(caller, action, context) for action in Admin}
 
 
-def bucket_denial(login: Login, rules: BucketRules, action: str) -> str:
+def bucket_denial(
+    caller: Caller, context: Mapping[str, str], rules: BucketRules, action: str
+) -> str:
     """Return the explicit Deny of ``action`` on the bucket or on any of its keys, or ""."""
-    caller = login.caller
     if caller.is_root:
         return ""
     # An administrator acts for the owner. For other accounts, some actions skip the bucket policy.
     rules = rules._replace(owner=caller.principal.account)
     if ACTIONS.get(action) == OBJECT:
-        decision = decide_on_prefix(caller.principal, rules, action, "", login.context)
+        decision = decide_on_prefix(caller.principal, rules, action, "", context)
     else:
-        decision = decide_s3(caller.principal, rules, Permission(action, rules.name), login.context)
+        decision = decide_s3(caller.principal, rules, Permission(action, rules.name), context)
     return decision.reason if decision.is_explicit_deny else ""
 
 

@@ -141,6 +141,17 @@ def test_deny_leaves_other_buckets_actions_and_addresses_alone(root):
         assert send(root, key, "POST", path, {"name": "scratch"}).status == 200
 
 
+def test_tls_only_policy_refuses_a_plain_browser_but_not_the_command_line(root):
+    assert root.s3("PUT", "tls-only").status == 200
+    plain = {"Bool": {"aws:SecureTransport": "false"}}
+    statement = deny("s3:*", "tls-only", "tls-only/*", Principal="*", Condition=plain)
+    s3_client(root.node).put_bucket_policy(Bucket="tls-only", Policy=policy(statement))
+    key = administrator(root, allow("s3:*"))
+    request = ("POST", "/buckets/delete", {"name": "tls-only", "force": True})
+    assert ConsoleClient(root.node).sign_in(**key).admin(*request).status == 403
+    assert send(root, key, *request).status == 200
+
+
 def test_mirror_of_an_administrator_adopts_no_protected_bucket(root, source):
     for site, text in ((root, b"ours"), (source, b"theirs")):
         assert site.s3("PUT", "ledger").status == 200

@@ -382,3 +382,17 @@ def test_payload_without_its_last_piece_is_refused():
     assert decrypt(payload, SECRET) == data
     with pytest.raises(ValueError, match="damaged"):
         decrypt(payload[: -(16384 + 16)], SECRET)
+
+
+def test_deny_on_a_bucket_binds_its_quota(node, root):
+    user = new_user(root)
+    stranger = new_user(root)
+    grant(root, user, allow("admin:SetBucketQuota"), allow("s3:*", f"{ARN}payroll", Effect="Deny"))
+    pair = {"AccessKeyId": ROOT_ACCESS_KEY, "SecretAccessKey": ROOT_SECRET_KEY}
+    for bucket, expected in (("not-payroll", 200), ("payroll", 403)):
+        aws_client(node, "s3", pair).create_bucket(Bucket=bucket)
+        request = (f"PUT set-bucket-quota?bucket={bucket}", b'{"size": 1}')
+        assert status(user, *request) == expected
+        assert status(stranger, *request) == 403
+        assert status(root, *request) == 200
+        aws_client(node, "s3", pair).delete_bucket(Bucket=bucket)
