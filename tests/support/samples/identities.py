@@ -84,7 +84,7 @@ ELEVENTH_COMMANDS = {
         access_key="ROOTKEY",
         bucket="bucket",
         setting=BucketSetting.POLICY,
-        document=b'{"Bindings":{},"JWT:\\u0067roups" :',
+        document=b'{"Bindings":{},"JWT:\\u0067roups" :1}',
     ),
     "revoke_key_with_space": RevokeAccessKey(access_key="my app"),
     "limit_key_with_space": SetKeyLimits(

@@ -57,11 +57,11 @@ def run_import(changes):
     """Return the keys that the import creates, and the text of its report."""
     keys, lines = set(), []
 
-    async def admin(_method, _path, body):
-        (step,) = body["actions"]
-        if "sealed_arguments" in step:
-            keys.add(step["arguments"].get("AccessKeyId") or step["arguments"]["UserName"])
-        return {"results": [{"IsNew": True, "Users": [], "AccessKeyMetadata": []}]}
+    async def admin(_operation, body):
+        (step,) = body.actions
+        if step.sealed_arguments:
+            keys.add(step.arguments.get("AccessKeyId") or step.arguments["UserName"])
+        return Mock(results=[{"IsNew": True, "Users": [], "AccessKeyMetadata": []}])
 
     report = Mock(notes=lines, identities=defaultdict(IdentityCounts))
     report.add = lambda problem: lines.append(problem.message)
