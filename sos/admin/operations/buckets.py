@@ -230,7 +230,7 @@ MAKE_PUBLIC = Operation(
     reply=BucketRow,
     errors=(Code.NOT_FOUND, Code.CONFLICT),
     needs=Admin.BUCKETS,
-    resource=OnBuckets(Lookup.NAME, _PUBLISH),
+    resource=OnBuckets(Lookup.NAME, (*_PUBLISH, "s3:GetObject")),
     audit=Audit("bucket.public", arguments=("name", "prefix")),
     always_sends=("prefix",),
 )

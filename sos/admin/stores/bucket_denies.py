@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, assert_never
 
+from sos.admin.operations.buckets import PublicPrefix
 from sos.admin.operations.resources import Lookup, OnBuckets
 from sos.admin.stores.tasks import task_named
 from sos.admin.stores.webhooks import uses_by_webhook
@@ -40,11 +41,12 @@ class BucketDenies:
         if names is None:
             with self._member.store.view() as view:
                 names = _selected(view, resource.lookup, body)
+        prefix = body.prefix if isinstance(body, PublicPrefix) else ""
         for name in names:
             rules = self._rules_of(name)
             for action in resource.actions_for(body):
                 if reason := bucket_denial(
-                    login.caller, login.bucket_context, rules, action.lower()
+                    login.caller, login.bucket_context, rules, action.lower(), prefix
                 ):
                     raise _Denied(
                         f"this counts as {action} on the bucket {name}, and {reason}: "
@@ -70,9 +72,8 @@ def _selected(view: View, lookup: Lookup, body: Any) -> list[str]:  # noqa: ANN4
             names = [mirror.bucket for mirror in mirrors(view)]
         case Lookup.MIRRORS | Lookup.NEW_MIRRORS:
             names = [body.bucket]
-        case Lookup.BUCKET_OR_ALL if is_bucket_name(
-            body.bucket or ""
-        ):  # An alias hides its bucket.
+        # An alias hides its bucket.
+        case Lookup.BUCKET_OR_ALL if is_bucket_name(body.bucket or ""):
             names = [body.bucket]
         case Lookup.BUCKET_OR_ALL | Lookup.ALL:
             names = [bucket.name for bucket in view.buckets()]

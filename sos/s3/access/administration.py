@@ -33,15 +33,15 @@ def admin_denials(caller: Caller, context: Mapping[str, str]) -> dict[Admin, str
 
 
 def bucket_denial(
-    caller: Caller, context: Mapping[str, str], rules: BucketRules, action: str
+    caller: Caller, context: Mapping[str, str], rules: BucketRules, action: str, prefix: str = ""
 ) -> str:
-    """Return the explicit Deny of ``action`` on the bucket or on any of its keys, or ""."""
+    """Return the explicit Deny of ``action`` on the bucket or on a key with ``prefix``, or ""."""
     if caller.is_root:
         return ""
     # An administrator acts for the owner. For other accounts, some actions skip the bucket policy.
     rules = rules._replace(owner=caller.principal.account)
     if ACTIONS.get(action) == OBJECT:
-        decision = decide_on_prefix(caller.principal, rules, action, "", context)
+        decision = decide_on_prefix(caller.principal, rules, action, prefix, context)
     else:
         decision = decide_s3(caller.principal, rules, Permission(action, rules.name), context)
     return decision.reason if decision.is_explicit_deny else ""

@@ -141,6 +141,14 @@ def test_deny_leaves_other_buckets_actions_and_addresses_alone(root):
         assert send(root, key, "POST", path, {"name": "scratch"}).status == 200
 
 
+def test_administrator_cannot_publish_objects_that_are_denied_to_them(root):
+    assert root.s3("PUT", "reports").status == 200
+    key = administrator(root, deny("s3:*", "reports/salaries/*"))
+    for prefix, status in {"": 403, "salaries/2026/": 403, "press/": 200}.items():
+        body = {"name": "reports", "prefix": prefix}
+        assert send(root, key, "POST", "/buckets/public", body).status == status
+
+
 def test_tls_only_policy_refuses_a_plain_browser_but_not_the_command_line(root):
     assert root.s3("PUT", "tls-only").status == 200
     plain = {"Bool": {"aws:SecureTransport": "false"}}
