@@ -195,6 +195,31 @@ def test_change_feed_is_enabled_and_disabled(page, admin, bucket):
     assert not admin("GET", "/buckets/changes", {"name": bucket})["is_enabled"]
 
 
+def test_new_bucket_keeps_history_unless_that_is_declined(page, admin, bucket):
+    def keep_s(name):
+        return admin("GET", "/buckets/info", {"name": name})["history_keep_s"]
+
+    visit(page, "/buckets")
+    click(page, "Create bucket")
+    submit(page, {"Name": bucket}, button="Create", refusal="exists")
+    submit(page, {"Name": "undoable"}, button="Create")
+    click(page, "Create bucket")
+    submit(page, {"Name": "plain", "Protection": ["None"]}, button="Create")
+    assert keep_s("undoable") == 7 * 86400
+    assert not keep_s("plain")
+    assert not keep_s(bucket)
+
+
+def test_bar_jumps_to_a_group_of_settings(page, bucket):
+    feed = open_card(page, bucket, "Change feed")
+    expect(feed).to_be_visible()
+    expect(page.get_by_text("Loading…")).to_have_count(0)
+    expect(feed).not_to_be_in_viewport()
+    click(page, "Events")
+    expect(feed).to_be_in_viewport()
+    expect(page.get_by_text("are not shown")).to_have_count(0)
+
+
 def test_protection_applies_only_to_a_new_bucket(page, admin, bucket):
     def protection(name):
         row = admin("GET", "/buckets/info", {"name": name})

@@ -151,6 +151,6 @@ def test_user_who_cannot_list_buckets_opens_one_by_name(open_console, root, buck
     expect(page.get_by_text("This bucket is empty")).to_be_visible()
     visit(page, f"/buckets/{bucket}/settings")
     expect(page.get_by_text("This bucket has no quota.")).to_be_visible()
-    expect(page.get_by_text("You may not see who has access.")).to_be_visible()
+    expect(page.get_by_text("Settings that you have no access to are not shown.")).to_be_visible()
     visit(page, "/cluster")
     expect(page.get_by_role("alert")).to_contain_text("You have no access")

@@ -85,6 +85,16 @@ def test_navigation_follows_a_single_action(page, open_console, admin):
     expect(page.get_by_text("This needs sos:AdminIdentities")).to_be_visible()
 
 
+def test_settings_leave_out_what_a_user_cannot_use(page, open_console, bucket):
+    page = open_console(create_user(page, "frank", "Read and write", Buckets=bucket))
+    visit(page, f"/buckets/{bucket}/settings")
+    expect(card(page, "Usage and quota")).to_be_visible()
+    expect(page.get_by_text("Loading…")).to_have_count(0)
+    expect(page.get_by_text("You may not")).to_have_count(0)
+    for title in ("Bucket policy", "Events", "Delete this bucket"):
+        expect(page.get_by_role("heading", name=title)).to_have_count(0)
+
+
 def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, node, s3, bucket):
     s3.create_bucket(Bucket="private")
     keys = create_user(

@@ -1,4 +1,4 @@
-/** A bucket's settings. Each card loads on its own, because a key may have access to only some. */
+/** A bucket's settings, in groups. The page leaves out the cards that the login cannot use. */
 
 import { ADMIN, administers } from "../lib/administration.js";
 import { api, encodeQuery } from "../lib/api.js";
@@ -9,10 +9,12 @@ import { s3 } from "../lib/s3.js";
 import { bucketHeader, button, card, emptyState, load, notice } from "../lib/ui.js";
 import { forgetEdits } from "../lib/unsaved.js";
 import { deleteBucketDialog } from "./buckets/dialogs.js";
+import { hasUsage } from "./buckets/usage.js";
 import { changeFeedCard } from "./settings/change-feed.js";
 import { CORS } from "./settings/cors.js";
 import { encryptionCard } from "./settings/encryption.js";
 import { EVENTS } from "./settings/events.js";
+import { cardGroups } from "./settings/groups.js";
 import { LIFECYCLE } from "./settings/lifecycle.js";
 import { lifecyclePauseNotice } from "./settings/lifecycle-pause.js";
 import { objectLockCard } from "./settings/object-lock.js";
@@ -35,13 +37,14 @@ import { WEBSITE, websiteCard } from "./settings/website.js";
 
 const MIRROR_NOTICE =
   "This bucket is a read-only mirror. The settings of its source take effect when it is promoted.";
+const HIDDEN_HINT = "Settings that you have no access to are not shown.";
 
 const OPERATIONS = [
   ...[POLICY, LIFECYCLE, CORS, EVENTS, TAGS].flatMap((kind) => Object.values(kind.operations)),
   ...Object.values(WEBSITE.operations),
-  "PutBucketVersioning",
-  "PutObjectLockConfiguration",
-  "PutBucketEncryption",
+  ...["GetBucketVersioning", "PutBucketVersioning"],
+  ...["GetObjectLockConfiguration", "PutObjectLockConfiguration"],
+  ...["GetBucketEncryption", "PutBucketEncryption"],
   "DeleteBucket",
 ];
 
@@ -68,28 +71,38 @@ export async function render(container, { bucket: name }, signal) {
 
 /** @param {SettingsPage} page */
 function cards(page, bucket) {
-  const pair = (...elements) => h("div", { class: "grid wide-columns" }, elements);
-  const website = websiteCard(page);
-  const refreshWith = (other) => Promise.all([other.refresh(), website.refresh()]);
+  const allows = (operation) => !page.may.reason(operation);
+  const rules = (kind, onChange) => allows(kind.operations.get) && rulesCard(page, kind, onChange);
+  const website = allows(WEBSITE.operations.get) ? websiteCard(page) : null;
+  const refreshWith = (other) => Promise.all([other?.refresh(), website?.refresh()]);
   // Public access is a statement of the policy, so each card follows changes in the other.
-  const access = publicAccessCard(page, bucket, () => refreshWith(policy));
-  const policy = policyCard(page, () => refreshWith(access));
-  const versioning = versioningCard(page, bucket);
-  const feed = changeFeedCard(page, bucket.changes);
+  const hasAccess = "is_public" in bucket || allows(POLICY.operations.put);
+  const access = hasAccess ? publicAccessCard(page, bucket, () => refreshWith(policy)) : null;
+  const policy = allows(POLICY.operations.get) ? policyCard(page, () => refreshWith(access)) : null;
+  const versioning = allows("GetBucketVersioning") ? versioningCard(page, bucket) : null;
+  const lock =
+    allows("GetObjectLockConfiguration") && objectLockCard(page, async () => versioning?.refresh());
+  const feed = bucket.changes ? changeFeedCard(page, bucket.changes) : null;
+  const mayDelete = administers(ADMIN.buckets) || allows("DeleteBucket");
+  const groups = {
+    Storage: [
+      [hasUsage(bucket) && quotaCard(bucket, page.describe)],
+      [rules(LIFECYCLE), rules(TAGS)],
+    ],
+    Protection: [
+      [versioning?.element, lock, allows("GetBucketEncryption") && encryptionCard(page)],
+    ],
+    Access: [[access?.element], [policy?.element]],
+    Web: [[website?.element, rules(CORS)]],
+    Events: [[rules(EVENTS, async () => feed?.refresh()), feed?.element]],
+    Deletion: [[mayDelete && deleteCard(page, bucket.is_mirror)]],
+  };
   return [
     administers(ADMIN.buckets) && bucket.account !== "root" && otherAccountNotice(bucket),
     bucket.is_mirror && notice("info", MIRROR_NOTICE),
-    quotaCard(bucket, page.describe),
-    pair(versioning.element, objectLockCard(page, versioning.refresh)),
     lifecyclePauseNotice(bucket),
-    rulesCard(page, LIFECYCLE),
-    pair(access.element, encryptionCard(page)),
-    policy.element,
-    website.element,
-    rulesCard(page, CORS),
-    rulesCard(page, EVENTS, feed.refresh),
-    pair(rulesCard(page, TAGS), feed.element),
-    deleteCard(page, bucket.is_mirror),
+    cardGroups(groups),
+    !Object.values(groups).flat(2).every(Boolean) && h("p", { class: "hint" }, HIDDEN_HINT),
   ];
 }
 
@@ -105,7 +118,7 @@ function isMissing(bucket, signal) {
   );
 }
 
-function deleteCard({ name, may, describe }, isMirror) {
+function deleteCard({ name, describe }, isMirror) {
   const onclick = async () => {
     const bucket = await describe().catch(() => ({ name }));
     if (!(await deleteBucketDialog(bucket))) return;
@@ -113,10 +126,9 @@ function deleteCard({ name, may, describe }, isMirror) {
     navigate("#/buckets");
   };
   const remove = button("Delete bucket", { icon: "trash", kind: "danger", onclick });
-  const denial = administers(ADMIN.buckets) ? "" : may.reason("DeleteBucket");
   return card({
     title: "Delete this bucket",
     description: "The bucket and its settings are removed permanently.",
-    actions: disable(remove, isMirror ? MIRROR_DELETION : denial),
+    actions: disable(remove, isMirror ? MIRROR_DELETION : ""),
   });
 }

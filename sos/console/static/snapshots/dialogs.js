@@ -6,7 +6,7 @@ import { formatExactTime } from "../lib/format.js";
 import { field, notice } from "../lib/ui.js";
 import { numberInput, periodField } from "../pages/settings/fields.js";
 import { textInput } from "../pages/shared/widgets.js";
-import { request } from "./requests.js";
+import { HISTORY_DEFAULT_DAYS, request, setHistory } from "./requests.js";
 
 export function createDialog(bucket, { history }) {
   const name = textInput({ required: true });
@@ -39,13 +39,14 @@ export function deleteDialog({ bucket, name, time_ms: timeMs }, { history }) {
 }
 
 export function windowDialog(bucket, { history }) {
-  const keep = periodField("Keep every state for", history?.keep_s ?? 7 * 86400, { min: 0 });
+  const keepS = history?.keep_s ?? HISTORY_DEFAULT_DAYS * 86400;
+  const keep = periodField("Keep every state for", keepS, { min: 0 });
   const hint = "0 turns the window off. States outside the window are lost, but snapshots stay.";
   return formDialog({
     title: "History window",
     content: [keep.element, h("p", { class: "hint" }, hint)],
     submitLabel: "Save",
-    submit: () => request("PUT", bucket, "history", { "keep-s": keep.read() }),
+    submit: () => setHistory(bucket, keep.read()),
   });
 }
 

@@ -3,6 +3,8 @@
 import { s3 } from "../lib/s3.js";
 import { invocationHeader, withRetries } from "../uploads/retry.js";
 
+export const HISTORY_DEFAULT_DAYS = 7;
+
 /** Sends `METHOD /bucket?sos-RESOURCE`, and returns the JSON answer. A retry is applied once. */
 export function request(method, bucket, resource, parameters, signal) {
   const query = { [`sos-${resource}`]: "", ...parameters };
@@ -11,6 +13,10 @@ export function request(method, bucket, resource, parameters, signal) {
     const response = await s3(method, options);
     return response.status === 204 ? null : response.json();
   }, signal);
+}
+
+export function setHistory(bucket, keepS) {
+  return request("PUT", bucket, "history", { "keep-s": keepS });
 }
 
 /** Returns {snapshots, retained_bytes, history, schedule, tasks}, with the newest snapshot first. */

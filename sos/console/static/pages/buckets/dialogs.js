@@ -10,6 +10,7 @@ import { bucketHref, navigate } from "../../lib/router.js";
 import { s3 } from "../../lib/s3.js";
 import { toast } from "../../lib/toast.js";
 import { field, notice } from "../../lib/ui.js";
+import { HISTORY_DEFAULT_DAYS, setHistory } from "../../snapshots/requests.js";
 import { remoteLine } from "../mirror-reports.js";
 import { showField } from "../settings/fields.js";
 import { setVersioning } from "../settings/versioning.js";
@@ -18,12 +19,20 @@ import { checkbox, select, textInput } from "../shared/widgets.js";
 
 const NAME_RULE = "3 to 63 lowercase letters, digits, dots and hyphens.";
 const PROTECTIONS = [
-  ["", "None"],
+  ["history", `History for ${HISTORY_DEFAULT_DAYS} days (recommended)`],
   ["versioning", "Versioning"],
   ["lock", "Versioning and object lock"],
+  ["", "None"],
 ];
 const LOCK_HEADERS = { "x-amz-bucket-object-lock-enabled": "true" };
-const PROTECTION_HINT = "Versioning keeps old versions. Object lock cannot be turned off again.";
+const PROTECTION_HINTS = {
+  history:
+    "Undo any delete or overwrite in that time. Replaced objects use space until then. " +
+    "The Snapshots tab changes the period.",
+  versioning: "Old versions stay until you or a lifecycle rule delete them.",
+  lock: "Versions can be locked against deletion. Object lock cannot be turned off again.",
+  "": "Deletes and overwrites are permanent.",
+};
 const HISTORY_LOSS =
   "Its contents include snapshots or a history window. They are deleted too, and cannot restore it.";
 const UNKNOWN_CONTENTS = "SOS refuses the deletion if the bucket has objects or snapshots.";
@@ -31,7 +40,9 @@ const MIRRORS_STOP = "This bucket is mirrored. Each mirror keeps its last copy, 
 
 export function createBucketDialog() {
   const name = textInput({ required: true, maxlength: 63 });
-  const protection = select(PROTECTIONS);
+  const hint = h("span", {}, PROTECTION_HINTS.history);
+  const explain = () => fill(hint, PROTECTION_HINTS[protection.value]);
+  const protection = select(PROTECTIONS, { onchange: explain });
   // An administrator cannot configure the buckets of other accounts.
   const onchange = () => showField(protection, account.value === "root");
   const account = select([["root", "root"]], { onchange });
@@ -48,16 +59,21 @@ export function createBucketDialog() {
     content: [
       field("Name", name, NAME_RULE),
       accountField,
-      field("Protection", protection, PROTECTION_HINT),
+      field("Protection", protection, hint),
     ],
     submitLabel: "Create",
     async submit() {
       const bucket = name.value.trim();
       const body = { name: bucket, account: account.value };
       const wanted = protection.disabled ? "" : protection.value;
-      if (administers(ADMIN.buckets) && !wanted) await admin(ops.CREATE_BUCKET, { body });
+      // An administrator need not have S3's permissions, and the default must work for them too.
+      const isBasic = wanted === "" || wanted === "history";
+      if (administers(ADMIN.buckets) && isBasic) await admin(ops.CREATE_BUCKET, { body });
       else await createThroughS3(bucket, wanted);
-      toast(`Created the bucket ${bucket}.`);
+      await protect(bucket, wanted).then(
+        () => toast(`Created the bucket ${bucket}.`),
+        (error) => toast(`Created ${bucket}, but without ${wanted}: ${error.message}`, "danger"),
+      );
     },
   });
 }
@@ -72,10 +88,11 @@ async function createThroughS3(bucket, protection) {
   if (exists) throw new Error(`The bucket ${bucket} already exists.`);
   const headers = protection === "lock" ? LOCK_HEADERS : {};
   await s3("PUT", { bucket, headers });
-  if (protection !== "versioning") return;
-  await setVersioning(bucket, "Enabled").catch((error) =>
-    toast(`Versioning could not be enabled: ${error.message}`, "danger"),
-  );
+}
+
+async function protect(bucket, protection) {
+  if (protection === "history") await setHistory(bucket, HISTORY_DEFAULT_DAYS * 86400);
+  if (protection === "versioning") await setVersioning(bucket, "Enabled");
 }
 
 /** A key may have access to buckets and prefixes that it cannot list. */

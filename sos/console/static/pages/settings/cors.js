@@ -18,7 +18,7 @@ export const CORS = {
   description: "Lets web pages on other origins use this bucket. The first matching rule applies.",
   subresource: "cors",
   absentCode: "NoSuchCORSConfiguration",
-  operations: { put: "PutBucketCors", remove: "DeleteBucketCors" },
+  operations: { get: "GetBucketCors", put: "PutBucketCors", remove: "DeleteBucketCors" },
   ...XML_FORMAT,
   examples: () => ({
     "Downloads from any site": example("*", ["GET", "HEAD"], leaf("MaxAgeSeconds", 3600)),

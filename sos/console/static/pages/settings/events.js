@@ -44,6 +44,7 @@ export const EVENTS = {
   subresource: "notification",
   emptyRoot: "NotificationConfiguration",
   operations: {
+    get: "GetBucketNotificationConfiguration",
     put: "PutBucketNotificationConfiguration",
     remove: "PutBucketNotificationConfiguration",
   },

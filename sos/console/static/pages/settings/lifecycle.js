@@ -12,7 +12,11 @@ export const LIFECYCLE = {
   description: "Deletes old objects, versions and unfinished uploads.",
   subresource: "lifecycle",
   absentCode: "NoSuchLifecycleConfiguration",
-  operations: { put: "PutBucketLifecycleConfiguration", remove: "DeleteBucketLifecycle" },
+  operations: {
+    get: "GetBucketLifecycleConfiguration",
+    put: "PutBucketLifecycleConfiguration",
+    remove: "DeleteBucketLifecycle",
+  },
   ...XML_FORMAT,
   examples: () => ({
     "Delete logs/ after 30 days": example("logs", "logs/", xml("Expiration", leaf("Days", 30))),

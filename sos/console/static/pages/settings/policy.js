@@ -19,7 +19,7 @@ export const POLICY = {
   description: "Grants or denies access to this bucket, in the JSON of S3 policies.",
   subresource: "policy",
   absentCode: "NoSuchBucketPolicy",
-  operations: { put: "PutBucketPolicy", remove: "DeleteBucketPolicy" },
+  operations: { get: "GetBucketPolicy", put: "PutBucketPolicy", remove: "DeleteBucketPolicy" },
   put: putPolicy,
   ...JSON_FORMAT,
   examples: (bucket) => ({

@@ -10,7 +10,7 @@ import { s3, xml } from "../../lib/s3.js";
  * @property {string} subresource
  * @property {string} [absentCode] S3's error for a bucket without the document.
  * @property {string} [emptyRoot] If set, this empty element stands for no document.
- * @property {{put: string, remove: string}} operations
+ * @property {{get: string, put: string, remove: string}} operations
  * @property {(text: string) => string} indent
  * @property {(text: string, example: string) => string | null} merge
  * @property {(bucket: string) => Record<string, string>} [examples]

@@ -15,7 +15,7 @@ export const TAGS = {
   description: "Labels of the bucket. Objects do not inherit them.",
   subresource: "tagging",
   absentCode: "NoSuchTagSet",
-  operations: { put: "PutBucketTagging", remove: "DeleteBucketTagging" },
+  operations: { get: "GetBucketTagging", put: "PutBucketTagging", remove: "DeleteBucketTagging" },
   ...XML_FORMAT,
   parents: ["Tagging", "TagSet"],
   item: "tag",

@@ -24,7 +24,7 @@ export const WEBSITE = {
   description: "Serves the bucket's public objects as a static site.",
   subresource: "website",
   absentCode: "NoSuchWebsiteConfiguration",
-  operations: { put: "PutBucketWebsite", remove: "DeleteBucketWebsite" },
+  operations: { get: "GetBucketWebsite", put: "PutBucketWebsite", remove: "DeleteBucketWebsite" },
   ...XML_FORMAT,
 };
 
