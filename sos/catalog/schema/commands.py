@@ -41,6 +41,7 @@ from sos.base.features import (
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
     LEVEL_SNAPSHOTS,
+    LEVEL_TEAMS,
     LEVEL_TRANSACTIONS,
 )
 from sos.base.values import value
@@ -891,6 +892,7 @@ class RaiseGcWatermark:
     Version(13, LEVEL_LEADING_SLASH, implies=("level", LEVEL_LEADING_SLASH)),
     Version(14, LEVEL_CHECKPOINTS, implies=("level", LEVEL_CHECKPOINTS)),
     Version(15, LEVEL_LARGE_STORES, implies=("level", LEVEL_LARGE_STORES)),
+    Version(16, LEVEL_TEAMS, implies=("level", LEVEL_TEAMS)),
     fenced=False,
     layout="",
 )
