@@ -1,6 +1,6 @@
 """Writes the policy for an access level, as in `--bucket B --access write`. Pure.
 
-No level can delete a version or a snapshot, or change a bucket's settings.
+No level can delete a version or a snapshot, or change a setting other than a website's pin.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from sos.iam.shapes import Text
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.patterns import escape_pattern
 
-Access = Literal["read", "write"]
+Access = Literal["read", "write", "deploy"]
 Names = Annotated[tuple[Annotated[Text, Meta(min_length=1)], ...], Meta(max_length=100)]
 
 _INSPECT: Final = ("GetBucketLocation", "GetBucketObjectLockConfiguration", "GetBucketVersioning")
@@ -24,8 +24,13 @@ _WRITE: Final = (
     *("PutObject", "PutObjectTagging", "DeleteObject", "DeleteObjectTagging"),
     *("AbortMultipartUpload", "ListMultipartUploadParts"),
 )
+# A deploy key changes no tags, because a policy can depend on them.
+_UPLOAD: Final = tuple(name for name in _WRITE if not name.endswith("Tagging"))
 # A writer sees what can be restored, and until when. Both actions describe the whole bucket.
 _PAST: Final = ("sos:ReadSnapshot", "s3:GetLifecycleConfiguration")
+# A key that could read snapshots or old versions could copy a deleted file into the next release.
+_READ_PRESENT: Final = ("GetObject", "GetObjectAttributes", "GetObjectTagging")
+_DEPLOY: Final = ("s3:GetBucketWebsite", "sos:CreateSnapshot", "sos:DeployWebsite")
 
 
 def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
@@ -35,12 +40,17 @@ def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
             raise InvalidInput(message=f"No bucket can have the name {name!r}.")
     on_buckets, on_objects = [*_INSPECT], ["GetObject*"]
     listings = ["ListBucket", "ListBucketVersions"]
+    if access == "deploy":
+        if prefixes:
+            raise InvalidInput(message="The level deploy switches a whole site: give no prefix.")
+        on_objects = [*_READ_PRESENT]
+        listings = ["ListBucket"]
     if not buckets:
         on_buckets.append("ListAllMyBuckets")
-    if access == "write":
+    if access != "read":
         on_buckets.append("CreateBucket")  # rclone and others send it before an upload.
         listings.append("ListBucketMultipartUploads")
-        on_objects += _WRITE
+        on_objects += _WRITE if access == "write" else _UPLOAD
     arns = [ARN_PREFIX + name for name in buckets or ("*",)]
     keys = [f"{escape_pattern(prefix)}*" for prefix in prefixes or ("",)]
     listing = _allow("List", listings, arns)
@@ -52,6 +62,8 @@ def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
     statements = [_allow("Buckets", on_buckets, arns), listing, objects]
     if access == "write" and not prefixes:
         statements.append({"Sid": "Restore", "Effect": "Allow", "Action": _PAST, "Resource": arns})
+    if access == "deploy":
+        statements.append({"Sid": "Deploy", "Effect": "Allow", "Action": _DEPLOY, "Resource": arns})
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
 
 

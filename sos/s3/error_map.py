@@ -200,6 +200,21 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             )
         case Rejection.TASK_OF_ANOTHER_ACCOUNT:
             return AccessDenied(message="Access Denied: the fork belongs to another account.")
+        case Rejection.WEBSITE_IS_OFF:
+            return InvalidRequest(
+                message="A deployment switches only a website that serves public pages. Its owner"
+                " publishes it with `sos bucket public` and `sos bucket website`."
+            )
+        case Rejection.SNAPSHOT_OUTDATED:
+            return AccessDenied(
+                message="Access Denied: this snapshot was never a release, and objects were deleted"
+                " or changed since. Take a new snapshot, and pin that."
+            )
+        case Rejection.NO_FRONT_PAGE:
+            return InvalidRequest(
+                message="This snapshot has no index page, so it would take the website down."
+                " Upload the page, and take a new snapshot."
+            )
         case Rejection.SNAPSHOT_IN_USE:
             return SnapshotInUse()
         case Rejection.NO_SUCH_SNAPSHOT:

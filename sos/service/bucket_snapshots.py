@@ -13,6 +13,7 @@ from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
+from sos.catalog.rules.history.website_pin import served_snapshot
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
@@ -72,6 +73,7 @@ class SnapshotPage(NamedTuple):
     bucket: BucketRecord
     schedule: SnapshotSchedule | None
     tasks: list[BucketTask]
+    served: BucketSnapshot | None  # The website's pin.
     now_ms: int
 
 
@@ -101,7 +103,8 @@ class SnapshotService:
             tasks = [task for task in running_tasks(view) if task.bucket_id == bucket_id]
             tasks = [task for task in tasks if task.kind is not TaskKind.MIRROR]
             schedule = view.get(SCHEDULES, bucket.name)
-            return SnapshotPage(found, last, bucket, schedule, tasks, self._clock.wall_ms())
+            served = served_snapshot(view, bucket)
+            return SnapshotPage(found, last, bucket, schedule, tasks, served, self._clock.wall_ms())
 
         return await call.read(query)
 

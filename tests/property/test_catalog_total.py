@@ -18,7 +18,7 @@ from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseRea
 from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
-from sos.catalog.schema.buckets.website import Pin, SetWebsite, Website
+from sos.catalog.schema.buckets.website import DeployWebsite, Pin, SetWebsite, Website
 from sos.catalog.schema.codec import (
     command_level,
     decode_command,
@@ -732,6 +732,7 @@ history_commands = st.one_of(
         keeps_fallback=st.booleans(),
         is_snapshot_missing=st.booleans(),
     ),
+    st.builds(DeployWebsite, **in_bucket, snapshot=snapshot_names),
     st.builds(SetHistoryWindow, **in_bucket, keep_s=numbers, now_ms=numbers),
     st.builds(
         StartRollback,

@@ -1,4 +1,4 @@
-"""The policy actions that let a user administer the cluster. Pure."""
+"""The policy actions that let a user administer the cluster or deploy a website. Pure."""
 
 from __future__ import annotations
 
@@ -18,3 +18,6 @@ class Admin(StrEnum):
 
 
 ADMIN_ACTIONS: Final = frozenset(action.lower() for action in Admin)  # as policies compare them
+DEPLOY_WEBSITE: Final = "sos:deploywebsite"
+# No wildcard grants these actions, and a bucket policy cannot name them.
+EXPLICIT_ACTIONS: Final = ADMIN_ACTIONS | {DEPLOY_WEBSITE}

@@ -48,7 +48,7 @@ from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
-from sos.catalog.schema.buckets.website import SetWebsite
+from sos.catalog.schema.buckets.website import DeployWebsite, SetWebsite
 from sos.catalog.schema.feed.changes import (
     EndFeedLease,
     FeedCommand,
@@ -1124,6 +1124,7 @@ command(
     49,
     Version(1, LEVEL_IDENTITIES),
     Version(2, LEVEL_ENCODED_BODIES, when=ChangeIdentities.needs_level_16),
+    Version(3, LEVEL_TEAMS, when=ChangeIdentities.needs_level_20),
     fenced=False,
 )(ChangeIdentities)
 
@@ -1189,6 +1190,7 @@ command(101, Version(1, LEVEL_SNAPSHOTS), fenced=True)(CreateSnapshot)
 command(102, Version(1, LEVEL_SNAPSHOTS), fenced=True)(DeleteSnapshot)
 command(103, Version(1, LEVEL_SNAPSHOTS), fenced=True)(SetHistoryWindow)
 command(26, Version(1, LEVEL_ENCODED_BODIES), fenced=True)(SetWebsite)
+command(125, Version(1, LEVEL_TEAMS), fenced=True)(DeployWebsite)
 command(104, Version(1, LEVEL_SNAPSHOTS), fenced=False)(TrimHistory)
 command(105, Version(1, LEVEL_SNAPSHOTS), Version(2, LEVEL_PROTECTION), fenced=True)(StartRollback)
 command(106, Version(1, LEVEL_SNAPSHOTS), Version(2, LEVEL_PROTECTION), fenced=True)(StartFork)
@@ -1525,6 +1527,7 @@ Command = (
     | LeaseCommand
     | HistoryCommand
     | SetWebsite
+    | DeployWebsite
     | TaskCommand
     | mirrors.MirrorCommand
     | RecordDelivery

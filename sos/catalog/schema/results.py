@@ -105,6 +105,9 @@ class Rejection(Enum):
     TASK_ENDED = 190
     TASK_HAS_EVENTS = 191  # A cancellation cannot withdraw the events that a rollback has recorded.
     TASK_OF_ANOTHER_ACCOUNT = 192
+    WEBSITE_IS_OFF = 193  # The website is absent, only redirects, or lacks its pinned snapshot.
+    SNAPSHOT_OUTDATED = 194  # The snapshot was never a release, and does not show the present.
+    NO_FRONT_PAGE = 195
     BUCKET_IS_MIRROR = 200
     MIRROR_INCOMPLETE = 201  # The mirror's first round has not ended.
     NO_SUCH_MIRROR = 202

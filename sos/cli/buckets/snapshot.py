@@ -125,6 +125,7 @@ def list_snapshots(api: SnapshotApi) -> Output:
         ("retained", _retained(listing["retained_bytes"])),
         ("history", _window(listing["history"])),
         ("schedule", _schedule(listing["schedule"])),
+        *_website_facts(listing),
         *(("running", f"{describe_task(task)} (task {task['id']})") for task in listing["tasks"]),
     ]
     return Output(listing, [*lines, "", *columns(facts)])
@@ -202,6 +203,8 @@ def rollback(
     undo = command_line("snapshot", "rollback", api.bucket, task["undo_snapshot"], *flags)
     effect = f"restored {task['restored']:,} and deleted {task['deleted']:,} object(s)"
     lines = [f"rolled back {scope} to {name}: {effect}", f"undo: {undo}"]
+    if pin := api.overview().get("website_pin"):
+        lines.append(f"the website is unchanged: it is pinned to the snapshot {pin}")
     return Output(task, lines, task.get("protection_differences"))
 
 
@@ -219,7 +222,7 @@ def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool)
     if (every_s is None) != (keep is None) or (off and every_s):
         raise click.UsageError("give both --every and --keep, or only --disable")
     if every_s and keep:
-        confirm(lambda: losses.shorter_schedule(api.bucket, _readable_listing(api), every_s, keep))
+        confirm(lambda: losses.shorter_schedule(api.bucket, readable_listing(api), every_s, keep))
     if off or every_s:
         api.change("PUT", "schedule", {"every-s": every_s or 0, "keep": keep})
         plan = None if off else {"every_s": every_s, "keep": keep}
@@ -238,7 +241,7 @@ def history(api: SnapshotApi, keep_s: int | None, off: bool) -> Output:
     if off and keep_s:
         raise click.UsageError("--disable contradicts --keep: give one or the other")
     if off or keep_s:
-        confirm(lambda: losses.shorter_history(api.bucket, _readable_listing(api), keep_s or 0))
+        confirm(lambda: losses.shorter_history(api.bucket, readable_listing(api), keep_s or 0))
         api.change("PUT", "history", {"keep-s": keep_s or 0})
     window = api.overview()["history"]
     return Output({"history": window}, [f"history of {api.bucket}: {_window(window)}"])
@@ -266,10 +269,10 @@ def _listing(api: SnapshotApi, key: str | None = None) -> JsonObject:
     return listing
 
 
-def _readable_listing(api: SnapshotApi) -> JsonObject | None:
+def readable_listing(api: SnapshotApi, key: str | None = None) -> JsonObject | None:
     """Return None for a key that may change snapshots without reading them."""
     try:
-        return _listing(api)
+        return _listing(api, key)
     except S3Refused as error:
         if error.code != "AccessDenied":
             raise
@@ -278,7 +281,7 @@ def _readable_listing(api: SnapshotApi) -> JsonObject | None:
 
 def _deletion_question(api: SnapshotApi, name: str) -> str | None:
     question = f"Permanently delete the snapshot {name} of {api.bucket}?"
-    if (listing := _readable_listing(api)) is None:
+    if (listing := readable_listing(api)) is None:
         return question
     for row in listing["snapshots"]:
         if row["name"] == name:
@@ -306,6 +309,21 @@ def _table(listing: JsonObject) -> list[str]:
         for row in listing["snapshots"]
     ]
     return columns([("name", "state of", "creator", "read at"), *rows]) if rows else []
+
+
+def releases(listing: JsonObject | None, state: str) -> list[str]:
+    """Return the names of the website's former pins whose ``release`` is ``state``."""
+    rows = listing["snapshots"] if listing else ()
+    return [row["name"] for row in rows if row.get("release") == state]
+
+
+def _website_facts(listing: JsonObject) -> Iterator[tuple[str, str]]:
+    if pin := listing.get("website_pin"):
+        yield "website", f"pinned to {pin}"
+    for name in releases(listing, "kept"):
+        yield "website", f"disabled, and returns to {name} when it is enabled"
+    if earlier := [name for name in releases(listing, "earlier") if name != pin]:
+        yield "earlier releases", ", ".join(earlier)
 
 
 def _retained(size_bytes: int) -> str:

@@ -9,7 +9,7 @@ import click
 
 from sos.admin.messages import JsonObject
 from sos.cli.buckets.arguments import KEY_TEXT, SNAPSHOT
-from sos.cli.buckets.snapshot import Output, on_bucket
+from sos.cli.buckets.snapshot import Output, on_bucket, readable_listing, releases
 from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line, command_line
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import fail
@@ -37,9 +37,10 @@ _OPTIONAL: Final = {
 @click.option("--unset", type=click.Choice([*_OPTIONAL]), multiple=True, help="Remove a setting.")
 @click.option("--snapshot", type=SNAPSHOT, help="Serve this snapshot, on all nodes at once.")
 @click.option("--live", is_flag=True, help="Serve the live objects instead of a snapshot.")
-@click.option("--disable", is_flag=True, help="Delete the website's settings.")
+@click.option("--disable", is_flag=True, help="Delete the settings, but keep the pin.")
+@click.option("--force", is_flag=True, help="Pin a snapshot even if it has no front page.")
 @yes_option
-def website(api: SnapshotApi, disable: bool, **flags: Any) -> Output:  # noqa: ANN401
+def website(api: SnapshotApi, disable: bool, force: bool, **flags: Any) -> Output:  # noqa: ANN401
     """Set or show the website of BUCKET, and say why it is not public.
 
     A setting that is not given stays as it is.
@@ -47,18 +48,55 @@ def website(api: SnapshotApi, disable: bool, **flags: Any) -> Output:  # noqa: A
     changes = _changes(flags)
     if disable and changes:
         raise click.UsageError("--disable contradicts the other settings: give it alone")
+    if force and not flags["snapshot"]:
+        raise click.UsageError("--force needs --snapshot")
     old = _read(api)
+    before = _status(api) if old and flags["snapshot"] else {}
+    is_deployment = before.get("may_only_deploy") and changes.keys() == {"Snapshot"} and not force
+    if not old and any(changes.values()) and "Snapshot" not in changes and (pin := _kept_pin(api)):
+        changes["Snapshot"] = pin
     if disable and old:
         confirm(f"Take the website of {api.bucket} offline, and delete its settings?")
         api.setting("DELETE", "website")
+    elif is_deployment:
+        api.change("POST", "deploy", {"snapshot": flags["snapshot"]})
     elif changes:
+        if before.get("is_public") and not force:
+            _check_front_page(api, old | changes)
         _write(api, old, changes)
     undo = None
     served = old.get("Snapshot", "")
     if old and changes.get("Snapshot", served) != served and "SnapshotMissing" not in old:
         switch = ("--snapshot", served) if served else ("--live",)
-        undo = command_line("bucket", "website", api.bucket, *switch)
-    return _report(api, undo)
+        if served or not is_deployment:  # A deploy key cannot unpin the site.
+            undo = command_line("bucket", "website", api.bucket, *switch)
+    return _report(api, undo, served)
+
+
+def _kept_pin(api: SnapshotApi) -> str:
+    """Return the snapshot that a disabled website was pinned to, or ""."""
+    return next(iter(releases(readable_listing(api), "kept")), "")
+
+
+def _check_front_page(api: SnapshotApi, site: JsonObject) -> None:
+    """Refuse a switch that would take a working website down."""
+    name = site["Snapshot"]
+
+    def is_listed(key: str | None = None) -> bool:
+        listing = readable_listing(api, key)
+        return listing is None or any(row["name"] == name for row in listing["snapshots"])
+
+    index = site.get("IndexDocument", {}).get("Suffix", "index.html")
+    fallback = (site.get("FallbackDocument") or {}).get("Key", index)
+    if not site.get(_REDIRECT) and not any(map(is_listed, {index, fallback})) and is_listed():
+        fail(
+            f"the snapshot {name} has no {index!r}, so the website was not switched: "
+            "upload the page and take a new snapshot, or add --force"
+        )
+
+
+def _status(api: SnapshotApi) -> JsonObject:
+    return dict(json.loads(api.setting("GET", "website&x-status").body))
 
 
 def _changes(flags: JsonObject) -> JsonObject:
@@ -134,11 +172,15 @@ def _write(api: SnapshotApi, old: JsonObject, changes: JsonObject) -> None:
         fail(f"{error.without_advice}; `{listing}` shows the snapshots")
 
 
-def _report(api: SnapshotApi, undo: str | None) -> Output:
+def _report(api: SnapshotApi, undo: str | None, old_pin: str) -> Output:
     status: JsonObject = {"is_public": False, "url": None, "problems": []}
+    settings = ["--index", "index.html"]
     if site := _read(api):
-        status = json.loads(api.setting("GET", "website&x-status").body)
-    enable = command_line("bucket", "website", api.bucket, "--index", "index.html")
+        status = _status(api)
+        status.pop("may_only_deploy", None)
+    elif pin := old_pin or _kept_pin(api):
+        settings += ["--snapshot", pin]
+    enable = command_line("bucket", "website", api.bucket, *settings)
     state = "public" if status["is_public"] else "not public"
     redirect = site.get(_REDIRECT, {})
     source = f"the snapshot {site['Snapshot']}" if "Snapshot" in site else "the live objects"

@@ -105,8 +105,9 @@ def access_options(function: Callable[..., None]) -> Callable[..., None]:
 
     @click.option(
         "--access",
-        type=click.Choice(("read", "write"), case_sensitive=False),
-        help="`write` can also change and delete objects, but not old versions or snapshots.",
+        type=click.Choice(("read", "write", "deploy"), case_sensitive=False),
+        help="`write` can also change and delete objects, but not old versions or snapshots. "
+        "`deploy` can upload, take snapshots and switch a public website.",
     )
     @click.option(
         "--bucket",

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import DECLARATIONS, declaration_of
 
@@ -66,11 +67,13 @@ ACTIONS: Final[dict[str, str]] = {
         action: OBJECT if issubclass(each.operation, ops.ObjectOperation) else BUCKET
         for each in DECLARATIONS
         for action in (*each.actions, *each.version_actions)
-        if action not in ops.SOS_ACTIONS
+        if action not in (*ops.SOS_ACTIONS, DEPLOY_WEBSITE)
     },
     BYPASS: OBJECT,
 }
 WITH_SOS_ACTIONS: Final = ACTIONS | dict.fromkeys(ops.SOS_ACTIONS, BUCKET)
+# The actions on which a bucket's rules decide, including one that its policy cannot name.
+DECIDED_ACTIONS: Final = WITH_SOS_ACTIONS | {DEPLOY_WEBSITE: BUCKET}
 # AWS's actions for features that SOS lacks, and then MinIO's. No request requires them.
 _FOREIGN: Final = """
     associateaccessgrantsidentitycenter createaccessgrant createaccessgrantsinstance

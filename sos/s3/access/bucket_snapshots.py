@@ -27,6 +27,7 @@ _ON_EVERY_KEY: Final[dict[type, tuple[str, ...]]] = {
     ops.RollbackBucket: (*_READ, PUT, PUT_TAGGING, DELETE),
 }
 _TAKE_OWNERSHIP: Final = "s3:putbucketownershipcontrols"
+PUT_WEBSITE: Final = "s3:putbucketwebsite"
 PAUSE_LIFECYCLE: Final = "s3:putlifecycleconfiguration"  # Its holder could disable the rules.
 
 
@@ -43,6 +44,10 @@ def check_snapshot_operation(
             _deny(f"{action} on every key that it covers")
     if isinstance(operation, ops.MirrorOperation):
         _check_no_read_is_denied(principal, rules, context)
+    if isinstance(operation, ops.DeployWebsite) and is_denied(
+        principal, rules, Permission(PUT_WEBSITE, rules.name), context
+    ):
+        _deny(f"a caller whom no policy denies {PUT_WEBSITE}")
     if isinstance(operation, ops.ForkBucket):
         target = ARN_PREFIX + operation.target
         if not decide(principal, "s3:createbucket", target, context).is_allowed:

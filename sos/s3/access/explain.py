@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
-from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.base.names.admin_actions import EXPLICIT_ACTIONS
 from sos.base.names.snapshot_names import is_alias
 from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.identity_reader import IdentityReader
@@ -20,7 +20,7 @@ from sos.catalog.schema.security.condition_keys import (
 )
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.s3.access import stored_principals
-from sos.s3.access.actions import BUCKET, IDENTITY_ACTIONS, OBJECT, WITH_SOS_ACTIONS, Permission
+from sos.s3.access.actions import BUCKET, DECIDED_ACTIONS, IDENTITY_ACTIONS, OBJECT, Permission
 from sos.s3.access.decisions import Decision, decide, decide_trust
 from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3
@@ -69,11 +69,11 @@ def explain(
     ``context`` holds condition keys of the request. Raises: ValueError.
     """
     name = action.lower() if ":" in action else f"s3:{action.lower()}"
-    if not (name in IDENTITY_ACTIONS or name in ADMIN_ACTIONS or _OTHER_ACTION.fullmatch(name)):
+    if not (name in IDENTITY_ACTIONS or name in EXPLICIT_ACTIONS or _OTHER_ACTION.fullmatch(name)):
         raise ValueError(f"unknown action {action!r}: name one action, such as s3:GetObject")
     principal = _principal(view, record).with_context(context_of_time(now_ms) | _checked(context))
     question = _Question(view, principal, name)
-    if name in IDENTITY_ACTIONS:
+    if name in IDENTITY_ACTIONS or name in DECIDED_ACTIONS:
         decision = question.about_s3(resource.removeprefix(ARN_PREFIX).removeprefix("s3://"))
     else:
         decision = question.about_arn(resource or "*")
@@ -118,10 +118,10 @@ class _Question:
 
     def about_s3(self, path: str) -> Decision:
         action = self._action
-        if action not in WITH_SOS_ACTIONS and action != "s3:createbucket":
+        if action not in DECIDED_ACTIONS and action != "s3:createbucket":
             return decide(self._principal, action, "*", {})
         name, _, key = path.partition("/")
-        needs_key = WITH_SOS_ACTIONS.get(action, BUCKET) is OBJECT
+        needs_key = DECIDED_ACTIONS.get(action, BUCKET) is OBJECT
         if not _BUCKET_NAME.fullmatch(name) or needs_key != bool(key):
             form = "BUCKET/KEY" if needs_key else "BUCKET, with any s3:prefix as context"
             raise ValueError(f"{action} needs the resource as {form}")
@@ -132,7 +132,7 @@ class _Question:
         bucket = self._view.bucket(name)
         if bucket is None:
             self._notes.append(f"the bucket {name} does not exist")
-        if bucket is None or action not in WITH_SOS_ACTIONS:
+        if bucket is None or action not in DECIDED_ACTIONS:
             return decide(self._principal, action, ARN_PREFIX + (path if key else name), {})
         rules = self._rules_of(bucket)
         key = bucket.stored_key(key) or key

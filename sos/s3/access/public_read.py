@@ -71,6 +71,12 @@ def with_public_read(
             f"{', '.join(suppressed)} of its policy: change the policy or the block first"
         )
     prefixes = public_prefixes(policy, bucket)
+    if block.restrict and (wider := [old for old in prefixes if not old.startswith(prefix)]):
+        reopened = "the whole bucket" if "" in wider else ", ".join(map(repr, wider))
+        raise ValueError(
+            f"lifting the public access block of {bucket} would also reopen {reopened}: "
+            f"first remove the suspended grant with `sos bucket private {bucket}`"
+        )
     if policy is not None and prefix in prefixes:
         return policy
     document = {"Version": WITH_VARIABLES} if policy is None else json.loads(policy)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
 from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.history import ReleaseState
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error
 from sos.s3.protocol.dates import format_iso
@@ -57,7 +58,10 @@ def _list_cursor(last: BucketSnapshot) -> str:
 
 
 def snapshot_json(snapshot: BucketSnapshot) -> Json:
-    return _fields(snapshot, "name", "alias", "time_ms", "created_ms", "creator")
+    document = _fields(snapshot, "name", "alias", "time_ms", "created_ms", "creator")
+    if snapshot.release is not ReleaseState.NONE:
+        document["release"] = snapshot.release.name.lower()
+    return document
 
 
 def page_json(page: SnapshotPage) -> Json:
@@ -70,6 +74,7 @@ def page_json(page: SnapshotPage) -> Json:
         "history": window and {"keep_s": window.keep_s, "since_ms": since_ms},
         "schedule": page.schedule and _fields(page.schedule, "every_s", "keep"),
         "tasks": [task_json(each) for each in page.tasks],
+        **({"website_pin": page.served.name} if page.served else {}),
     }
 
 

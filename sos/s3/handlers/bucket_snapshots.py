@@ -14,6 +14,7 @@ from sos.s3.documents.create_bucket import check_location, initial_settings, par
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot, NoSuchTask
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import handles, rejected
+from sos.s3.handlers.website_setting import deploy_website
 from sos.s3.protection.tasks import task_differences
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
@@ -122,6 +123,12 @@ class SnapshotHandlers:
         if error := documents.task_error(await self._service.wait_for(task)):
             raise error
         return Response(headers=[("Location", f"/{target}")])
+
+    @handles(ops.DeployWebsite)
+    async def deploy(self, exchange: Exchange, operation: ops.DeployWebsite) -> Response:
+        await self._checker.check_access(exchange, operation)
+        await deploy_website(exchange, operation.bucket, operation.snapshot)
+        return Response(status=204)
 
     @handles(ops.GetBucketTask)
     async def get_task(self, exchange: Exchange, operation: ops.GetBucketTask) -> Response:

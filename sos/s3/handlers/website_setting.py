@@ -8,9 +8,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.buckets.website import SetWebsite
+from sos.base.errors import NotAllowed
+from sos.base.names.admin_actions import DEPLOY_WEBSITE
+from sos.catalog.schema.buckets.website import DeployWebsite, SetWebsite
 from sos.catalog.schema.results import Done, Rejection
-from sos.s3.access.bucket_snapshots import check_bucket_action
+from sos.s3.access.actions import GET
+from sos.s3.access.bucket_snapshots import PUT_WEBSITE, check_bucket_action
+from sos.s3.access.policy.model import Effect
 from sos.s3.documents.website import ROOT, parse_website
 from sos.s3.errors import SnapshotInUse
 from sos.s3.handlers.common import rejected
@@ -53,6 +57,35 @@ async def delete_website(exchange: Exchange, bucket: str) -> None:
         await _propose(exchange, command)
 
 
+async def deploy_website(exchange: Exchange, bucket: str, snapshot: str) -> None:
+    """Switch a public website to ``snapshot``. Raises: S3Error, NotAllowed."""
+
+    def check_is_public(_: Principal, rules: BucketRules) -> None:
+        if not _admits_visitors(rules):
+            raise NotAllowed(rejected(Rejection.WEBSITE_IS_OFF, exchange, bucket))
+
+    exchange.authorization.require(check_is_public)
+    command = DeployWebsite(access_key=exchange.access_key, bucket=bucket, snapshot=snapshot)
+    await _commit(exchange, command)
+
+
+def may_only_deploy(exchange: Exchange) -> bool:
+    """Whether the caller can switch the site with DeployWebsite, but not with PutBucketWebsite."""
+    allows = exchange.authorization.allows
+    return allows(DEPLOY_WEBSITE) and not all(map(allows, (PUT_WEBSITE, *_PIN_ACTIONS)))
+
+
+def _admits_visitors(rules: BucketRules) -> bool:
+    """Conditions are not evaluated, because the caller may be outside the visitors' network."""
+    policy = rules.policy
+    if policy is None or (rules.block.restrict and policy.is_public):
+        return False
+    return any(
+        statement.effect is Effect.ALLOW and statement.principals is None and statement.covers(GET)
+        for statement in policy.statements
+    )
+
+
 async def _propose(exchange: Exchange, command: SetWebsite) -> None:
     access = exchange.authorization
 
@@ -62,6 +95,10 @@ async def _propose(exchange: Exchange, command: SetWebsite) -> None:
 
     if not command.keeps_pin:
         access.require(check_pin_rights)
+    await _commit(exchange, command)
+
+
+async def _commit(exchange: Exchange, command: SetWebsite | DeployWebsite) -> None:
     result = await exchange.session.propose(command)
     if result is Rejection.SNAPSHOT_IN_USE:
         raise SnapshotInUse(message=_TEMPORARY)

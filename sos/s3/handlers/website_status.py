@@ -20,6 +20,7 @@ from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import NoSuchWebsiteConfiguration
 from sos.s3.exchange import Exchange, Response
+from sos.s3.handlers.website_setting import may_only_deploy
 from sos.s3.settings import S3Settings
 
 
@@ -69,6 +70,7 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
     status = {
         "is_public": not any(each.blocks_front_page for each in problems),
         "url": url,
+        "may_only_deploy": may_only_deploy(exchange),
         "problems": [each._asdict() for each in problems],
     }
     return Response(
@@ -84,7 +86,7 @@ def _problems(
         message = f"the snapshot {site.pin.name} is missing: pin another, or serve the live objects"
         yield _Problem("missing_snapshot", message, ("bucket", "website", bucket.name, "--live"))
         return
-    if site.redirect_all or any(not (rule.prefix or rule.error_status) for rule in site.rules):
+    if site.redirects_everything:
         return
 
     shown = bucket_at(bucket, snapshot.number) if snapshot else bucket

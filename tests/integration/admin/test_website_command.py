@@ -6,10 +6,12 @@ from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
+from botocore.exceptions import ClientError
 
 from tests.support.cluster import shell
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
 from tests.support.cluster.operator import s3_client
+from tests.support.s3 import minio
 
 RULES = [{"Condition": {"KeyPrefixEquals": "a&b/"}, "Redirect": {"ReplaceKeyPrefixWith": ""}}]
 
@@ -79,7 +81,7 @@ def test_advice_publishes_a_site_and_undoes_a_switch(site):
     succeed(f"snapshot create {site.target} v1")
     site.upload(b"two")
     unpin = site.set("--snapshot v1")["undo"]
-    undo = site.set("--snapshot empty")["undo"]
+    undo = site.set("--snapshot empty --force")["undo"]
     assert site.problems() == {"missing_page": None}
     succeed(undo)
     assert site.problems("--error 404.html") == {"missing_page": None}
@@ -178,3 +180,105 @@ def test_a_restored_bucket_lacks_the_pinned_snapshot(site, tmp_path):
     succeed(f"bucket public {site.target}")
     succeed(site.problems()["missing_snapshot"])
     assert site.visit() == (200, b"one")
+
+
+@pytest.fixture
+def released(site):
+    """A public site that is pinned to v1."""
+    succeed(f"snapshot create {site.target} empty")
+    site.upload(b"one")
+    succeed(f"bucket public {site.target}")
+    succeed(f"snapshot create {site.target} v1")
+    site.set("--snapshot v1")
+    return site
+
+
+class Deployer:
+    def __init__(self, site):
+        grant = f"--bucket {site.name} --access deploy"
+        pair = succeed(f"user create {site.target} {grant}").split()
+        self.site = site
+        self.keys = {"AWS_ACCESS_KEY_ID": pair[2], "AWS_SECRET_ACCESS_KEY": pair[5]}
+        store = minio.Store(port=site.node.s3_port, access_key=pair[2], secret_key=pair[5])
+        self.s3 = store.client()
+
+    def run(self, command, flags):
+        line = f"{command} {self.site.name} {flags} --endpoint {self.site.node.endpoint}"
+        return shell.run(line, default_port=0, **self.keys)
+
+    def pin(self, name):
+        return self.run("bucket website", f"--snapshot {name}")
+
+
+def test_deploy_key_switches_to_the_present_and_back(released):
+    key = Deployer(released)
+    key.s3.put_object(Bucket=released.name, Key="index.html", Body=b"two")
+    assert key.run("snapshot create", "v2").code == 0
+    released.upload(b"a later addition", "other")
+    assert "--snapshot v1" in key.pin("v2").out
+    released.upload(b"three")
+    for name, page in (("v2", b"two"), ("v1", b"one"), ("v2", b"two")):
+        assert key.pin(name).code == 0
+        assert released.visit() == (200, page)
+    assert "no index page" in key.pin("empty").err
+    assert key.pin("absent").code == 1
+
+
+def test_deploy_key_cannot_publish_a_deleted_file(released):
+    bucket = {"Bucket": released.name}
+    released.s3.put_bucket_versioning(**bucket, VersioningConfiguration={"Status": "Enabled"})
+    version = released.s3.put_object(**bucket, Key="draft")["VersionId"]
+    alias = json.loads(succeed(f"snapshot create {released.target} nightly --json"))["alias"]
+    released.s3.delete_object(**bucket, Key="draft")
+    key = Deployer(released)
+    assert "never a release" in key.pin("nightly").err
+    assert "Denied" in key.run("snapshot rollback", "nightly --yes").err
+    for source in (f"{alias}/draft", f"{released.name}/draft?versionId={version}"):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            key.s3.copy_object(**bucket, Key="draft", CopySource=source)
+    assert released.visit("/draft")[0] == 404
+    released.upload(b"redacted", "draft")
+    assert "never a release" in key.pin("nightly").err
+
+
+def test_deploy_key_changes_neither_access_nor_history(released):
+    key = Deployer(released)
+    for flags in ("--live", "--disable", "--index other", "--snapshot empty --force"):
+        assert "Denied" in key.run("bucket website", flags).err
+    assert "Denied" in key.run("snapshot delete", "empty").err
+    assert "Denied" in key.run("bucket history", "--disable").err
+    with pytest.raises(ClientError, match="AccessDenied"):
+        key.s3.delete_bucket_policy(Bucket=released.name)
+    released.set("--redirect-all example.com")
+    assert "serves public pages" in key.pin("v1").err
+    released.set("--unset redirect-all")
+    succeed(f"bucket private {released.target}")
+    assert "serves public pages" in key.pin("v1").err
+
+
+def test_disabled_site_keeps_its_pin(released):
+    released.upload(b"unreleased")
+    succeed(succeed(f"bucket website {released.target} --disable").split("`")[1])
+    assert released.visit() == (200, b"one")
+    for flags, page in (("", b"one"), ("--live", b"unreleased"), ("", b"unreleased")):
+        released.set("--disable")
+        released.set(f"--index index.html {flags}")
+        assert released.visit() == (200, page)
+
+
+def test_pin_is_shown_and_checked(released):
+    assert "add --force" in run(f"bucket website {released.target} --snapshot empty").err
+    assert "pinned to v1" in succeed(f"snapshot list {released.target}")
+    assert "website is unchanged" in succeed(f"snapshot rollback {released.target} empty --yes")
+    assert released.visit() == (200, b"one")
+
+
+def test_publishing_a_prefix_does_not_reopen_a_blocked_site(released):
+    block = {"RestrictPublicBuckets": True}
+    released.s3.put_public_access_block(Bucket=released.name, PublicAccessBlockConfiguration=block)
+    publish = f"bucket public {released.target} --prefix docs/"
+    assert "would also reopen the whole bucket" in run(publish).err
+    assert released.visit()[0] == 403
+    succeed(f"bucket private {released.target}")
+    succeed(publish)
+    assert released.visit()[0] == 403

@@ -109,3 +109,14 @@ def test_changing_the_pin_needs_both_rights(past, ids, partial):
     assert put(past, INDEX, editor).status == 200
     assert past.ask("DELETE /BUCKET?website", ids.user(allow(["s3:Put*"]))).status == 403
     assert past.ask("DELETE /BUCKET?website", editor).status == 204
+
+
+def test_only_its_full_name_grants_a_deployment(past, ids):
+    def deploy(*statements):
+        return past.ask("POST /BUCKET?sos-deploy&snapshot=s", ids.user(*statements)).code
+
+    named = allow("sos:DeployWebsite")
+    assert deploy(named) == "InvalidRequest"  # The bucket has no public website.
+    assert deploy(allow(["*", "s3:*", "sos:*", "sos:De*"])) == "AccessDenied"
+    for action in ("s3:*", "s3:PutBucketWebsite"):
+        assert deploy(named, allow(action) | {"Effect": "Deny"}) == "AccessDenied"

@@ -89,6 +89,7 @@ SNAPSHOT_ROUTES = {
     "DiffSnapshots": _snapshots("GET", "sos-diff&from=s"),
     "RollbackBucket": _snapshots("POST", "sos-rollback&snapshot=s"),
     "ForkBucket": _snapshots("POST", "sos-fork&snapshot=s&target=buk"),
+    "DeployWebsite": _snapshots("POST", "sos-deploy&snapshot=s", 400, "InvalidRequest"),
     "GetBucketTask": _snapshots("GET", "sos-task&id=1", 404, "NoSuchTask"),
     "CancelBucketTask": _snapshots("POST", "sos-cancel&id=1", 404, "NoSuchTask"),
     "PutBucketHistory": _snapshots("PUT", "sos-history&keep-s=0", 204, ""),

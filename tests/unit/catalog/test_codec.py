@@ -13,6 +13,7 @@ from sos.base.limits import RESYNC_BUNDLE_BLOBS
 from sos.base.packing import PackingError, pack, unpack
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.buckets.website import (
+    DeployWebsite,
     Pin,
     Redirect,
     RoutingRule,
@@ -90,6 +91,8 @@ def _notify(**fields: str) -> Command:
 
 _RULE = RoutingRule(Redirect("host", "https", 302, key_prefix=""), "old/", 404)
 _WEBSITE = Website("index", "error", "app", rules=(_RULE,), pin=Pin("v1", 7))
+_DEPLOY_POLICY = '{"Statement":{"Effect":"Allow","Action":"sos:DeployWebsite","Resource":"*"}}'
+_CHANGE = ELEVENTH_COMMANDS["change_identities"]
 _PUT_WEBHOOK = NINTH_COMMANDS["put_webhook"]
 ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
 ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS | ELEVENTH_COMMANDS | TWELFTH_COMMANDS
@@ -99,6 +102,8 @@ ALL_COMMANDS |= {
     "copy_from_window": replace(COMMANDS["copy"], reads_window=True),
     "purge": replace(ALL_COMMANDS["bypassing_delete_objects"], if_deleted=True),
     "set_website": SetWebsite(access_key="KEY", bucket="bucket", website=_WEBSITE, keeps_pin=True),
+    "deploy_website": DeployWebsite(access_key="KEY", bucket="bucket", snapshot="v1"),
+    "deploy_policy": replace(_CHANGE, keys=(replace(_CHANGE.keys[0], policy=_DEPLOY_POLICY),)),
     "website_setting": replace(
         _notify(), setting=BucketSetting.WEBSITE, document=pack_website(_WEBSITE)
     ),

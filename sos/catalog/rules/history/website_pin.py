@@ -1,15 +1,19 @@
-"""The rule for a bucket's website, and the snapshot that the website is pinned to. Pure."""
+"""The rules for a bucket's website, and the snapshot that the website is pinned to. Pure."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from sos.base.features import LEVEL_TEAMS
 from sos.base.packing import PackingError
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.feed.feed_state import setting_writes
-from sos.catalog.rules.history.reads import find_snapshot
+from sos.catalog.rules.history.reads import bucket_at, diff, find_snapshot, snapshots_of
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import pinned_snapshots, running_tasks
-from sos.catalog.rules.view import CatalogView, Decision, Rows
+from sos.catalog.rules.view import CatalogView, Decision, PutRow, Rows, Write
 from sos.catalog.schema.buckets.website import (
+    DeployWebsite,
     Pin,
     SetWebsite,
     Website,
@@ -20,7 +24,8 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.mirroring.mirror_leases import SNAPSHOT_OWNER
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.results import Done, Rejection
-from sos.catalog.schema.snapshots.history import BucketSnapshot
+from sos.catalog.schema.snapshots.history import BucketSnapshot, ReleaseState
+from sos.catalog.schema.snapshots.history_tables import SNAPSHOT_ORDER, SNAPSHOTS
 
 
 def website_of(view: CatalogView, bucket: BucketRecord) -> Website | None:
@@ -38,11 +43,17 @@ def pinned_snapshot(view: Rows, bucket: BucketRecord, pin: Pin) -> BucketSnapsho
     return snapshot if snapshot is not None and snapshot.number == pin.number else None
 
 
+def served_snapshot(view: CatalogView, bucket: BucketRecord) -> BucketSnapshot | None:
+    """Return the snapshot that the bucket's website is pinned to, if any."""
+    site = website_of(view, bucket)
+    return pinned_snapshot(view, bucket, site.pin) if site and site.pin else None
+
+
 def snapshots_in_use(view: CatalogView, bucket: BucketRecord) -> set[str]:
     """Return the names of the snapshots that the website or a running task needs."""
-    names, site = pinned_snapshots(view, bucket), website_of(view, bucket)
-    if site and site.pin and pinned_snapshot(view, bucket, site.pin):
-        names.add(site.pin.name)
+    names = pinned_snapshots(view, bucket)
+    if served := served_snapshot(view, bucket):
+        names.add(served.name)
     return names
 
 
@@ -56,7 +67,7 @@ def decide_set_website(view: CatalogView, command: SetWebsite, position: Positio
     if site is None:
         if old.pin and command.keeps_pin:
             return Decision(Rejection.SNAPSHOT_IN_USE)
-        return Decision(Done(), setting_writes(bucket, BucketSetting.WEBSITE, None, position))
+        return _store(view, bucket, None, position)
     if command.keeps_pin:
         site = site._replace(pin=old.pin)
     elif site.pin and not command.is_snapshot_missing:
@@ -66,8 +77,68 @@ def decide_set_website(view: CatalogView, command: SetWebsite, position: Positio
         site = site._replace(pin=pin)
     if command.keeps_fallback and site.redirect_all is None:
         site = site._replace(fallback_key=old.fallback_key)
-    document = pack_website(site)
-    return Decision(Done(), setting_writes(bucket, BucketSetting.WEBSITE, document, position))
+    return _store(view, bucket, site, position)
+
+
+@rule_for(DeployWebsite)
+def decide_deploy_website(
+    view: CatalogView, command: DeployWebsite, position: Position
+) -> Decision:
+    """Compare with the present here, so that a concurrent deletion cannot be published."""
+    bucket = authorized_bucket(view, command)
+    if isinstance(bucket, Rejection):
+        return Decision(bucket)
+    site = website_of(view, bucket)
+    if not site or site.redirect_all or (site.pin and not pinned_snapshot(view, bucket, site.pin)):
+        return Decision(Rejection.WEBSITE_IS_OFF)
+    pin = _pin_to(view, bucket, command.snapshot)
+    if isinstance(pin, Rejection):
+        return Decision(pin)
+    if pin == site.pin:
+        return Decision(Done())
+    snapshot = pinned_snapshot(view, bucket, pin)
+    assert snapshot is not None
+    if snapshot.release is ReleaseState.NONE and not _shows_present(view, bucket, snapshot):
+        return Decision(Rejection.SNAPSHOT_OUTDATED)
+    switched = site._replace(pin=pin)
+    if _has_front_page(view, bucket, site) and not _has_front_page(view, bucket, switched):
+        return Decision(Rejection.NO_FRONT_PAGE)
+    return _store(view, bucket, switched, position)
+
+
+def _shows_present(view: CatalogView, bucket: BucketRecord, snapshot: BucketSnapshot) -> bool:
+    """Whether all of its objects are still current. Over one page of changes counts as no."""
+    page = diff(view, bucket, snapshot.number)
+    return page.cursor is None and all(change.old is None for change in page.differences)
+
+
+def _has_front_page(view: CatalogView, bucket: BucketRecord, site: Website) -> bool:
+    shown = bucket_at(bucket, site.pin.number) if site.pin else bucket
+    keys = filter(None, (site.index_suffix, bucket.stored_key(site.fallback_key)))
+    pages = (view.visible_object(shown, key) for key in keys)
+    return site.redirects_everything or any(page and not page.is_marker for page in pages)
+
+
+def _store(
+    view: CatalogView, bucket: BucketRecord, site: Website | None, position: Position
+) -> Decision:
+    document = None if site is None else pack_website(site)
+    writes: list[Write] = [*setting_writes(bucket, BucketSetting.WEBSITE, document, position)]
+    if view.level() >= LEVEL_TEAMS and (snapshot := _replaced_release(view, bucket)):
+        snapshot = replace(snapshot, release=ReleaseState.EARLIER if site else ReleaseState.KEPT)
+        writes += [
+            PutRow(SNAPSHOTS, snapshot.alias, snapshot),
+            PutRow(SNAPSHOT_ORDER, (bucket.bucket_id, snapshot.number, snapshot.name), snapshot),
+        ]
+    return Decision(Done(), writes)
+
+
+def _replaced_release(view: CatalogView, bucket: BucketRecord) -> BucketSnapshot | None:
+    """Return the pinned snapshot, or the one that a deleted website has kept."""
+    if website_of(view, bucket):
+        return served_snapshot(view, bucket)
+    snapshots = snapshots_of(view, bucket.bucket_id)
+    return next((snapshot for snapshot in snapshots if snapshot.release is ReleaseState.KEPT), None)
 
 
 def _pin_to(view: CatalogView, bucket: BucketRecord, name: str) -> Pin | Rejection:

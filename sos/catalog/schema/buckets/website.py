@@ -1,4 +1,4 @@
-"""The stored website configuration of a bucket, and the command that changes it. Pure."""
+"""The stored website configuration of a bucket, and the commands that change it. Pure."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, items
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import AccessKeyId
+from sos.catalog.schema.snapshots.history import SnapshotName
 
 
 class Redirect(NamedTuple):
@@ -47,6 +48,11 @@ class Website(NamedTuple):
     rules: tuple[RoutingRule, ...] = ()
     pin: Pin | None = None
 
+    @property
+    def redirects_everything(self) -> bool:
+        has_general_rule = any(not (rule.prefix or rule.error_status) for rule in self.rules)
+        return self.redirect_all is not None or has_general_rule
+
 
 @value()
 class SetWebsite:
@@ -58,6 +64,16 @@ class SetWebsite:
     keeps_pin: bool = False  # Also refuses the removal of a pinned website.
     keeps_fallback: bool = False
     is_snapshot_missing: bool = False  # The pin gets no number, so the website is off.
+    access_epoch: int = 0
+
+
+@value()
+class DeployWebsite:
+    """Pin a running website to an earlier release, or to a snapshot of the present."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    snapshot: SnapshotName
     access_epoch: int = 0
 
 

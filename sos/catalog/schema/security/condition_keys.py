@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from sos.base.features import LEVEL_BASE, LEVEL_ENCODED_BODIES, LEVEL_IDENTITIES
-from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.base.features import LEVEL_BASE, LEVEL_ENCODED_BODIES, LEVEL_IDENTITIES, LEVEL_TEAMS
+from sos.base.names.admin_actions import ADMIN_ACTIONS, DEPLOY_WEBSITE
 
 
 class Kind(Enum):
@@ -152,7 +152,7 @@ def trust_key_type(key: str) -> Kind | None:
 
 
 def policy_level(stored: str | bytes) -> int:
-    """Return the highest level among a policy's ``LATER_KEYS``, admin actions and bindings."""
+    """Return the highest level among a policy's ``LATER_KEYS``, actions and bindings."""
     try:
         return max(_levels(json.loads(stored)), default=LEVEL_BASE)
     except (ValueError, RecursionError):
@@ -173,6 +173,8 @@ def _levels(value: object) -> Iterator[int]:
         keys = [name.strip().lower() for name, _default in VARIABLE.findall(value)]
         if value.lower() in ADMIN_ACTIONS:
             yield LEVEL_ENCODED_BODIES
+        elif value.lower() == DEPLOY_WEBSITE:
+            yield LEVEL_TEAMS
     yield from (LATER_KEYS[key].level for key in keys if key in LATER_KEYS)
 
 

@@ -13,7 +13,7 @@ from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
 from sos.base.crypto.key_wrapping import WrappedKey
-from sos.base.features import LEVEL_ENCODED_BODIES
+from sos.base.features import LEVEL_ENCODED_BODIES, LEVEL_TEAMS
 from sos.base.names.admin_actions import ADMINISTRATOR_POLICY
 from sos.base.values import value
 from sos.catalog.schema.fields import SINCE_V2, Codec, account_id, items, refuse, text
@@ -271,11 +271,17 @@ class ChangeIdentities:
             return True
         if any(seal.endings for seal in self.seals):
             return True
-        documents = [key.policy for key in self.keys]
-        documents += [version.document for each in self.policies for version in each.versions]
-        for each in self.identities:
-            if not LEVEL_16_POLICIES.isdisjoint(each.attached_policies):
-                return True
-            documents += [each.trust_policy, *dict(each.inline_policies).values()]
+        if any(LEVEL_16_POLICIES.intersection(row.attached_policies) for row in self.identities):
+            return True
         has_space = any(" " in key.access_key for key in self.keys)
-        return has_space or any(policy_level(text) >= LEVEL_ENCODED_BODIES for text in documents)
+        return has_space or self._policy_level() >= LEVEL_ENCODED_BODIES
+
+    def needs_level_20(self) -> bool:
+        return self._policy_level() >= LEVEL_TEAMS
+
+    def _policy_level(self) -> int:
+        documents = [key.policy for key in self.keys]
+        documents += [version.document for policy in self.policies for version in policy.versions]
+        for identity in self.identities:
+            documents += [identity.trust_policy, *dict(identity.inline_policies).values()]
+        return max(map(policy_level, documents), default=0)

@@ -6,6 +6,7 @@ The state of a bucket *at a number* includes every command up to that ``Position
 from __future__ import annotations
 
 from dataclasses import field
+from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
 from sos.base.names.snapshot_names import alias_of, is_snapshot_name
@@ -27,6 +28,14 @@ def _snapshot_name(item: object) -> str:
 SnapshotName = Annotated[str, Codec(_snapshot_name)]
 
 
+class ReleaseState(Enum):
+    """Whether a snapshot was the pin of a website configuration that has been replaced."""
+
+    NONE = 0
+    EARLIER = 1
+    KEPT = 2  # The website was deleted, and none was created since. A bucket has at most one.
+
+
 @value()
 class BucketSnapshot:
     """A name for the state of a bucket at ``number``."""
@@ -38,6 +47,7 @@ class BucketSnapshot:
     created_ms: int
     creator: str = ""  # The id of an access key, if one signed the request.
     owner: str = ""  # The feature that manages the snapshot, such as a schedule. Empty for a user.
+    release: ReleaseState = field(default=ReleaseState.NONE, metadata=SINCE_V2)
 
     @property
     def alias(self) -> str:

@@ -13,7 +13,8 @@ import { request } from "./requests.js";
 const POLL_MS = 500;
 const ROLLBACK_EFFECT =
   "All changes since the snapshot are undone, whatever the filter shows, so added objects are " +
-  "deleted. Writes are refused meanwhile. SOS first takes a snapshot, so you can undo this.";
+  "deleted. Writes are refused meanwhile. SOS first takes a snapshot, so you can undo this. " +
+  "A website that is pinned to a snapshot does not change.";
 const FORK_EFFECT =
   "A fork is private and writable, and copies no data. It has no policy, locks or old versions, " +
   "and a Deny that names this bucket does not cover it. The result lists what differs.";

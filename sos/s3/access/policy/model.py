@@ -13,7 +13,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.base.names.admin_actions import ADMIN_ACTIONS, EXPLICIT_ACTIONS
 from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,
     LOCK_KEY_PREFIX,
@@ -116,8 +116,8 @@ class Statement:
             return self.effect is Effect.DENY and not matching
         if self.effect is Effect.DENY:
             return bool(matching) or any(each.text == "s3:*" for each in self.actions)
-        # These reach every object and data key, so no wildcard grants them.
-        if action == MIRROR_BUCKET or action in ADMIN_ACTIONS:
+        # These reach or publish every object, so no wildcard grants them.
+        if action == MIRROR_BUCKET or action in EXPLICIT_ACTIONS:
             return action in matching
         return any(text.startswith(SOS_SERVICE) or not self.is_of_bucket for text in matching)
 

@@ -16,7 +16,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.base.names.admin_actions import ADMIN_ACTIONS, EXPLICIT_ACTIONS
 from sos.base.names.leading_slash import merge_slashes, names_slash_key
 from sos.catalog.schema.model import BOUND_POLICY_START, CANONICAL_ID
 from sos.catalog.schema.security.condition_keys import (
@@ -411,7 +411,7 @@ def _check_action(text: str, kind: PolicyKind) -> None:
         raise MalformedPolicy(message=f"Policy has invalid action: {text!r}")
     if kind is PolicyKind.TRUST:
         _check_action_exists(text, TRUST_ACTIONS)
-    elif text.lower().startswith(("s3:", SOS_SERVICE)) and text.lower() not in ADMIN_ACTIONS:
+    elif text.lower().startswith(("s3:", SOS_SERVICE)) and text.lower() not in EXPLICIT_ACTIONS:
         _check_action_exists(text, IDENTITY_ACTIONS)
 
 

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from sos.base.limits import KEY_BYTES_MAX, LIST_KEYS_MAX
+from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.snapshot_names import NAME_RULES, is_snapshot_name
 from sos.base.values import value
@@ -85,6 +86,11 @@ class ForkBucket(SnapshotOperation):
     target: str
     snapshot: str | None = None
     keeps_encryption: bool = False
+
+
+@value()
+class DeployWebsite(SnapshotOperation):
+    snapshot: str
 
 
 @value()
@@ -236,3 +242,4 @@ _declare(GetBucketTask, "GET sos-task id", READ_SNAPSHOT)
 _declare(CancelBucketTask, "POST sos-cancel id", READ_SNAPSHOT, _LIST)
 _declare(PutBucketHistory, "PUT sos-history keep-s", _CREATE, _DELETE)
 _declare(PutSnapshotSchedule, "PUT sos-schedule every-s [keep]", _CREATE, _DELETE)
+_declare(DeployWebsite, "POST sos-deploy snapshot", DEPLOY_WEBSITE)

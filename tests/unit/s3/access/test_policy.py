@@ -11,7 +11,7 @@ import pytest
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
 from sos.catalog.schema.security.condition_keys import SEPARATOR, TAG_KEYS
-from sos.s3.access.actions import WITH_SOS_ACTIONS, Permission, required_permissions
+from sos.s3.access.actions import DECIDED_ACTIONS, Permission, required_permissions
 from sos.s3.access.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
 from sos.s3.access.permissions import BucketRules, may, stored_acl
 from sos.s3.access.policy.conditions import parse_conditions
@@ -150,7 +150,7 @@ def test_every_operation_needs_actions_that_policies_can_name(kind: type) -> Non
     """A policy could neither allow nor deny an operation that has no action."""
     method, target, headers, *_ = REQUESTS[kind]
     permissions = required_permissions(find_operation(method, target, headers))
-    assert {permission.action for permission in permissions} <= WITH_SOS_ACTIONS.keys()
+    assert {permission.action for permission in permissions} <= DECIDED_ACTIONS.keys()
     authorized_per_key = ("DeleteObjects", "Transaction", "RenameObject")
     without_bucket = ("ListBuckets", "ListMirrorBuckets", "CreateBucket")
     assert permissions or kind.__name__ in (*without_bucket, *authorized_per_key)

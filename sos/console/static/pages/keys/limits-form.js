@@ -5,10 +5,11 @@ import { field } from "../../lib/ui.js";
 import { select, textInput } from "../shared/widgets.js";
 import { limitWarnings } from "./warnings.js";
 
-/** The levels for which the node writes a policy. Neither can destroy history. */
+/** The levels for which the node writes a policy. None can destroy history. */
 export const POLICY_LEVELS = {
   read: { label: "Read only", hint: "List and download objects." },
   write: { label: "Read and write", hint: "Also upload, delete and restore. Cannot destroy history." },
+  deploy: { label: "Deploy a website", hint: "Upload, take snapshots and switch a public site." },
 };
 /** The levels of `sos key limit`. */
 export const ACCESS_LEVELS = {

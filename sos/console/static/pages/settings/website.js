@@ -39,10 +39,12 @@ export function websiteCard(page) {
   const change = button("Configure", { onclick: () => attempt(change, failure, edit) });
   const refresh = () => showingFailure(failure, () => editor.refresh());
   let requests = 0;
+  let isPublic = false;
 
   async function show(text) {
     const request = ++requests;
     if (!text) {
+      isPublic = false;
       fill(state, badge("Off"));
       fill(summary, h("p", { class: "muted" }, "This bucket has no website."));
       return;
@@ -50,7 +52,8 @@ export function websiteCard(page) {
     const query = { website: "", "x-status": "" };
     const status = await (await s3("GET", { bucket, query, signal })).json();
     if (request !== requests) return;
-    fill(state, status.is_public ? badge("Public", "ok") : badge("Not public", "warning"));
+    isPublic = status.is_public;
+    fill(state, isPublic ? badge("Public", "ok") : badge("Not public", "warning"));
     fill(
       summary,
       h("p", {}, visible(describe(parseXml(text)))),
@@ -70,7 +73,9 @@ export function websiteCard(page) {
       if ((await stored.read()) !== text) {
         throw new Error("Another client has changed the website. Cancel to see how.");
       }
-      await stored.write(read());
+      const changed = read();
+      if (isPublic && changed) await checkFrontPage(bucket, parseXml(changed), signal);
+      await stored.write(changed);
     }
     const dialog = { title: "Website", kind: "wide", content, submitLabel: "Save", submit };
     formDialog(dialog).then(refresh);
@@ -85,6 +90,20 @@ export function websiteCard(page) {
   });
   const { title, description } = WEBSITE;
   return { element: card({ title, description, actions: state }, body), refresh };
+}
+
+/** Refuses a switch to a snapshot that would take a working website down. */
+async function checkFrontPage(bucket, site, signal) {
+  const pin = textAt(site, "Snapshot");
+  if (!pin) return;
+  const index = textAt(site, "Suffix");
+  for (const key of [index, textAt(site, "FallbackDocument > Key")].filter(Boolean)) {
+    const listing = await listSnapshots(bucket, signal, key).catch((error) => {
+      if (error.status !== 403) throw error;
+    });
+    if (!listing || listing.snapshots.some(({ name }) => name === pin)) return;
+  }
+  throw new Error(`The snapshot ${pin} has no “${index}”. Upload it, and take a new snapshot.`);
 }
 
 function problemNotice({ message, command }) {
@@ -114,7 +133,8 @@ function form(site, snapshots) {
   // A snapshot that has the name of a missing one is a different choice.
   const pin = textAt(site, "Snapshot") + (textAt(site, "SnapshotMissing") && " (missing)");
   const names = [...new Set(["", pin, ...snapshots.map(({ name }) => name)])];
-  const source = select(names.map((name) => [name, name || "Live objects"]), { value: pin });
+  const value = pin || (snapshots.find(({ release }) => release === "kept")?.name ?? "");
+  const source = select(names.map((name) => [name, name || "Live objects"]), { value });
   const content = [
     field("Mode", mode, "Redirecting or turning off removes the page settings and routing rules."),
     columns(
