@@ -38,3 +38,21 @@ def test_website_is_created_pinned_redirected_and_removed(page, node, s3, bucket
     click(card, "Configure")
     submit(page, {"Mode": ["off"]})
     expect(card).to_contain_text("This bucket has no website")
+
+
+def test_form_keeps_the_pin_and_checks_a_switch(page, node, s3, bucket):
+    client = ConsoleClient(node).sign_in()
+    client.s3("PUT", bucket, query="sos-snapshots&name=empty")
+    s3.put_object(Bucket=bucket, Key="index.html")
+    client.s3("PUT", bucket, query="sos-snapshots&name=v1")
+    status = {"is_public": True, "url": None, "problems": []}  # This node has no website port.
+    page.route(lambda url: "x-status" in url, lambda route: route.fulfill(json=status))
+    card = open_card(page, bucket, "Website")
+    pinned = "Pinned to the snapshot v1"
+    steps = (({"Content": ["v1"]}, pinned), ({"Mode": ["off"]}, "has no website"), ({}, pinned))
+    for fields, text in steps:
+        click(card, "Configure")
+        submit(page, fields)
+        expect(card).to_contain_text(text)
+    click(card, "Configure")
+    submit(page, {"Content": ["empty"]}, refusal="take a new snapshot")

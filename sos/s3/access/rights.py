@@ -43,6 +43,7 @@ _ABILITIES: Final = {
     "delete versions": ("DeleteObjectVersion",),
     "read snapshots": ("ListSnapshots",),
     "delete snapshots": ("DeleteSnapshot",),
+    "deploy": ("DeployWebsite",),
     "configure": _CONFIGURE,
     "mirror": ("OpenMirrorRound",),
 }
@@ -148,6 +149,8 @@ class RightsSummary:
                 yield
             if extents != {()}:
                 abilities[ability] = extents.pop() if len(extents) == 1 else None
+        if "configure" in abilities:  # It includes the website.
+            abilities.pop("deploy", None)
         return abilities
 
     def _add(self, bucket: str, rules: BucketRules | None, abilities: dict[str, _Extent]) -> None:
@@ -281,7 +284,7 @@ def _split_at_bucket_wildcard(path: str) -> tuple[str, str] | None:
 
 
 def _words_by_prefix(abilities: Mapping[str, _Extent]) -> dict[str, list[str]]:
-    if abilities == dict.fromkeys(_ABILITIES, _WHOLE_BUCKET):
+    if abilities == dict.fromkeys(_ABILITIES.keys() - {"deploy"}, _WHOLE_BUCKET):
         return {"": ["everything"]}
     words = defaultdict(list)
     for ability, extent in abilities.items():
