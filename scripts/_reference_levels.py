@@ -75,7 +75,7 @@ _ACTIONS = {
     ],
     "Dropping leading slashes, also after a conversion or a move": [(30, 10), (15, 4)],
     "`--access deploy`, `sos:DeployWebsite`": [(49, 3), (125, 1)],
-    "`sos cluster raise-level`": [(12, 12), (12, 15), (88, 1)],
+    "`sos cluster raise-level`": [(12, 12), (12, 15), (12, 16), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),
         (37, 6),

@@ -118,7 +118,9 @@ def test_caller_without_a_policy_can_do_nothing(endpoint, ids, kind, bucket):
 
 def test_session_with_every_permission_gets_the_answers_of_the_owner(ids):
     client = ids.session(
-        ids.user(allow(["s3:*", "sos:*", "sos:MirrorBucket"])).credentials.access_key
+        ids.user(
+            allow(["s3:*", "sos:*", "sos:MirrorBucket", "sos:DeployWebsite"])
+        ).credentials.access_key
     )
     for label in sorted({each.label for each in DECLARATIONS} - {"PostObject"}):
         route = ROUTES[label]

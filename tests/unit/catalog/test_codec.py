@@ -111,6 +111,7 @@ ALL_COMMANDS |= {
     "raise_level_17": RaiseLevel(level=17),
     "raise_level_18": RaiseLevel(level=18),
     "raise_level_19": RaiseLevel(level=19),
+    "raise_level_20": RaiseLevel(level=20),
     "set_lifecycle_progress": SetLifecycleProgress(
         bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
     ),
