@@ -6,10 +6,13 @@ A field that an older node omits needs a default.
 from __future__ import annotations
 
 from datetime import datetime
+from typing import Final
 
 from msgspec import Struct
 
 from sos.iam.shapes import Shape, Tag
+
+ALL_BUCKETS: Final = "*"
 
 
 class AccessKey(Shape, frozen=True):
@@ -46,12 +49,26 @@ class NamedDocument(Shape, frozen=True):
     policy_document: str
 
 
+class BucketGrant(Shape, frozen=True, order=True):
+    bucket: str  # a name, or ALL_BUCKETS
+    prefix: str  # empty for the whole bucket
+    access: str
+
+
+class AccessChange(Shape, frozen=True):
+    grants: list[BucketGrant]  # after the change
+    added: list[BucketGrant]
+    removed: list[BucketGrant]
+    replaced_document: str | None = None  # only of a policy that was edited by hand
+
+
 class Description(Shape, frozen=True):
     content: Identity
     attached_policies: list[AttachedPolicy]
     inline_policies: list[NamedDocument]
     groups: list[str]
     access_keys: list[AccessKey]
+    grants: list[BucketGrant] | None = None  # None if `bucket-access` was edited by hand
 
 
 class Policy(Shape, frozen=True):

@@ -144,6 +144,8 @@ def test_administrator_narrows_a_user_and_ends_the_login(administrator, open_con
     submit(administrator, "Set bucket access", "Save")
     administrator.locator("textarea:invalid").fill(bucket)  # An empty form grants nothing.
     press(administrator, "Save")
+    expect(administrator.get_by_text(f"Read and write under in/ in {bucket}")).to_be_visible()
+    press(administrator, "Done")
     expect(card(administrator, "Summary")).to_contain_text(f"list, read in {bucket}")
     assert write_outcome(node, keys, bucket, "in/a.txt") == "AccessDenied"
     submit(administrator, "End sessions", "End sessions")

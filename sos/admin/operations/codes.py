@@ -22,9 +22,10 @@ class Code(enum.StrEnum):
     # IAM's own codes pass through. These are the ones that commands act on.
     ACCESS_DENIED = "AccessDenied"
     DELETE_CONFLICT = "DeleteConflict"
+    NO_SUCH_ENTITY = "NoSuchEntity"
 
 
-IAM_CODES: Final = (Code.ACCESS_DENIED, Code.DELETE_CONFLICT)
+IAM_CODES: Final = (Code.ACCESS_DENIED, Code.DELETE_CONFLICT, Code.NO_SUCH_ENTITY)
 COMMON_CODES: Final = (
     Code.INVALID_REQUEST,
     Code.UNKNOWN_FIELD,

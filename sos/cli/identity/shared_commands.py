@@ -10,13 +10,15 @@ from typing import Final, cast
 
 import click
 
-from sos.admin.client import decode
+from sos.admin.client import AdminRefused, decode
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
+from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
 from sos.cli.confirmation import confirm, yes_option
+from sos.cli.identity.access_text import change_lines, remaining_text
 from sos.cli.identity.client import (
     Client,
     action,
@@ -27,11 +29,11 @@ from sos.cli.identity.client import (
     prefix_option,
     read_policy,
 )
-from sos.cli.options import TRIMMED
+from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.security.key import warn_of_likely_mistakes
 from sos.cli.text import TEXT_FILE, columns
-from sos.iam.results import Description, Identity
+from sos.iam.results import AccessChange, Description, Identity
 from sos.iam.shapes import named
 
 
@@ -266,8 +268,65 @@ def set_access(
         raise click.UsageError("give --access read or --access write")
     if all_buckets == bool(access["Buckets"]):  # A forgotten --bucket must not widen the access.
         raise click.UsageError("give either --bucket or --all-buckets")
-    client.run_all([kind.action("Put{}Access", name, **access)])
-    client.report_change(f"stored inline policy bucket-access of {kind} {name}")
+    [result] = client.run_all([kind.action("Put{}Access", name, **access)])
+    message = f"stored inline policy bucket-access of {kind} {name}"
+    if result:
+        _report_access(client, kind, name, result, message)
+    else:
+        client.report_change(message)
+        warn("this node runs an older release, which does not report the access that it took away")
+
+
+@_templates.command("add-access")
+@pass_client
+@access_options
+@name_argument
+def add_access(client: Client, kind: Kind, access: JsonObject, name: str) -> None:
+    """Give the {kind} NAME access to a bucket. Its earlier access stays.
+
+    Example: `sos {kind} add-access reports --bucket exports --access write`
+    """
+    if not access.get("Buckets"):
+        raise click.UsageError("give --bucket and --access")
+    [result] = client.run_all([kind.action("Add{}Access", name, **access)])
+    message = f"added access for {kind} {name}"
+    if not decode(result, AccessChange).added:
+        message = f"{kind} {name} already has this access; to lower a level, remove it first"
+    _report_access(client, kind, name, result, message)
+
+
+@_templates.command("remove-access")
+@pass_client
+@click.option(
+    "--bucket",
+    "buckets",
+    type=TRIMMED,
+    multiple=True,
+    required=True,
+    help="The bucket, with all its prefixes (repeatable). `*` is the grant on all buckets.",
+)
+@name_argument
+def remove_access(client: Client, kind: Kind, buckets: tuple[str, ...], name: str) -> None:
+    """Remove what --access grants the {kind} NAME in a bucket, and show what remains.
+
+    Example: `sos {kind} remove-access reports --bucket exports`
+    """
+    try:
+        [result] = client.run_all([kind.action("Remove{}Access", name, Buckets=buckets)])
+    except AdminRefused as error:
+        if error.code == Code.NO_SUCH_ENTITY and (rights := _rights(client, kind, [name])):
+            fail(f"{error.cause} The {kind} may now: {remaining_text(rights[name])}")
+        raise
+    message = f"removed grants from {kind} {name}"
+    if kind is GROUP:
+        message += "; members keep their other access, which `sos user list` shows"
+    _report_access(client, kind, name, result, message)
+
+
+def _report_access(client: Client, kind: Kind, name: str, result: JsonObject, message: str) -> None:
+    rights = _rights(client, kind, [name]).get(name)
+    lines = change_lines(decode(result, AccessChange), rights)
+    client.report({"message": message, **result, "Rights": rights}, message, *lines)
 
 
 @_templates.command("set-policy")

@@ -3,6 +3,7 @@
 from sos.iam.actions import (  # noqa: F401
     absent,
     attachments,
+    bucket_access,
     groups,
     identities,
     keys,

@@ -7,7 +7,6 @@ from typing import Final
 
 from sos.base.limits import KIB
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, PolicyRecord
-from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
 from sos.iam.results import AttachedPolicy
@@ -57,21 +56,6 @@ def put_inline_policy(
             f"{INLINE_POLICY_BYTES_MAX} bytes in all. Use a managed policy."
         )
     scope.draft.put(replace(record, inline_policies=tuple(policies)))
-
-
-@action("Put{}Access", On.OPERATOR_ONLY, USER, GROUP, ROLE)
-def put_access(
-    scope: Scope,
-    kind: IdentityKind,
-    *,
-    name: Name,
-    access: Access,
-    buckets: Names = (),
-    prefixes: Names = (),
-) -> None:
-    """Let a {} `read` or `write` buckets, with the inline policy `bucket-access`."""
-    document = access_policy(access, buckets, prefixes)
-    put_inline_policy(scope, kind, name=name, policy_name="bucket-access", policy_document=document)
 
 
 @action("Get{}Policy", On.IDENTITY, USER, GROUP, ROLE)

@@ -10,6 +10,7 @@ from sos.catalog.schema.security.identity_tables import folded
 from sos.iam.actions.attachments import attached_policy
 from sos.iam.actions.keys import shown_key
 from sos.iam.actors import SignedCaller
+from sos.iam.bucket_grants import stored_grants
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists
 from sos.iam.results import Description, Identity, NamedDocument
@@ -192,4 +193,5 @@ def describe(scope: Scope, kind: IdentityKind, *, name: Name) -> Description:
         inline_policies=[NamedDocument(*policy) for policy in record.inline_policies],
         groups=[group.name for group in scope.groups_of(record)],
         access_keys=[shown_key(scope, key) for key in keys],
+        grants=stored_grants(record),
     )

@@ -348,6 +348,17 @@ def test_second_deletion_of_a_name_is_not_taken_for_a_poll(root, logged):
     assert len(logged("admin.action", 2, bucket="twice", result={"state": "deleted"})) == 2
 
 
+def test_added_and_removed_access_is_logged_with_its_buckets(root, logged):
+    root.iam("CreateGroup", GroupName="granted")
+    place = {"GroupName": "granted", "Buckets": ["abc"]}
+    root.iam("AddGroupAccess", **place, Access="read")
+    root.iam("RemoveGroupAccess", **place)
+    [added] = logged("iam.action", action="AddGroupAccess")
+    [removed] = logged("iam.action", action="RemoveGroupAccess")
+    assert added["arguments"].items() >= (place | {"Access": "read"}).items()
+    assert removed["arguments"] == place
+
+
 def test_import_logs_each_change(node, logged):
     def empty(key, etag="d41d8cd98f00b204e9800998ecf8427e"):
         fields = {"origin": bytes(16), "follows": None, "modified_ms": 1, "is_null": True}

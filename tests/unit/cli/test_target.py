@@ -56,6 +56,7 @@ MORE_WORDS = {
     "mirror set": "--bandwidth 1MiB",
     "role set": "--max-session 1h",
     **{f"{kind} set-access": "--access read --bucket abc" for kind in ("user", "group", "role")},
+    **{f"{kind} add-access": "--access read --bucket abc" for kind in ("user", "group", "role")},
     **{f"user key {verb}": "abc" for verb in ("create", "list")},
     **{f"user key {verb}": "abc ABC" for verb in ("delete", "disable", "enable")},
 }

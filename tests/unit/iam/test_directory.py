@@ -19,6 +19,7 @@ from tests.unit.iam.directories import ARN, OPERATOR, READ, step
 SAMPLES = {
     "PolicyNames": [],
     "Access": "read",
+    "Buckets": ["abc"],
     "Tags": [],
     "TagKeys": [],
     "ThumbprintList": [],

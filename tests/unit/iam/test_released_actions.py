@@ -17,6 +17,10 @@ RELEASED = Path(__file__).parents[1] / "golden" / "released_actions.json"
 BY_HANDLER = "(the handler decides)"
 # What released actions have gained since. Each entry needs a line in the upgrade notes.
 GAINED = {
+    "sos:adminidentities": [
+        *("IAM AddUserAccess", "IAM AddGroupAccess", "IAM AddRoleAccess"),
+        *("IAM RemoveUserAccess", "IAM RemoveGroupAccess", "IAM RemoveRoleAccess"),
+    ],
     "s3:getbucketpolicy": ["GetBucketSetting ?sos-leading-slash"],
     "s3:putbucketpolicy": [
         "DeleteBucketSetting ?sos-leading-slash",

@@ -7,7 +7,7 @@ import { h } from "../../lib/dom.js";
 import { formatTime, visible } from "../../lib/format.js";
 import { badge, button, card, iconButton, table } from "../../lib/ui.js";
 import { section } from "../settings/section.js";
-import { confirm, editPolicy, newPolicy, pick, setAccess, showKey } from "./dialogs.js";
+import { confirm, editPolicy, newPolicy, pick, showKey } from "./dialogs.js";
 import { GROUP, POLICY, ROLE, USER } from "./directory.js";
 import { muted, pagedTable, policyView } from "./widgets.js";
 
@@ -98,10 +98,7 @@ export function inlineCard(entry, policies) {
     return h("div", {}, h("div", { class: "row spread" }, heading), policyView(text));
   }
 
-  const actions = [
-    entry.kind !== ROLE && addButton(entry, "Set bucket access", () => setAccess(entry)),
-    addButton(entry, "Add inline policy", () => newPolicy("Add inline policy", add)),
-  ];
+  const actions = addButton(entry, "Add inline policy", () => newPolicy("Add inline policy", add));
   const content = policies.length > 0 ? policies.map(item) : muted("None.");
   return card({ title: "Inline policies", actions }, content);
 }

@@ -11,6 +11,7 @@ import { toast } from "../../lib/toast.js";
 import { badge, button, card, facts, load, pageHeader } from "../../lib/ui.js";
 import { rightsCells } from "../shared/rights.js";
 import { duration } from "../shared/widgets.js";
+import { bucketAccessCard } from "./bucket-access.js";
 import * as cards from "./cards.js";
 import { confirm } from "./dialogs.js";
 import { GROUP, isBuiltIn, POLICY, ROLE, USER } from "./directory.js";
@@ -75,6 +76,7 @@ async function identityPage(entry) {
       statusButton(entry, identity.Enabled),
       deleteButton(entry),
     ]),
+    kind !== ROLE && bucketAccessCard(entry, details.Grants),
     kind === USER && cards.keysCard(entry, details.AccessKeys),
     kind === ROLE && cards.documentCard(entry, "Trust policy", readTrust, saveTrust),
     h(

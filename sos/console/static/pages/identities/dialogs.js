@@ -3,11 +3,10 @@
 import { formDialog } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { toast } from "../../lib/toast.js";
-import { facts, field } from "../../lib/ui.js";
+import { field } from "../../lib/ui.js";
 import { showSecret } from "../keys/dialogs.js";
 import { grantForm, POLICY_LEVELS } from "../keys/limits-form.js";
 import { pairOf } from "../keys/requests.js";
-import { rightsCells } from "../shared/rights.js";
 import { checkbox, textInput } from "../shared/widgets.js";
 import { POLICY, ROLE, USER } from "./directory.js";
 import { namePicker, policyEditor } from "./widgets.js";
@@ -78,21 +77,6 @@ export async function create(directory, kind) {
 
 export function showKey(result) {
   showSecret(pairOf(result));
-}
-
-export function setAccess({ directory, kind, name, run }) {
-  const grant = grantForm(POLICY_LEVELS, "read");
-  const effect = "This replaces the earlier buckets and prefixes. Other policies stay.";
-  const current = facts([["May now", rightsCells(kind.noun, directory.account)(name)]]);
-  // The form starts empty, and saving it unchanged must not open every bucket.
-  Object.assign(grant.buckets, { required: true, placeholder: "" });
-  return formDialog({
-    title: "Set bucket access",
-    kind: "wide",
-    content: [current, h("p", {}, effect), grant.fields],
-    submitLabel: "Save",
-    submit: () => run("Put{}Access", grant.read()),
-  });
 }
 
 /** Asks for a name and a document, and calls `save({PolicyName, PolicyDocument})`. */

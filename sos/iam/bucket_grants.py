@@ -1,0 +1,127 @@
+"""Converts between a list of grants and the inline policy `bucket-access`. Pure.
+
+The policy is the only record of the grants. It consists of blocks, each with the statements of one
+``access_policy``. From the second block on, the Sids end in the block's number. A document counts
+as generated only if writing its blocks again gives the same statements.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import cache
+from string import digits
+from typing import Any, Final, cast, get_args
+
+from sos.catalog.schema.security.identities import IdentityRecord
+from sos.iam.access_levels import Access, Names, access_policy
+from sos.iam.errors import InvalidInput
+from sos.iam.results import ALL_BUCKETS, BucketGrant
+from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.policy.patterns import unescape_pattern
+
+POLICY_NAME: Final = "bucket-access"
+_VERSION: Final = "2012-10-17"
+
+_Statement = dict[str, Any]
+
+
+def grants_for(access: str, buckets: Names, prefixes: Names) -> set[BucketGrant]:
+    """Return the grants that ``access_policy`` makes with the same arguments."""
+    return {
+        BucketGrant(bucket, prefix, access)
+        for bucket in buckets or (ALL_BUCKETS,)
+        for prefix in prefixes or ("",)
+    }
+
+
+def covers(grant: BucketGrant, other: BucketGrant) -> bool:
+    """Whether ``grant`` allows everything that ``other`` allows."""
+    return (
+        grant.bucket in (ALL_BUCKETS, other.bucket)
+        and other.prefix.startswith(grant.prefix)
+        and _actions(grant.access) >= _actions(other.access)
+    )
+
+
+def highest_levels(grants: set[BucketGrant]) -> set[BucketGrant]:
+    """Leave out each grant that a higher level on the same bucket and prefix includes."""
+    return grants - {
+        BucketGrant(grant.bucket, grant.prefix, level)
+        for grant in grants
+        for level in get_args(Access)
+        if _actions(level) < _actions(grant.access)
+    }
+
+
+def write_grants(grants: Iterable[BucketGrant]) -> str:
+    """Return the policy document. Buckets with the same level and prefixes share a block."""
+    prefixes_by_place = defaultdict(list)
+    for grant in sorted(grants):
+        prefixes_by_place[grant.access, grant.bucket, bool(grant.prefix)].append(grant.prefix)
+    blocks = defaultdict(list)
+    for (access, bucket, _), prefixes in prefixes_by_place.items():
+        blocks[access, tuple(filter(None, prefixes)), bucket == ALL_BUCKETS].append(bucket)
+    statements = [
+        statement | {"Sid": f"{statement['Sid']}{number if number > 1 else ''}"}
+        for number, ((access, limits, is_global), buckets) in enumerate(blocks.items(), start=1)
+        for statement in _block(access, () if is_global else tuple(buckets), limits)
+    ]
+    return json.dumps({"Version": _VERSION, "Statement": statements})
+
+
+def stored_document(record: IdentityRecord) -> str | None:
+    policies = record.inline_policies
+    return next((text for name, text in policies if name.lower() == POLICY_NAME), None)
+
+
+def stored_grants(record: IdentityRecord) -> list[BucketGrant] | None:
+    """Return an identity's grants in order, or None if its policy was edited by hand."""
+    text = stored_document(record)
+    if text is None:
+        return []
+    document = json.loads(text)
+    statements = document.get("Statement")
+    if not isinstance(statements, list):
+        return None
+    if document != {"Version": _VERSION, "Statement": statements}:
+        return None
+    blocks = defaultdict(list)
+    for statement in statements:
+        sid = str(statement.get("Sid"))
+        stem = sid.rstrip(digits)
+        blocks[sid.removeprefix(stem)].append(statement | {"Sid": stem})
+    found = [_read_block(block) for block in blocks.values()]
+    return sorted({grant for grants in found for grant in grants}) if all(found) else None
+
+
+def _read_block(statements: list[_Statement]) -> set[BucketGrant]:
+    """Return the grants of a generated block, and none for any other statements."""
+    resources = {statement["Sid"]: statement.get("Resource") for statement in statements}
+    bucket_arns = resources.get("Buckets")
+    object_arns = resources.get("Objects")
+    if not (bucket_arns and isinstance(bucket_arns, list) and isinstance(object_arns, list)):
+        return set()
+    names = (arn.removeprefix(ARN_PREFIX) for arn in bucket_arns)
+    buckets = tuple(name for name in names if name != ALL_BUCKETS)
+    of_first_bucket = object_arns[: len(object_arns) // len(bucket_arns)]
+    patterns = (arn.partition("/")[2].removesuffix("*") for arn in of_first_bucket)
+    prefixes = tuple(unescape_pattern(pattern) for pattern in patterns if pattern)
+    for access in get_args(Access):
+        with suppress(InvalidInput):
+            if _block(access, buckets, prefixes) == statements:
+                return grants_for(access, buckets, prefixes)
+    return set()
+
+
+def _block(access: str, buckets: Names, prefixes: Names) -> list[_Statement]:
+    document = json.loads(access_policy(cast(Access, access), buckets, prefixes))
+    return list(document["Statement"])
+
+
+@cache
+def _actions(access: str) -> frozenset[str]:
+    statements = _block(access, ("any-bucket",), ())
+    return frozenset(action for statement in statements for action in statement["Action"])
