@@ -53,6 +53,8 @@ class IdentityImport:
         self._root_secret = root_secret
         self._carried_over: set[_Entry] = set()
         self._left_out: set[_Entry] = set()
+        self._created_keys: list[_Entry] = []
+        self._is_repeated = False  # SOS already had an entry.
 
     async def run(self) -> None:
         """Raises: SosError if the cluster stops answering."""
@@ -70,10 +72,13 @@ class IdentityImport:
             await self._import_group(name)
             for member in group.members or ():
                 memberships[member].append(name)
-        for name in export.users:
-            await self._import_user(name, memberships[name])
-        for name, account in export.svcaccts.items():
-            await self._import_service_account(name, account)
+        try:
+            for name in export.users:
+                await self._import_user(name, memberships[name])
+            for name, account in export.svcaccts.items():
+                await self._import_service_account(name, account)
+        finally:
+            self._note_created_keys()
         self._report_external("user", export.user_mappings, export.users)
         self._report_external("user", export.stsuser_mappings, ())
         self._report_external("group", export.group_mappings, export.groups)
@@ -162,6 +167,10 @@ class IdentityImport:
         self._carried_over.add(entry)
         self._report.carried_identities.append(entry)
         self._counts(entry).count(is_new=result["IsNew"])
+        if not result["IsNew"]:
+            self._is_repeated = True
+        elif secret:
+            self._created_keys.append(entry)
         if document := arguments.get("PolicyDocument"):
             for mistake in ineffective_denies(in_minio_dialect(document), PolicyKind.IDENTITY):
                 self._report.notes.append(
@@ -183,6 +192,20 @@ class IdentityImport:
             if attachment.names and name not in known:
                 reason = f"it is defined outside MinIO, such as in LDAP: {_REPLACE}"
                 self._leave_out((noun, name), reason)
+
+    def _note_created_keys(self) -> None:
+        """Name each key that a repeated run adds, because SOS keeps no record of deleted keys."""
+        if not (self._is_repeated and self._created_keys):
+            return
+        names = ", ".join(f"{noun} {name!r}" for noun, name in self._created_keys)
+        if self._job.options.dry_run:
+            verb, remedy = "would create", "delete it in MinIO before the import"
+        else:
+            verb, remedy = "created", "it is back: repeat `sos user delete` or `sos key delete`"
+        self._report.notes.append(
+            f"SOS already had some of MinIO's identities, and this run {verb} more: {names}."
+            f" If you deleted one of these in SOS, {remedy}."
+        )
 
     async def _note_other_keys(self) -> None:
         """Name the keys that only SOS has, because MinIO may have deleted them since a run."""

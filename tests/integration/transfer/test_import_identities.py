@@ -156,6 +156,14 @@ def test_second_run_creates_nothing_and_shows_no_secret(node, minio, reports):
     )
 
 
+def test_repeated_run_names_a_deleted_key_that_it_brings_back(node, minio, reports):
+    assert not any("If you deleted" in note for report in reports for note in report["notes"])
+    sos_json("key", "delete", "reader", *admin_of(node))
+    for flags, verb in ((["--dry-run"], "would create"), ([], "created")):
+        done = run_import(node, minio.endpoint, minio.variables, "--identities", *flags)
+        assert f"{verb} more: service account 'reader'." in done.stdout
+
+
 def test_entries_that_differ_are_named_and_kept(node, rerun):
     def edit(files):
         files["users"]["app"]["secretKey"] = "another-secret"
