@@ -33,7 +33,7 @@ _REQUEST_HEADERS: Final = re.compile(
     r"|x-amz-(meta-.+|copy-source.*|checksum-.+|object-lock-.+|grant-.+|acl|tagging"
     r"|(metadata|tagging)-directive|storage-class|bypass-governance-retention|object-ownership"
     r"|bucket-object-lock-enabled|server-side-encryption|rename-source|client-token)"
-    r"|amz-sdk-invocation-id|x-sos-if-deleted"
+    r"|amz-sdk-invocation-id|x-amz-website-redirect-location|x-sos-if-deleted"
 )
 _RESPONSE_HEADERS: Final = re.compile(
     r"content-(length|range|type)|accept-ranges|etag|last-modified|retry-after|x-amz-.+"

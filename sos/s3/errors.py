@@ -192,6 +192,14 @@ class InvalidArgument(S3Error, status=400, message="Invalid Argument", fields=AR
     """A header or parameter has an invalid value. ``message`` names it."""
 
 
+class InvalidRedirectLocation(
+    S3Error,
+    status=400,
+    message="The website redirect location must begin with 'http://', 'https://' or '/'.",
+):
+    """``x-amz-website-redirect-location`` is too long, or is neither a path nor an HTTP URL."""
+
+
 class InvalidRequest(S3Error, status=400, message="Invalid Request", fields=("Encryption",)):
     """The request is invalid for the reason in ``message``."""
 

@@ -43,7 +43,12 @@ from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.handlers.bucket_config import stored_setting
-from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_storage_class
+from sos.s3.protocol.metadata import (
+    REDIRECT_HEADER,
+    STORAGE_CLASS_HEADER,
+    parse_redirect_location,
+    parse_storage_class,
+)
 from sos.service.ingest.messages import (
     BucketInfo,
     BucketLookup,
@@ -67,7 +72,7 @@ _ETAG: Final = re.compile(r"[\w.+/=:-]{1,128}", re.ASCII)
 _HEADER_NAME: Final = re.compile(r"[0-9a-z!#$%&'*+.^_`|~-]*")  # RFC 9110, section 5.6.2
 _system_headers: Final = attrgetter(
     *("content_type", "cache_control", "content_disposition", "content_encoding"),
-    *("content_language", "expires"),
+    *("content_language", "expires", "redirect_location"),
 )
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
@@ -166,6 +171,7 @@ def _check_headers(headers: StoredHeaders) -> None:
     if headers == NO_HEADERS:
         return
     parse_storage_class({STORAGE_CLASS_HEADER: headers.storage_class})
+    parse_redirect_location({REDIRECT_HEADER: headers.redirect_location or ""})
     names = "".join([name for name, _ in headers.user])
     values = "".join([value for _, value in headers.user])
     values += "".join(filter(None, _system_headers(headers)))

@@ -73,6 +73,7 @@ def of_copy(request: CopyRequest, now_ms: int) -> Attempt | None:
         request.tags,
         request.lock and lock_fields(request.lock),
         request.storage_class,
+        *filter(None, [request.redirect_location]),  # Without one, all releases get one digest.
     )
     prefix = _head(request.invocation, "copy", request.target, request.condition)
     return Attempt(request.target.access_key, prefix + content, now_ms)

@@ -242,6 +242,7 @@ class CopyService:
             tags=request.tags,
             new=new,
             storage_class=request.storage_class,
+            redirect_location=request.redirect_location,
             lock=request.lock,
             encryption=encryption,
         )

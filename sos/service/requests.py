@@ -84,6 +84,7 @@ class CopyRequest:
     algorithm: ChecksumAlgorithm | None = None
     tags: tuple[tuple[str, str], ...] | None = None  # None keeps the source's tags
     lock: ObjectLock | None = None  # never taken from the source
+    redirect_location: str | None = None  # never taken from the source
     storage_class: str = STANDARD_CLASS  # never taken from the source
     invocation: Invocation | None = None
     encryption: EncryptionRequest | None = None  # never taken from the source

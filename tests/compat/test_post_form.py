@@ -271,7 +271,8 @@ def test_fields_that_are_invalid_as_headers_are_rejected(site: Site, s3: Any, bu
         ("x-amz-meta-a b", "c", 400, "InvalidArgument"),
         ("x-amz-meta-\n", "c", 400, "InvalidArgument"),
         ("x-amz-server-side-encryption", "aws:kms", 501, "NotImplemented"),
-        ("x-amz-website-redirect-location", "/x", 501, "NotImplemented"),
+        ("x-amz-website-redirect-location", "x", 400, "InvalidRedirectLocation"),
+        ("x-amz-website-redirect-location", "/x\r\nA: 1", 400, "InvalidArgument"),
         ("x-amz-object-lock-mode", "COMPLIANCE", 400, "InvalidArgument"),
     )
     for name, value, status, code in refused:
@@ -279,6 +280,12 @@ def test_fields_that_are_invalid_as_headers_are_rejected(site: Site, s3: Any, bu
         response = send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
         assert (response.status, response.code) == (status, code), name
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
+
+
+def test_form_stores_a_website_redirect(site: Site, s3: Any, bucket: str) -> None:
+    more = {"x-amz-website-redirect-location": "/new"}
+    send(site, bucket, form(signed(s3, bucket, "k", Fields=more, Conditions=[more])))
+    assert s3.head_object(Bucket=bucket, Key="k")["WebsiteRedirectLocation"] == "/new"
 
 
 def test_invalid_redirect_url_is_ignored(site: Site, s3: Any, bucket: str) -> None:

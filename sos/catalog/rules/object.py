@@ -133,7 +133,11 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
         md5=bytes_of_copy.md5,
         modified_ms=command.modified_ms,
         checksum=source.checksum if command.checksum is None else command.checksum,
-        headers=replace(headers, storage_class=command.storage_class),
+        headers=replace(
+            headers,
+            storage_class=command.storage_class,
+            redirect_location=command.redirect_location,
+        ),
         commit_index=position.index,
         tags=source.tags if command.tags is None else command.tags,
         acl=command.acl,

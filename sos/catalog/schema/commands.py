@@ -403,12 +403,12 @@ class SeenSource(NamedTuple):
     acl: str
 
 
-def _in_standard_class(headers: StoredHeaders) -> StoredHeaders:
-    return replace(headers, storage_class=STANDARD_CLASS)
+def _without_wrapped(headers: StoredHeaders) -> StoredHeaders:
+    return replace(headers, storage_class=STANDARD_CLASS, redirect_location=None)
 
 
 _CopyHeaders = Annotated[
-    StoredHeaders, Codec(headers_from, lambda headers: headers_fields(_in_standard_class(headers)))
+    StoredHeaders, Codec(headers_from, lambda headers: headers_fields(_without_wrapped(headers)))
 ]
 
 
@@ -423,7 +423,7 @@ _CopyHeaders = Annotated[
         expect_commit_index changes_something source_condition condition
         v2: [source_version tags acl new access_epoch
              v3: source_access_epoch v4: own_objects_only v4: seen_source] ...""",
-    indirect="lock storage_class encryption reads_window",
+    indirect="lock storage_class encryption reads_window redirect_location",
 )
 @value()
 class CopyObject:
@@ -464,6 +464,7 @@ class CopyObject:
     storage_class: str = STANDARD_CLASS  # The class in ``headers`` is ignored.
     encryption: Encryption | None = None
     reads_window: bool = False  # ``source_bucket`` is the alias of a state in a history window.
+    redirect_location: str | None = None  # That of the source, or in ``headers``, is ignored.
 
 
 @command(
@@ -1215,12 +1216,17 @@ _WITH_NEWER_SETTINGS: Final = (
         when=lambda c: bool(c.handover) and any(map(_is_of_level_17, dict(c.handover.settings))),
     ),
 )
+_WITH_REDIRECTS: Final = Version(
+    2,
+    LEVEL_TEAMS,
+    when=lambda c: any(shared.headers.redirect_location is not None for shared in c.shared),
+)
 command(13, *_WITH_PROTECTION, fenced=False)(mirrors.AddMirror)
 command(14, *_WITH_PROTECTION, fenced=False)(mirrors.ChangeMirror)
 command(15, *_WITH_PROTECTION, *_WITH_NEWER_SETTINGS, fenced=False)(mirrors.EndMirror)
 command(16, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.ReportMirror)
 command(17, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.BeginRound)
-command(18, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.StageChanges)
+command(18, Version(1, LEVEL_MIRRORS), _WITH_REDIRECTS, fenced=False)(mirrors.StageChanges)
 command(19, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.CommitRound)
 command(24, Version(1, LEVEL_MIRRORS), fenced=False)(mirrors.SweepMirror)
 
@@ -1438,6 +1444,31 @@ COMMAND_REGISTRY.declare_wrapper(
     join=lambda inner: replace(inner, if_deleted=True),
 )
 
+_WriteWithHeaders = PutObject | CopyObject | CreateUpload | ImportVersion
+
+
+def _redirect_location(write: _WriteWithHeaders) -> str | None:
+    return (write if isinstance(write, CopyObject) else write.headers).redirect_location
+
+
+def _has_redirect(write: Command) -> bool:
+    return isinstance(write, _WriteWithHeaders) and _redirect_location(write) is not None
+
+
+def _with_redirect(write: _WriteWithHeaders, location: str | None) -> Command:
+    if isinstance(write, CopyObject):
+        return replace(write, redirect_location=location)
+    return replace(write, headers=replace(write.headers, redirect_location=location))
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    98,
+    Version(1, LEVEL_TEAMS, when=_has_redirect),
+    get_args(_WriteWithHeaders),
+    split=lambda c: (_with_redirect(c, None), _redirect_location(c)),
+    join=lambda inner, location: _with_redirect(inner, text(location)),
+)
+
 FINGERPRINT_BYTES: Final = 32
 ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload | Transact
 _SnapshotWrite = CreateSnapshot | DeleteSnapshot | StartRollback | StartFork
@@ -1474,6 +1505,7 @@ def _has_task_options(once: Idempotent) -> bool:
     Version(4, LEVEL_SNAPSHOTS, when=lambda c: isinstance(c.write, _SnapshotWrite)),
     Version(5, LEVEL_PROTECTION, when=_has_task_options),
     Version(6, LEVEL_ENCODED_BODIES, when=lambda c: bool(_encodings(c)) or _restores_or_purges(c)),
+    Version(7, LEVEL_TEAMS, when=lambda c: _has_redirect(c.write)),
     fenced=False,
 )
 @value()

@@ -214,6 +214,8 @@ def headers_fields(headers: StoredHeaders | None) -> tuple[object, ...] | str | 
         headers.content_language,
         headers.expires,
     )
+    if (location := headers.redirect_location) is not None:  # This needs feature level 20.
+        return (headers.content_type, *plain, headers.user, headers.storage_class, location)
     if headers.storage_class != STANDARD_CLASS:  # This needs feature level 7.
         return (headers.content_type, *plain, headers.user, headers.storage_class)
     if plain == _NONE_PLAIN and not headers.user:
@@ -221,7 +223,7 @@ def headers_fields(headers: StoredHeaders | None) -> tuple[object, ...] | str | 
     return (headers.content_type, *plain, headers.user)
 
 
-_HEADER_FIELDS: Final = 7  # The length of the list form without the optional storage class.
+_HEADER_FIELDS: Final = 7  # The length of the list form without a storage class and a redirect.
 _NONE_PLAIN: Final = (None, None, None, None, None)
 
 
@@ -242,7 +244,9 @@ def headers_from(value: object) -> StoredHeaders:
     fields = items(value)
     if not fields:
         return NO_HEADERS
-    content_type, cache, disposition, encoding, language, expires, user, *_ = fields
+    content_type, cache, disposition, encoding, language, expires, user, *optional = fields
+    if len(optional) > 2:
+        raise refuse("headers")
     pairs = tuple(_pair(pair) for pair in items(user))
     return StoredHeaders(
         content_type=text_or_none(content_type),
@@ -253,6 +257,7 @@ def headers_from(value: object) -> StoredHeaders:
         expires=text_or_none(expires),
         user=pairs,
         storage_class=storage_class_from(fields),
+        redirect_location=text(optional[1]) if len(optional) == 2 else None,
     )
 
 
@@ -260,8 +265,7 @@ def storage_class_from(fields: list[Any]) -> str:
     """Return the storage class from the list form of headers. Raises: PackingError, ValueError."""
     if len(fields) <= _HEADER_FIELDS:
         return STANDARD_CLASS
-    (label,) = fields[_HEADER_FIELDS:]
-    return text(label)
+    return text(fields[_HEADER_FIELDS])
 
 
 def condition_fields(condition: WriteCondition) -> tuple[bool, str | None] | None:

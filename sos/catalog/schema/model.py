@@ -79,6 +79,7 @@ class StoredHeaders:
     expires: str | None = None
     user: tuple[tuple[str, str], ...] = ()
     storage_class: str = STANDARD_CLASS  # Only a label: all classes are stored alike.
+    redirect_location: str | None = None  # Where the website port sends a visitor.
 
 
 @value()

@@ -107,7 +107,7 @@ def _changes(flags: JsonObject) -> JsonObject:
         _OPTIONAL[name]: {"Key": flags[name]} for name in ("error", "fallback") if flags[name]
     }
     if flags["index"]:
-        changes["IndexDocument"] = {"Suffix": flags["index"]}
+        changes["IndexDocument"] = {"Suffix": flags["index"].lstrip("/")}
     if flags["rules"] is not None:
         changes["RoutingRules"] = _read_rules(flags["rules"])
     if target := flags["redirect_all"]:

@@ -26,7 +26,12 @@ from sos.s3.protocol.checksums import (
 from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
 from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.encryption import encryption_headers
-from sos.s3.protocol.metadata import DEFAULT_CONTENT_TYPE, META_PREFIX, STORAGE_CLASS_HEADER
+from sos.s3.protocol.metadata import (
+    DEFAULT_CONTENT_TYPE,
+    META_PREFIX,
+    REDIRECT_HEADER,
+    STORAGE_CLASS_HEADER,
+)
 from sos.s3.routing.operations import (
     GetObject,
     GetObjectAttributes,
@@ -291,6 +296,8 @@ def _stored_headers(
             headers.append(("Expires", stored.expires))
         if stored.storage_class != STANDARD_CLASS:
             headers.append((STORAGE_CLASS_HEADER, stored.storage_class))
+        if stored.redirect_location is not None:
+            headers.append((REDIRECT_HEADER, stored.redirect_location))
         if stored.user:
             headers += [(META_PREFIX + name, text) for name, text in stored.user]
     if overrides:

@@ -148,6 +148,7 @@ class ObjectWriteHandlers:
                 tags=operation.tags,
                 lock=operation.lock,
                 storage_class=operation.storage_class,
+                redirect_location=operation.redirect_location,
                 encryption=encryption,
                 source_customer_key=operation.source_customer_key,
                 invocation=invocation_if(exchange, is_conditional=is_conditional),

@@ -37,7 +37,12 @@ from sos.s3.protocol.body import read_piece
 from sos.s3.protocol.checksums import BodyDigests, DigestPlan, checksum_headers, parse_digests
 from sos.s3.protocol.encryption import ENCRYPTION_HEADERS, encryption_headers, parse_encryption
 from sos.s3.protocol.form import FormParser, parse_boundary
-from sos.s3.protocol.metadata import META_PREFIX, SYSTEM_NAMES, parse_stored_headers
+from sos.s3.protocol.metadata import (
+    META_PREFIX,
+    REDIRECT_HEADER,
+    SYSTEM_NAMES,
+    parse_stored_headers,
+)
 from sos.s3.protocol.xml import DECLARATION, element
 from sos.s3.routing.addressing import object_url
 from sos.s3.routing.operations import PostObject
@@ -253,9 +258,9 @@ def _stored_headers(fields: Mapping[str, str]) -> tuple[str, StoredHeaders]:
     """Return the ACL and the headers that a PUT with these fields as headers would store.
 
     Raises: InvalidArgument for a value that is not a valid header; NotImplemented,
-    InvalidStorageClass, MetadataTooLarge.
+    InvalidStorageClass, InvalidRedirectLocation, MetadataTooLarge.
     """
-    refuse_headers(fields, LOCK_HEADERS | ENCRYPTION_HEADERS)
+    refuse_headers(fields, LOCK_HEADERS | ENCRYPTION_HEADERS | {REDIRECT_HEADER})
     acl = parse_new_object_acl({**fields, **_as_headers(fields)})
     stored = parse_stored_headers(fields)
     for name, value in fields.items():

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from sos.catalog.rules.history.reads import bucket_at
-from sos.catalog.rules.history.website_pin import pinned_snapshot, website_of
+from sos.catalog.rules.history.website_pin import document_key, pinned_snapshot, website_of
 from sos.catalog.schema.buckets.website import Website
 from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord
 from sos.catalog.schema.security.condition_keys import context_of_client
@@ -97,12 +97,12 @@ def _problems(
         return None if record is None or record.is_marker else record
 
     index = site.index_suffix
-    fallback = bucket.stored_key(site.fallback_key)
+    fallback = document_key(view, shown, site.fallback_key)
     front = index if find(index) else fallback or index
     place = f"the snapshot {snapshot.name}" if snapshot else "the bucket"
     remedy = "upload it, then create and pin a new snapshot" if snapshot else "upload it"
     denied = set()
-    for key in filter(None, (front, index, fallback, bucket.stored_key(site.error_key))):
+    for key in filter(None, (front, index, fallback, document_key(view, shown, site.error_key))):
         if (record := find(key)) is None:
             message = f"{place} has no {key!r}: {remedy}"
             yield _Problem("missing_page", message, blocks_front_page=key == front)

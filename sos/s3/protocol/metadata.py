@@ -14,21 +14,23 @@ from typing import Final
 
 from sos.base.limits import METADATA_BYTES_MAX
 from sos.catalog.schema.model import STANDARD_CLASS, StoredHeaders
-from sos.s3.errors import InvalidStorageClass, MetadataTooLarge
+from sos.s3.errors import InvalidRedirectLocation, InvalidStorageClass, MetadataTooLarge
 from sos.s3.http.head import PLAIN_NAMES
 
 META_PREFIX: Final = "x-amz-meta-"
 STORAGE_CLASS_HEADER: Final = "x-amz-storage-class"
+REDIRECT_HEADER: Final = "x-amz-website-redirect-location"
 DEFAULT_CONTENT_TYPE: Final = "binary/octet-stream"
 
 _ENCODED_WORD: Final = re.compile(r"=\?[^?]+\?[BbQq]\?[^?]*\?=", re.ASCII)
 # UTF-8 bytes per encoded word. Base64 turns them into 60 characters, and a word may have 75.
 _WORD_BYTES: Final = 45
+_REDIRECT_BYTES_MAX: Final = 2048
 _PLAIN: Final = StoredHeaders()
 SYSTEM_NAMES: Final = frozenset(
     {
         *("content-type", "cache-control", "content-disposition", "content-encoding"),
-        *("content-language", "expires", STORAGE_CLASS_HEADER),
+        *("content-language", "expires", STORAGE_CLASS_HEADER, REDIRECT_HEADER),
     }
 )
 # The classes whose objects can be read at once. SOS has one tier and stores the name as a label.
@@ -50,8 +52,24 @@ def parse_storage_class(headers: Mapping[str, str]) -> str:
     return name
 
 
+def parse_redirect_location(headers: Mapping[str, str]) -> str | None:
+    """Return where an object redirects a website's visitors. Raises: InvalidRedirectLocation."""
+    if not (location := headers.get(REDIRECT_HEADER)):
+        return None
+    if not location.startswith(("/", "http://", "https://")):
+        raise InvalidRedirectLocation
+    if len(location.encode("utf-8", "replace")) > _REDIRECT_BYTES_MAX:
+        raise InvalidRedirectLocation(
+            message=f"The website redirect location has more than {_REDIRECT_BYTES_MAX} bytes."
+        )
+    return location
+
+
 def parse_stored_headers(headers: Mapping[str, str]) -> StoredHeaders:
-    """Return the headers to store with an object. Raises: MetadataTooLarge, InvalidStorageClass."""
+    """Return the headers to store with an object.
+
+    Raises: MetadataTooLarge, InvalidStorageClass, InvalidRedirectLocation.
+    """
     user = _parse_user_metadata(headers)
     if not user and SYSTEM_NAMES.isdisjoint(headers):
         return _PLAIN
@@ -65,6 +83,7 @@ def parse_stored_headers(headers: Mapping[str, str]) -> StoredHeaders:
         expires=headers.get("expires"),
         user=user,
         storage_class=parse_storage_class(headers),
+        redirect_location=parse_redirect_location(headers),
     )
 
 

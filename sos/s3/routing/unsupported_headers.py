@@ -12,12 +12,7 @@ from typing import Final
 from sos.s3.errors import FeatureNotImplemented
 from sos.s3.http.head import PLAIN_NAMES
 
-_REFUSED: Final = frozenset(
-    {
-        *("x-amz-website-redirect-location", "x-amz-write-offset-bytes"),
-        *("x-amz-mfa", "x-amz-bucket-namespace"),
-    }
-)
+_REFUSED: Final = frozenset({"x-amz-write-offset-bytes", "x-amz-mfa", "x-amz-bucket-namespace"})
 _REFUSED_PREFIXES: Final = (
     "x-amz-server-side-encryption",
     "x-amz-copy-source-server-side-encryption",
@@ -27,6 +22,7 @@ _REFUSED_PREFIXES: Final = (
     "x-amz-if-",
     "x-amz-object-if-",
     "x-amz-rename-",
+    "x-amz-website-redirect-location",
 )
 # MinIO's extensions are refused, except these two, each on its own bucket operation. SOS ignores
 # them, and its answer stays correct: deleting a bucket that has objects is a 409 BucketNotEmpty.

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, NamedTuple
 from sos.base.errors import NotAllowed
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.history.reads import bucket_at
-from sos.catalog.rules.history.website_pin import pinned_snapshot, website_of
+from sos.catalog.rules.history.website_pin import document_key, pinned_snapshot, website_of
 from sos.catalog.schema.model import EncryptionMode
 from sos.s3.access.evaluation import Evaluator, SharedState
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied, NoSuchKey, NoSuchWebsiteConfiguration, S3Error
 from sos.s3.protocol.conditional import UNCONDITIONAL
 from sos.s3.routing.operations import GetObject
-from sos.s3.website.redirects import add_slash, find_rule, follow_rule
+from sos.s3.website.redirects import add_slash, find_rule, follow_object, follow_rule
 from sos.service.requests import FoundObject
 
 if TYPE_CHECKING:
@@ -71,20 +71,24 @@ class PageFinder:
         def find(key: str) -> Page | S3Error:
             return self._find(view, release, release.bucket.stored_key(key) or key, head, request)
 
+        def find_document(key: str) -> Page | S3Error:
+            return find(document_key(view, release.bucket, key))
+
         if rule := find_rule(site, key):
             return follow_rule(rule, key, head, request.scheme)
         is_folder = not key or key.endswith("/")
         outcome = find(key + site.index_suffix if is_folder else key)
         if isinstance(outcome, Page):
-            return outcome
+            location = outcome.found.record.headers.redirect_location
+            return follow_object(location) if location else outcome
         if not is_folder and isinstance(find(f"{key}/{site.index_suffix}"), Page):
             return add_slash(key, head)
         if rule := find_rule(site, key, outcome.status):
             return follow_rule(rule, key, head, request.scheme)
         falls_back = site.fallback_key and isinstance(outcome, NoSuchKey)
-        if falls_back and isinstance(page := find(site.fallback_key), Page):
+        if falls_back and isinstance(page := find_document(site.fallback_key), Page):
             return page._replace(is_substitute=True)
-        if site.error_key and isinstance(page := find(site.error_key), Page):
+        if site.error_key and isinstance(page := find_document(site.error_key), Page):
             request.error_code = outcome.code
             return page._replace(is_substitute=True, error_status=outcome.status)
         return outcome

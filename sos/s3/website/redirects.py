@@ -32,18 +32,35 @@ def follow_rule(rule: RoutingRule, key: str, head: RequestHead, scheme: str) -> 
         replacement, kept = redirect.key, ""
     elif redirect.key_prefix is not None:
         replacement, kept = redirect.key_prefix, key.removeprefix(rule.prefix or "")
+    replacement = replacement.lstrip("/")
+    if not replacement and kept != key and not (rule.prefix or "").endswith("/"):
+        kept = kept.removeprefix("/")  # Without the prefix "v1", "v1/page" becomes "page".
     # Only the site's owner can start a query or a fragment, as with the prefix "#!/".
     path = quote(replacement, safe=_PATH_SAFE + "?#%") + quote(kept, safe=_PATH_SAFE)
-    if "?" not in path:
-        path += _query(head)
+    path = _with_query(path, _query(head))
     protocol, host = redirect.protocol or scheme, redirect.host.rstrip("/")
     if not host and protocol != scheme:  # The request's port does not speak that protocol.
         host = head.headers["host"].partition(":")[0]
     return _redirect(redirect.status or 301, f"{protocol}://{host}" if host else "", path)
 
 
+def follow_object(location: str) -> Response:
+    """Redirect to the location that is stored with an object."""
+    return Response(301, [("Location", quote(location, safe=_PATH_SAFE + "?#%[]")), REVALIDATE])
+
+
 def add_slash(key: str, head: RequestHead) -> Response:
     return _redirect(302, "", quote(key, safe=_PATH_SAFE) + "/" + _query(head))
+
+
+def _with_query(path: str, query: str) -> str:
+    """Add the visitor's query before the fragment, unless the rule has set a query."""
+    if "?" in path:
+        return path
+    page, mark, fragment = path.partition("#")
+    if fragment.startswith(("!", "/")):  # A single-page application's route includes its query.
+        return path + query
+    return page + query + mark + fragment
 
 
 def _query(head: RequestHead) -> str:

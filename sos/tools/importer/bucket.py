@@ -91,6 +91,7 @@ class Job:
     options: Options
     owner: str
     version_map: VersionMap | None
+    keeps_redirects: bool  # Every member can store an object's website redirect.
 
 
 class BucketImport:
@@ -174,6 +175,7 @@ class BucketImport:
         if not self._job.options.event_rules:
             report_event_rules(settings, report)
         source = store.bucket(self._name, settings, self._report, keeps_encryption=keeps_encryption)
+        source.keeps_redirects = self._job.keeps_redirects
         return source, describe_protection(
             self._name, settings, described, report, minio_policies=self._job.options.minio_policies
         )

@@ -9,11 +9,20 @@ from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from dataclasses import replace
 
-from sos.admin.client import AdminUnreachable, Answer, perform
+from sos.admin.client import (
+    AdminRefused,
+    AdminUnreachable,
+    Answer,
+    CredentialRefused,
+    perform,
+    request_json,
+)
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import LIST_BUCKETS
 from sos.admin.operations.declaration import Body, Operation, Page, Reply
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import SosError, StartRefused
+from sos.base.features import LEVEL_TEAMS
 from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.net.address import Address
 from sos.tools.importer.bucket import BucketImport, Job, Options
@@ -79,6 +88,7 @@ async def run_import(
             options=options,
             owner=owner,
             version_map=version_map,
+            keeps_redirects=not await _has_member_below(LEVEL_TEAMS, bulk, root_secret),
         )
         if options.delete:
             await _refuse_converted(job, found)
@@ -90,6 +100,25 @@ async def run_import(
                 job = replace(job, options=replace(options, allow_namesakes=True))
         await _import_buckets(job, found, report)
         _conclude(job, report)
+
+
+async def _has_member_below(level: int, bulk: BulkClient, root_secret: str) -> bool:
+    """Return whether a member is known to lack the feature level."""
+
+    def read_status() -> JsonObject:
+        try:
+            return request_json(bulk.address, "GET", STATUS_PATH)
+        except CredentialRefused:  # Only a node with --admin-auth all answers a signed request.
+            return request_json(bulk.address, "GET", STATUS_PATH, root_secret_key=root_secret)
+
+    async def attempt() -> JsonObject:
+        try:
+            return await asyncio.to_thread(read_status)
+        except (AdminUnreachable, AdminRefused) as error:
+            raise BulkInterrupted(str(error)) from error
+
+    members = (await bulk.retrying(attempt)).get("members", ())
+    return any((member.get("level") or level) < level for member in members)
 
 
 def _conclude(job: Job, report: Report) -> None:

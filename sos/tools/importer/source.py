@@ -13,8 +13,13 @@ from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import ObjectLock, StoredHeaders
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
-from sos.s3.errors import InvalidStorageClass, S3Error
-from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER, parse_stored_headers
+from sos.s3.errors import InvalidRedirectLocation, InvalidStorageClass, S3Error
+from sos.s3.protocol.metadata import (
+    REDIRECT_HEADER,
+    STORAGE_CLASS_HEADER,
+    parse_redirect_location,
+    parse_stored_headers,
+)
 from sos.service.ingest.messages import NewVersion
 from sos.tools.importer.digests import (
     ENCRYPTION_HEADER,
@@ -31,10 +36,6 @@ from sos.tools.importer.settings import SourceSettings
 from sos.tools.transfer.s3_client import Download
 
 _EVENT_HOLD_HEADER: Final = "x-amz-object-lock-event-hold"
-_LOST_HEADERS: Final = {
-    "x-amz-missing-meta": "the source withholds metadata that is not valid in an HTTP header",
-    "x-amz-website-redirect-location": "SOS does not store the website redirect location",
-}
 
 
 class SourceStore(Protocol):
@@ -78,6 +79,7 @@ class SourceBucket(ABC):
         self.name = name
         self.settings = settings
         self.may_be_public = False  # Set once the settings that restrict public ACLs are stored.
+        self.keeps_redirects = True  # False if a member of the cluster cannot store them.
         self._report = report
         self._keeps_encryption = keeps_encryption
         self.has_clear_objects = self.has_decrypted_objects = False  # Among those read so far.
@@ -194,6 +196,9 @@ class SourceBucket(ABC):
             return None
 
     def _stored_headers(self, version: SourceVersion, headers: dict[str, str]) -> StoredHeaders:
+        if reason := self._redirect_obstacle(headers):
+            del headers[REDIRECT_HEADER]
+            self._lost(version, f"the website redirect location was dropped: {reason}")
         try:
             stored = parse_stored_headers(headers)
         except InvalidStorageClass:
@@ -201,10 +206,17 @@ class SourceBucket(ABC):
                 version, f"the storage class {headers.pop(STORAGE_CLASS_HEADER)} was dropped"
             )
             stored = parse_stored_headers(headers)
-        for name, message in _LOST_HEADERS.items():
-            if name in headers:
-                self._lost(version, message)
+        if "x-amz-missing-meta" in headers:
+            self._lost(version, "the source withholds metadata that is not valid in an HTTP header")
         return stored
+
+    def _redirect_obstacle(self, headers: Mapping[str, str]) -> str | None:
+        try:
+            if parse_redirect_location(headers) and not self.keeps_redirects:
+                return "not every node of SOS is upgraded"
+        except InvalidRedirectLocation as error:
+            return error.message
+        return None
 
     def _lost(self, version: SourceVersion, message: str) -> None:
         self._report.problem(Kind.ATTRIBUTE, message, version.key, version.version_id)

@@ -27,6 +27,9 @@ EXCEPTIONS = {
     ),
     "compat/test_guide_examples.py": "It tests the manual, with other projects' programs.",
     "compat/test_other_stores.py": "It needs MinIO, and tests the commands against that.",
+    "compat/test_post_form.py::test_fields_that_are_invalid_as_headers_are_rejected": (
+        "It expects 501 for a website redirect, which SOS now stores."
+    ),
     "compat/test_recipes.py": "It tests the manual, with other projects' programs.",
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",

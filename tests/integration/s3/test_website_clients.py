@@ -97,6 +97,18 @@ def test_aws_s3_website_publishes_a_site_and_keeps_its_pin(site, tmp_path):
     assert site.get("/absent") == (404, "lost")
 
 
+def test_aws_s3_cp_stores_redirects_and_a_pin_keeps_them(site, tmp_path):
+    aws = aws_cli(site.node, tmp_path)
+    (folder := tmp_path / "pages").mkdir()
+    (folder / "empty").touch()
+    (folder / "parts").write_bytes(bytes(9 << 20))
+    aws("s3", "cp", "--recursive", str(folder), f"s3://{site.bucket}", "--website-redirect", "/new")
+    site.s3.put_bucket_website(Bucket=site.bucket, WebsiteConfiguration=INDEX)
+    pin_and_upload_a_draft(site)
+    site.upload("empty", "draft")
+    assert site.get("/empty") == site.get("/parts") == (301, "/new")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_opentofu_sees_no_drift_and_keeps_the_pin(site, tmp_path):

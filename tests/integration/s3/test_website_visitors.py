@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.cluster import shell
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
-from tests.support.cluster.operator import s3_client
+from tests.support.cluster.operator import error_code, s3_client
 
 
 class Site:
@@ -56,6 +56,7 @@ class Site:
             connection.request(method, path, headers={"host": f"{self.name}.localhost"} | headers)
             reply = connection.getresponse()
             self.headers = reply.headers
+            self.reason = reply.reason
             return reply.status, reply.read().decode()
 
     def redirect(self, path):
@@ -165,6 +166,62 @@ def test_only_the_owner_chooses_a_redirects_host(site):
     assert site.redirect("/no") == (307, "http://a.test/#!/no")
     site.sos("bucket website", "--redirect-all https://a.test")
     assert site.redirect("/@b.test?q=1") == (301, "https://a.test/@b.test?q=1")
+
+
+@pytest.mark.parametrize(
+    ("redirect", "location"),
+    [
+        ({"ReplaceKeyWith": "/"}, "/?q=1"),
+        ({"ReplaceKeyPrefixWith": "/d"}, "/d/page?q=1"),
+        ({"ReplaceKeyPrefixWith": ""}, "/page?q=1"),
+        ({"ReplaceKeyWith": "/d", "HostName": "a.test"}, "http://a.test/d?q=1"),
+        ({"ReplaceKeyWith": "d/#top"}, "/d/?q=1#top"),
+        ({"ReplaceKeyPrefixWith": "#!"}, "/#!/page?q=1"),
+    ],
+)
+def test_rule_with_a_slash_or_a_fragment(site, redirect, location):
+    site.configure(RoutingRules=[{"Condition": {"KeyPrefixEquals": "v1"}, "Redirect": redirect}])
+    assert site.redirect("/v1/page?q=1") == (301, location)
+    assert site.reason == "Moved Permanently"
+
+
+def test_documents_typed_with_a_leading_slash(site):
+    site.configure(ErrorDocument={"Key": "/404.html"})
+    assert site.get("/no") == (404, "404.html")
+    site.put("/404.html", "exact")
+    assert site.get("/no") == (404, "exact")
+    site.sos("bucket website", "--index /index.html --fallback /news/index.html")
+    assert site.get() == (200, "index.html")
+    assert site.get("/no") == (200, "news/index.html")
+
+
+def test_object_redirects_a_visitor_who_may_read_it(site):
+    site.put("old/index.html", "", WebsiteRedirectLocation="/ä b%20#c", IfNoneMatch="*")
+    site.put("404.html", "lost", WebsiteRedirectLocation="/no")
+    assert site.redirect("/old/") == (301, "/%C3%A4%20b%20#c")
+    assert site.get("/no") == (404, "lost")
+    site.allow("news/*")
+    assert site.get("/old/")[0] == 403
+    assert "%C3" not in str(site.headers)
+    for location in ("page", "ftp://a.test", "/" + "x" * 2048):
+        code = error_code(site.put, key="bad", body="", WebsiteRedirectLocation=location)
+        assert code == "InvalidRedirectLocation"
+
+
+def test_rename_keeps_a_redirect_and_a_copy_names_its_own(site):
+    site.put("a", "body", WebsiteRedirectLocation="/one", StorageClass="STANDARD_IA")
+    site.s3.rename_object(Bucket=site.name, Key="b", RenameSource=f"{site.name}/a")
+    assert site.redirect("/b") == (301, "/one")
+    (listed,) = site.s3.list_objects_v2(Bucket=site.name, Prefix="b")["Contents"]
+    assert listed["StorageClass"] == "STANDARD_IA"
+    copy = {"Bucket": site.name, "CopySource": f"{site.name}/b"}
+    site.s3.copy_object(**copy, Key="c")
+    assert site.get("/c") == (200, "body")
+    for mode in ("COPY", "REPLACE"):
+        site.s3.copy_object(
+            **copy, Key="b", MetadataDirective=mode, WebsiteRedirectLocation=f"/{mode}"
+        )
+        assert site.redirect("/b") == (301, f"/{mode}")
 
 
 def test_no_cached_copy_survives_an_undo(site):

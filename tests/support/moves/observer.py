@@ -30,7 +30,14 @@ from tests.support.s3.raw_client import RawClient
 CLUSTER = ""  # The bucket of a fact about the whole cluster.
 NONCURRENT = ", version "  # In the subject of a noncurrent version.
 _BYPASS = {"x-amz-bypass-governance-retention": "true"}
-_CONTENT_HEADERS = ("content-", "cache-", "etag", "x-amz-meta-", "x-amz-checksum-")
+_CONTENT_HEADERS = (
+    "content-",
+    "cache-",
+    "etag",
+    "x-amz-meta-",
+    "x-amz-checksum-",
+    "x-amz-website-",
+)
 _DAY_S = 86_400
 
 

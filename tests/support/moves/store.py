@@ -225,6 +225,7 @@ def _other_settings(site, s3):
         s3.put_bucket_website(Bucket="shared", WebsiteConfiguration=website)
     if site.program == REPOSITORY:
         run_as(site, "root", "bucket", "drop-leading-slash", "enable", "shared")
+        s3.put_object(Bucket="plain", Key="redirect", WebsiteRedirectLocation="/small")
     notify(s3, "blocked", "events")
     site.run("bucket", "quota", "shared", "--bytes", "1GiB", "--objects", "10000")
     site.run("bucket", "erasure", "shared", "off")

@@ -48,7 +48,9 @@ from sos.catalog.schema.commands import (
     SetLifecycleProgress,
 )
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
-from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId
+from sos.catalog.schema.fields import ORIGIN_BYTES
+from sos.catalog.schema.mirroring.mirrors import SharedObject, StageChanges
+from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId, StoredHeaders
 from sos.catalog.schema.results import Rejection
 from tests.support.samples.catalog import (
     COMMANDS,
@@ -124,6 +126,17 @@ ALL_COMMANDS |= {
     "put_webhook_2": replace(
         _PUT_WEBHOOK, record=replace(_PUT_WEBHOOK.record, has_auth_token=True)
     ),
+}
+_REDIRECT = StoredHeaders(redirect_location="/new")
+_PUT_REDIRECT = replace(put("k"), headers=_REDIRECT)
+_SHARED = SharedObject(
+    key="k", identity=bytes(ORIGIN_BYTES), modified_ms=1, etag="e", headers=_REDIRECT
+)
+ALL_COMMANDS |= {
+    "redirect_put": _PUT_REDIRECT,
+    "redirect_copy": replace(COMMANDS["copy"], redirect_location="/new"),
+    "redirect_once": Idempotent(fingerprint=bytes(32), now_ms=1, write=_PUT_REDIRECT),
+    "redirect_staged": StageChanges(bucket="bucket", round_id=1, shared=(_SHARED,)),
 }
 
 

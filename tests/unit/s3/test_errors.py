@@ -63,6 +63,7 @@ STATUS: dict[str, int] = {  # the status of each error code
     "InvalidPartOrder": 400,
     "InvalidPolicyDocument": 400,
     "InvalidRange": 416,
+    "InvalidRedirectLocation": 400,
     "InvalidRequest": 400,
     "InvalidStorageClass": 400,
     "InvalidTag": 400,

@@ -149,3 +149,13 @@ def _pin_to(view: CatalogView, bucket: BucketRecord, name: str) -> Pin | Rejecti
     if is_of_task or snapshot.owner == SNAPSHOT_OWNER:
         return Rejection.SNAPSHOT_IN_USE
     return Pin(name, snapshot.number)
+
+
+def document_key(view: CatalogView, bucket: BucketRecord, configured: str) -> str:
+    """Return an error or fallback page's key. A leading slash counts only if that key exists."""
+    key = bucket.stored_key(configured)
+    if not key.startswith("/"):
+        return key or configured
+    record = view.visible_object(bucket, key)
+    is_missing = record is None or record.is_marker
+    return (key.lstrip("/") or key) if is_missing else key

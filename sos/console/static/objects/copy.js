@@ -8,11 +8,11 @@ import { getTags, head, headersToStore, METADATA_HEADERS, pickHeaders } from "./
 const COPY_BYTES_MAX = 5 * 1024 ** 3; // The limit of CopyObject.
 const PART_BYTES = 256 * 1024 ** 2;
 // A copy does not take these from its source.
-const STORAGE_HEADERS = /^x-amz-(storage-class|server-side-encryption)$/;
+const STORAGE_HEADERS = /^x-amz-(storage-class|server-side-encryption|website-redirect-location)$/;
 
 /**
- * Copies {bucket, key, versionId, size, etag} to {bucket, key}, with its metadata, tags, encryption
- * and storage class. The copy fails with 412 if the source no longer has that ETag.
+ * Copies {bucket, key, versionId, size, etag} to {bucket, key}, with its metadata, tags, encryption,
+ * redirect and storage class. The copy fails with 412 if the source no longer has that ETag.
  * @param {any} source
  * @param {any} destination
  * @param {object} options

@@ -48,6 +48,7 @@ function storedSections(object, { size, headers }, edit) {
     ["ETag", shown("etag")],
     ["Version", shown("x-amz-version-id")],
     ["Storage class", shown("x-amz-storage-class")],
+    ["Website redirect", shown("x-amz-website-redirect-location")],
     ["Encryption", headers["x-amz-server-side-encryption"] ? "SSE-S3" : "None"],
     ["Lifecycle", shown("x-amz-expiration")],
     ["Retention mode", shown("x-amz-object-lock-mode")],

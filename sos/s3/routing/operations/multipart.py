@@ -46,7 +46,7 @@ from sos.s3.protocol.encryption import (
     parse_encryption,
     parse_source_key,
 )
-from sos.s3.protocol.metadata import parse_stored_headers
+from sos.s3.protocol.metadata import REDIRECT_HEADER, parse_stored_headers
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import ObjectOperation, check_readable, parse_new_object_acl
 from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
@@ -117,7 +117,10 @@ declare(
         method="POST",
         resource=Resource.OBJECT,
         selector="uploads",
-        headers=GRANT_HEADERS | LOCK_HEADERS | ENCRYPTION_HEADERS | {TAGGING_HEADER},
+        headers=GRANT_HEADERS
+        | LOCK_HEADERS
+        | ENCRYPTION_HEADERS
+        | {TAGGING_HEADER, REDIRECT_HEADER},
         parse=_parse_create,
         actions=("s3:putobject",),
         key_level=KeyLevel.WRITE,

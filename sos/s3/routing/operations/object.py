@@ -46,7 +46,12 @@ from sos.s3.protocol.encryption import (
     parse_read_key,
     parse_source_key,
 )
-from sos.s3.protocol.metadata import parse_storage_class, parse_stored_headers
+from sos.s3.protocol.metadata import (
+    REDIRECT_HEADER,
+    parse_redirect_location,
+    parse_storage_class,
+    parse_stored_headers,
+)
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import (
     BucketOperation,
@@ -63,7 +68,7 @@ from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
 # Reads and deletes ignore x-amz-tagging. Every other operation without tags refuses it.
 _COMMON_HEADERS: Final = READ_CONDITIONS | {TAGGING_HEADER}
 _READ_HEADERS: Final = _COMMON_HEADERS | ENCRYPTION_HEADERS
-_WRITE_HEADERS: Final = _READ_HEADERS | GRANT_HEADERS | LOCK_HEADERS
+_WRITE_HEADERS: Final = _READ_HEADERS | GRANT_HEADERS | LOCK_HEADERS | {REDIRECT_HEADER}
 _OVERRIDES: Final = {
     "response-content-type": "Content-Type",
     "response-content-language": "Content-Language",
@@ -323,6 +328,7 @@ class CopyObject(ObjectOperation):
     algorithm: ChecksumAlgorithm | None
     changes_something: bool
     storage_class: str  # from the request, never from the source
+    redirect_location: str | None = None  # likewise
     tags: tuple[tuple[str, str], ...] | None = None
     acl: str = ""
     lock: ObjectLock | None = None
@@ -358,6 +364,7 @@ def _parse_copy(request: Request) -> CopyObject:
         acl=acl,
         lock=parse_lock_headers(headers),
         storage_class=parse_storage_class(headers),
+        redirect_location=parse_redirect_location(headers),
         encryption=parse_encryption(headers, is_secure=request.is_secure),
         source_customer_key=parse_source_key(headers, is_secure=request.is_secure),
         changes_something=(
@@ -367,6 +374,7 @@ def _parse_copy(request: Request) -> CopyObject:
             or source.version_id is not None
             or condition.if_match is not None
             or "x-amz-storage-class" in headers
+            or REDIRECT_HEADER in headers
             or not SOURCE_KEY_HEADERS.isdisjoint(headers)
         ),
     )

@@ -154,7 +154,7 @@ def test_plain_chunked_is_superset() -> None:
         ({"x-amz-server-side-encryption": "aws:kms"}, 501, "NotImplemented"),
         ({"x-amz-server-side-encryption-context": "k"}, 501, "NotImplemented"),
         ({"x-amz-server-side-encryption-customer-key": "k"}, 400, "InvalidArgument"),
-        ({"x-amz-website-redirect-location": "/"}, 501, "NotImplemented"),
+        ({"x-amz-website-redirect-location": "page"}, 400, "InvalidRedirectLocation"),
         ({"x-amz-write-offset-bytes": "0"}, 501, "NotImplemented"),
         ({"x-amz-if-match-size": "1"}, 501, "NotImplemented"),
         ({"x-amz-if-match-last-modified-time": "x"}, 501, "NotImplemented"),

@@ -162,7 +162,7 @@ function form(site, snapshots) {
     }
     return xml(
       ROOT,
-      xml("IndexDocument", leaf("Suffix", index.value)),
+      xml("IndexDocument", leaf("Suffix", index.value.replace(/^\/+/, ""))),
       branch("ErrorDocument", leaf("Key", error.value || null)),
       xml("FallbackDocument", leaf("Key", fallback.value || null)),
       [...site.querySelectorAll("RoutingRules")].map((rules) => indentXml(rules)),

@@ -1,0 +1,38 @@
+"""An object's website redirect in a mirror's later rounds, and with a released target."""
+
+from tests.integration.moves.test_leading_slash import import_bucket
+from tests.support.cluster.releases import RELEASE_0_7_0, checkout
+from tests.support.moves.callers import boto_client, key_of
+
+PAGE = {"Bucket": "site", "Key": "page"}
+
+
+def source_with_redirect(sites):
+    source = sites.new_site()
+    source.start()
+    s3 = boto_client(source)
+    s3.create_bucket(Bucket="site")
+    s3.put_object(**PAGE, Body=bytes(300_000), WebsiteRedirectLocation="/one")
+    return source
+
+
+def test_mirror_follows_a_changed_redirect(sites):
+    source = source_with_redirect(sites)
+    target = sites.new_site()
+    target.start()
+    target.run("mirror", "add", "site", "--from", source.node.endpoint, key=key_of("root"))
+    target.run("mirror", "wait", "site")
+    assert boto_client(target).head_object(**PAGE)["WebsiteRedirectLocation"] == "/one"
+    boto_client(source).copy_object(**PAGE, CopySource=PAGE, WebsiteRedirectLocation="/two")
+    target.run("mirror", "wait", "site")
+    assert boto_client(target).head_object(**PAGE)["WebsiteRedirectLocation"] == "/two"
+
+
+def test_import_into_a_released_store_reports_the_redirect(sites, tmp_path_factory):
+    source = source_with_redirect(sites)
+    target = sites.new_site()
+    target.program = checkout(RELEASE_0_7_0, tmp_path_factory.mktemp("release"))
+    target.start()
+    (problem,) = import_bucket(source, target, "site")["problems"]
+    assert "redirect location was dropped" in problem["message"]
+    assert boto_client(target).head_object(**PAGE)["ContentLength"] == 300_000
