@@ -194,14 +194,14 @@ class IdentityImport:
                 self._leave_out((noun, name), reason)
 
     def _note_created_keys(self) -> None:
-        """Name each key that a repeated run adds, because SOS keeps no record of deleted keys."""
+        """Name each key that a repeated run adds, because a deletion can leave no record."""
         if not (self._is_repeated and self._created_keys):
             return
         names = ", ".join(f"{noun} {name!r}" for noun, name in self._created_keys)
         if self._job.options.dry_run:
             verb, remedy = "would create", "delete it in MinIO before the import"
         else:
-            verb, remedy = "created", "it is back: repeat `sos user delete` or `sos key delete`"
+            verb, remedy = "created", "it is back: run `sos user delete` or `sos key delete`"
         self._report.notes.append(
             f"SOS already had some of MinIO's identities, and this run {verb} more: {names}."
             f" If you deleted one of these in SOS, {remedy}."

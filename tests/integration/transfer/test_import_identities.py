@@ -15,7 +15,7 @@ from sos.tools.transfer.s3_settings import settings_from_environment
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import s3_client
-from tests.support.cluster.restores import admin_of, sos_json
+from tests.support.cluster.restores import admin_of, sos, sos_json
 from tests.support.s3.imports import import_report, run_import
 from tests.support.s3.minio import Store, outcome, run_script
 from tests.support.s3.source_proxy import Answer, source_proxy, with_body
@@ -158,10 +158,10 @@ def test_second_run_creates_nothing_and_shows_no_secret(node, minio, reports):
 
 def test_repeated_run_names_a_deleted_key_that_it_brings_back(node, minio, reports):
     assert not any("If you deleted" in note for report in reports for note in report["notes"])
-    sos_json("key", "delete", "reader", *admin_of(node))
+    assert sos("user", "delete", "idle", "--force", *admin_of(node)).returncode == 0
     for flags, verb in ((["--dry-run"], "would create"), ([], "created")):
         done = run_import(node, minio.endpoint, minio.variables, "--identities", *flags)
-        assert f"{verb} more: service account 'reader'." in done.stdout
+        assert f"{verb} more: user 'idle'." in done.stdout
 
 
 def test_entries_that_differ_are_named_and_kept(node, rerun):
