@@ -176,10 +176,10 @@ def test_entries_that_differ_are_named_and_kept(node, rerun):
     report = rerun(edit)
 
     reasons = left_out(report)
-    assert reasons["user 'app'"].endswith("differs in: secret, policies.")
-    assert reasons["user 'gone'"].endswith("differs in: status.")
-    assert reasons["policy 'read-only'"].endswith("differs in: statements.")
-    assert reasons["service account 'of-root'"].endswith("differs in: status.")
+    assert "differs in: secret, policies;" in reasons["user 'app'"]
+    assert "differs in: status;" in reasons["user 'gone'"]
+    assert "differs in: statements;" in reasons["policy 'read-only'"]
+    assert "differs in: status;" in reasons["service account 'of-root'"]
     assert "already exists" in reasons["user 'APP'"]
     assert "SOS keeps 1 access key ('off') that MinIO does not have." in report["notes"]
     assert rights(s3_client(node), node.s3_port, "app") == "list get put"
