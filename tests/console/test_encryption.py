@@ -65,3 +65,16 @@ def test_move_encrypts_under_a_default_and_keeps_an_sse_c_object(page, s3, bucke
     expect(page.get_by_role("dialog", name="1 object could not be moved")).to_contain_text("SSE-C")
     assert stored_keys(s3, bucket) == ["new/plain", "own"]
     assert s3.head_object(Bucket=bucket, Key="new/plain")["ServerSideEncryption"] == "AES256"
+
+
+def test_older_objects_are_an_option_only_under_default_encryption(page, s3, bucket):
+    visit(page, f"/buckets/{bucket}/snapshots")
+    option = page.get_by_label("Accept objects older")
+    click(page, "Fork bucket")
+    expect(page.get_by_label("New bucket")).to_be_visible()
+    expect(option).to_have_count(0)
+    click(page, "Cancel")
+    rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
+    s3.put_bucket_encryption(Bucket=bucket, ServerSideEncryptionConfiguration={"Rules": [rule]})
+    click(page, "Fork bucket")
+    expect(option).to_be_visible()

@@ -95,6 +95,14 @@ def test_settings_leave_out_what_a_user_cannot_use(page, open_console, bucket):
         expect(page.get_by_role("heading", name=title)).to_have_count(0)
 
 
+def test_snapshot_names_its_creator(page, administrator, bucket):
+    visit(administrator, f"/buckets/{bucket}/snapshots")
+    submit(administrator, "Create snapshot", "Create", {"Name": "monday"})
+    expect(row(administrator, "monday")).to_contain_text("You")
+    visit(page, f"/buckets/{bucket}/snapshots")
+    expect(row(page, "monday")).to_contain_text("ops-")
+
+
 def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, node, s3, bucket):
     s3.create_bucket(Bucket="private")
     keys = create_user(

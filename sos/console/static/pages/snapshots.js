@@ -8,6 +8,7 @@ import { formatBytes, formatExactTime, formatPeriod, visible } from "../lib/form
 import { permissions } from "../lib/permissions.js";
 import { bucketHref } from "../lib/router.js";
 import { bucketHeader, button, emptyState, errorState, iconButton, notice } from "../lib/ui.js";
+import { creatorCell, creatorNames } from "../snapshots/creators.js";
 import { createDialog, deleteDialog, scheduleDialog, windowDialog } from "../snapshots/dialogs.js";
 import { diffDialog } from "../snapshots/diff.js";
 import { listSnapshots } from "../snapshots/requests.js";
@@ -21,7 +22,10 @@ const OPERATIONS = [
 ];
 
 export async function render(container, { bucket, task, key }, signal) {
-  const may = await permissions({ bucket }, OPERATIONS, signal);
+  const [may, creators] = await Promise.all([
+    permissions({ bucket }, OPERATIONS, signal),
+    creatorNames(signal),
+  ]);
   const [tasks, content] = [h("div", { class: "stack slot" }), h("div", { class: "stack" })];
   /** @type {any} The last answer of `listSnapshots`. */
   let state = { tasks: [] };
@@ -32,7 +36,8 @@ export async function render(container, { bucket, task, key }, signal) {
       const rows = state.snapshots.map((snapshot) => ({ bucket, ...snapshot }));
       const caveat = state.history && " The history window may hold it, too.";
       const scope = key && notice("info", `Showing snapshots that hold ${visible(key)}.`, caveat);
-      keepingFocus(content, () => fill(content, figures(state), scope, list(rows, key, control)));
+      const table = list(rows, key, control, creators);
+      keepingFocus(content, () => fill(content, figures(state), scope, table));
     } catch (error) {
       fill(content, errorState(error, refresh));
     }
@@ -70,7 +75,7 @@ function figures({ retained_bytes: bytes, history, schedule }) {
   );
 }
 
-function list(rows, object, control) {
+function list(rows, object, control, creators) {
   if (rows.length === 0) {
     const text = "A snapshot keeps the objects as they are now, and copies no data.";
     return h("div", { class: "card" }, emptyState("history", "No snapshots", text));
@@ -92,7 +97,7 @@ function list(rows, object, control) {
   const columns = [
     { label: "Name", class: "grow", cell: link },
     { label: "State of", class: "optional", cell: (row) => formatExactTime(row.time_ms) },
-    { label: "Created by", class: "optional secondary", cell: (row) => row.creator },
+    { label: "Created by", class: "optional secondary", cell: (row) => creatorCell(row, creators) },
     { label: "Actions", class: "actions", cell: actions },
   ];
   return filteredTable({ noun: "snapshots", columns, rows, searchText: (row) => row.name });

@@ -1,9 +1,12 @@
 /** Starts rollbacks and forks, and shows their progress. The cluster runs them, not the page. */
 
+import { api, encodeQuery } from "../lib/api.js";
 import { formDialog } from "../lib/dialog.js";
 import { fill, h } from "../lib/dom.js";
 import { plural, visible } from "../lib/format.js";
+import { permissions } from "../lib/permissions.js";
 import { bucketHref, navigate } from "../lib/router.js";
+import { s3 } from "../lib/s3.js";
 import { button, field, notice } from "../lib/ui.js";
 import { checkbox, meter, textInput } from "../pages/shared/widgets.js";
 import { pause } from "../uploads/retry.js";
@@ -22,7 +25,7 @@ const KEEP_ENCRYPTION = "Accept objects older than the default encryption (--kee
 
 export function rollbackDialog({ bucket, name }, prefix = "") {
   const changes = changeList(bucket, { from: name, prefix }, ROLLBACK);
-  const [keeps, keepsLabel] = checkbox(KEEP_ENCRYPTION);
+  const [keeps, keepsLabel] = encryptionOption(bucket);
   return formDialog({
     title: `Roll back ${visible(prefix) || bucket} to ${name}?`,
     kind: "wide",
@@ -36,13 +39,35 @@ export function rollbackDialog({ bucket, name }, prefix = "") {
 /** Without `snapshot`, the fork gets the current objects. */
 export function forkDialog(bucket, snapshot) {
   const name = textInput({ required: true, maxlength: 63 });
-  const [keeps, keepsLabel] = checkbox(KEEP_ENCRYPTION);
+  const [keeps, keepsLabel] = encryptionOption(bucket);
   return formDialog({
     title: `Fork ${snapshot ?? bucket}`,
     content: [field("New bucket", name, FORK_EFFECT), keepsLabel],
     submitLabel: "Fork",
     submit: () => start(bucket, "fork", { target: name.value.trim(), snapshot }, keeps),
   });
+}
+
+/** Returns [input, label]. The label appears if the option can matter, or if that is unknown. */
+function encryptionOption(bucket) {
+  const [input, label] = checkbox(KEEP_ENCRYPTION);
+  label.hidden = true;
+  canKeepEncryption(bucket)
+    .catch(() => true)
+    .then((isOffered) => (isOffered ? label.removeAttribute("hidden") : label.remove()));
+  return [input, label];
+}
+
+async function canKeepEncryption(bucket) {
+  const may = await permissions({ bucket }, ["PutBucketEncryption"]);
+  if (may.reason("PutBucketEncryption")) return false;
+  const { buckets } = await api("GET", `buckets?${encodeQuery({ name: bucket })}`);
+  if (buckets[0]?.default_encryption !== null) return true;
+  // A configuration without a default can still block customer keys.
+  return s3("GET", { bucket, query: { encryption: "" } }).then(
+    () => true,
+    (error) => error.status !== 404,
+  );
 }
 
 /** The address holds the task, so that its outcome survives a reload. */

@@ -17,7 +17,7 @@ const CURSORS_EXPIRE =
   "listeners keep the bucket recording.";
 
 /**
- * Returns {element, refresh}. `feed` is the field `changes` of the bucket's row, if it has one.
+ * Returns {element, refresh}. `feed` is the field `changes` of the bucket's row.
  * @param {import("../bucket-settings.js").SettingsPage} page
  */
 export function changeFeedCard({ name, describe }, feed) {
