@@ -18,7 +18,7 @@ from sos.admin.older_nodes import error_fields
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
-from sos.base.errors import CredentialMissing, SosError
+from sos.base.errors import CredentialMissing, SosError, StartRefused
 from sos.host.imports import preload
 from sos.net.address import Address, is_loopback
 
@@ -69,7 +69,7 @@ class CredentialRefused(AdminRefused):
 
 
 class OwnKeyRefused(AdminRefused, CredentialMissing):
-    """The key in the AWS variables signed in place of the root key, and lacks the right."""
+    """The user's own key signed in place of the root key, and lacks the right."""
 
 
 class TlsFailed(AdminRefused):
@@ -198,6 +198,17 @@ def send_request(
         response = send_signed(endpoint, method, path, payload, source, timeout_s=timeout_s)
         if response.status != 401:
             return response
+    if endpoint.last_secret is not None:
+        try:
+            source = fixed_secret(endpoint.last_secret())
+        except StartRefused as error:
+            problem += f" ({error})"
+        else:
+            response = send_signed(endpoint, method, path, payload, source, timeout_s=timeout_s)
+            if response.status != 401:
+                return response
+            refusal = f"it does not accept {endpoint.signer_origin}"
+            problem = f"{problem}, and {refusal}" if endpoint.token else refusal
     raise CredentialRefused(
         f"the node at {address} runs with --admin-auth all, and {problem}: {_CREDENTIAL_ADVICE}"
     )
@@ -320,12 +331,11 @@ class _Connection:
 
 def check_own_key(response: AdminResponse, address: Address, secret: str | None) -> None:
     """Raise OwnKeyRefused if ``secret`` is not root's, and may not use the route."""
-    is_own = secret in AdminEndpoint.of(address).signers
-    if is_own and response.code == Code.FORBIDDEN:
+    endpoint = AdminEndpoint.of(address)
+    if secret in endpoint.signers and response.code == Code.FORBIDDEN:
         raise OwnKeyRefused(
-            "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY were refused: "
-            f"{response.describe(address)}. For the root key, give --data DIR of a node, or "
-            "export SOS_DATA or SOS_ROOT_SECRET_KEY"
+            f"{response.describe(address)}. The request was signed with {endpoint.signer_origin}. "
+            "For the root key, give --data DIR of a node, or export SOS_DATA or SOS_ROOT_SECRET_KEY"
         )
 
 

@@ -12,6 +12,7 @@ from sos.host.filesystem.user_files import clean_pem, read_file
 from sos.net.address import Address
 from sos.net.trust import verifying_context
 
+KEY_VARIABLES: Final = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 # OpenSSL's X509_V_ERR_* codes.
 _NOT_YET_VALID: Final = 9
 _EXPIRED: Final = 10
@@ -32,6 +33,9 @@ class AdminEndpoint(Address):
     secrets: tuple[str, ...] = field(default=(), repr=False)  # a root secret or a cluster key
     # For a secret that is not root's, the headers that name its access key.
     signers: Mapping[str, dict[str, str]] = field(default_factory=dict, repr=False, compare=False)
+    signer_origin: str = field(default=KEY_VARIABLES, repr=False, compare=False)  # for messages
+    # Returns one more secret to try after ``secrets``, or raises StartRefused.
+    last_secret: Callable[[], str] | None = field(default=None, repr=False, compare=False)
     # Clients call this with their method and timeout before they connect. It raises AdminRefused if
     # the wrong cluster answers, and AdminUnreachable if none does.
     check: Callable[[str, float], None] | None = field(default=None, repr=False, compare=False)

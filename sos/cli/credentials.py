@@ -1,7 +1,7 @@
 """The credentials of admin commands, and requests that root or an administrator signs.
 
-A secret comes from a node's data directory or from the environment. It signs requests, and is never
-sent.
+A secret comes from a node's data directory, the environment or an AWS profile. It signs requests,
+and is never sent.
 """
 
 from __future__ import annotations
@@ -17,10 +17,11 @@ import click
 from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
-from sos.base.errors import ConfigProblems
+from sos.base.errors import ConfigProblems, StartRefused
 from sos.cli.minio.variables import Variables, root_login
 from sos.cli.options import DIRECTORY, CommandFailed, fail
 from sos.cli.target.directories import default_directory, node_directory
+from sos.cli.target.profile import ProfileKey, may_use_profile
 from sos.config import root_keys_file
 from sos.config.addresses_file import read_addresses
 from sos.config.assembly import read_cluster_key
@@ -66,6 +67,13 @@ def own_signer() -> dict[str, dict[str, str]]:
     return {secret: signer_headers(access_key, token)}
 
 
+def signing_profile(data: str | None) -> ProfileKey | None:
+    """Return the AWS profile from which ``signing_secret`` takes the secret, if it does."""
+    context = click.get_current_context(silent=True)
+    profile: ProfileKey | None = getattr(context.obj, "profile", None) if context else None
+    return profile if profile and not has_root_secret(data) else None
+
+
 def signing_secret(data: str | None) -> str:
     """Return the root secret key, or else the user's own. Raises: CommandFailed."""
     if not has_root_secret(data) and (signer := own_signer()):
@@ -73,6 +81,13 @@ def signing_secret(data: str | None) -> str:
     alternative = (
         ". With your own key, export SOS_ADMIN, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
     )
+    if profile := signing_profile(data):
+        try:
+            return profile.secret()
+        except StartRefused as error:
+            alternative = f". AWS_PROFILE provides no key: {error}"
+    elif may_use_profile():
+        alternative += ", or SOS_ADMIN and AWS_PROFILE"
     return root_secret(data, alternative)
 
 

@@ -11,10 +11,11 @@ from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
-from sos.cli.credentials import data_option
+from sos.cli.credentials import data_option, signing_profile
 from sos.cli.operations.status import fetch, tolerance_lines
-from sos.cli.options import CommandFailed
+from sos.cli.options import CommandFailed, fail
 from sos.cli.replies import ask
+from sos.cli.target.directories import is_missing
 from sos.cli.target.flags import admin_option
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Finding, Severity, strict_note
@@ -35,6 +36,8 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
     The exit code is 1 if anything is broken or at risk. Policies, the protection of mirrors and
     what holds the space of a nearly full store are checked only for an administrator.
     """
+    if data and is_missing(data):  # Otherwise the verdict would be about another node.
+        fail(f"--data {data!r} does not exist: check the path and mounts", 2)
     status = None
     try:
         document = fetch(admin)
@@ -71,6 +74,8 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
 def _protection_findings(admin: Address, data: str | None, *, is_expected: bool) -> list[Finding]:
     """Ask as root. Health checks run without a key, so only ``is_expected`` reports a failure."""
     try:
+        if not is_expected and (profile := signing_profile(data)) and profile.needs_program():
+            return []
         rows = ask(admin, data, LIST_FINDINGS, NoArguments()).reply.findings
     except (CommandFailed, AdminRefused, AdminUnreachable) as error:
         what = f"policies and the protection of mirrors were not checked: {error}"

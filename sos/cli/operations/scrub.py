@@ -30,8 +30,14 @@ from sos.base.text.advice import OTHER_REPLICAS_ADVICE
 from sos.base.text.durations import approximate_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
-from sos.cli.credentials import data_option, has_root_secret, own_signer, signing_secret
-from sos.cli.options import fail
+from sos.cli.credentials import (
+    data_option,
+    has_root_secret,
+    own_signer,
+    signing_profile,
+    signing_secret,
+)
+from sos.cli.options import CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.replies import ask, checked
 from sos.cli.target.flags import admin_option
@@ -137,12 +143,13 @@ def _add_object_names(rows: list[ScrubRow], admin: Address, data: str | None) ->
     """Add ``damaged_objects`` to each row, or print why the names are not available."""
     objects = {}
     if any(row.get("damaged_blobs") for row in rows):
-        if not (has_root_secret(data) or own_signer()):
+        profile = signing_profile(data)
+        if not (has_root_secret(data) or own_signer() or (profile and not profile.needs_program())):
             click.echo(_NAMES_ADVICE, err=True)
             return
         try:
             objects = ask(admin, data, DAMAGED_OBJECTS, {}).reply
-        except (AdminRefused, AdminUnreachable) as error:  # the rest is still worth showing
+        except (AdminRefused, AdminUnreachable, CommandFailed) as error:  # the rest is still useful
             click.echo(for_terminal(f"damaged objects could not be asked for: {error}"), err=True)
             return
     for row in rows:

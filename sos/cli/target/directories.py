@@ -87,6 +87,15 @@ def cluster_of(data: str) -> str | None:
     return str(identity.get("cluster_id") or identity.get("returned_cluster", ""))
 
 
+def is_missing(data: str) -> bool:
+    """Whether ``data`` does not exist. A path that cannot be examined may still be a node's."""
+    try:
+        os.stat(data)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError | NotADirectoryError)
+    return False
+
+
 def is_unused(data: str) -> bool:
     """Whether ``data`` has none of a node's files, like a mistyped path or an unmounted drive."""
     try:

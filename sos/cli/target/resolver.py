@@ -26,11 +26,12 @@ from sos.admin.client import (
     not_a_node,
     send_request,
 )
-from sos.admin.endpoint import AdminEndpoint, client_context, pinned_context
+from sos.admin.endpoint import KEY_VARIABLES, AdminEndpoint, client_context, pinned_context
 from sos.admin.operations.public import STATUS_PATH
 from sos.cli.credentials import available_secrets, own_signer
 from sos.cli.options import fail, warn
 from sos.cli.target import directories
+from sos.cli.target.profile import ProfileKey, chosen_profile_key
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.admin_token import read_token
 from sos.config.model import ADMIN_DEFAULT
@@ -72,6 +73,11 @@ class Target:
     @property
     def is_admin_given(self) -> bool:
         return bool(self.admin_flags) or "SOS_ADMIN" in os.environ
+
+    @cached_property
+    def profile(self) -> ProfileKey | None:
+        """Like the key variables, AWS_PROFILE counts only if an admin port is named."""
+        return chosen_profile_key() if self.is_admin_given else None
 
     @cached_property
     def admins(self) -> tuple[AdminEndpoint, ...]:
@@ -172,7 +178,9 @@ class Target:
             tls=tls,
             token=self._token,
             secrets=(*secrets, *signers),
-            signers=signers,
+            signers=self.profile.signers if self.profile else signers,
+            signer_origin=self.profile.origin if self.profile else KEY_VARIABLES,
+            last_secret=self.profile.secret if self.profile else None,
         )
 
     @cached_property

@@ -232,6 +232,7 @@ _RELEASES_FULL: Final = """
 _PERMISSIONS: Final = """
     integration/access/test_identity_paths.py
     integration/admin/test_administrators.py
+    integration/admin/test_profiles.py
     integration/admin/test_bucket_denies.py
     integration/admin/test_console_guards.py
     integration/admin/test_console_permissions.py

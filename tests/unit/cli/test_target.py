@@ -230,3 +230,10 @@ def test_no_answer_at_the_default_address_names_sos_data(monkeypatch):
         monkeypatch.setattr("sos.cli.target.resolver.ADMIN_DEFAULT", address)
         result = CliRunner().invoke(sos, "status", env={"SOS_DATA": None, "SOS_ADMIN": None})
     assert "set SOS_DATA" in result.output + str(result.exception)
+
+
+def test_doctor_asks_no_node_about_a_directory_that_does_not_exist(other, tmp_path):
+    done = shell.run(f"doctor --data {tmp_path}/mistyped", default_port=other.server_port)
+    assert done.code == 2
+    assert "mistyped' does not exist" in done.err
+    assert not other.requests
