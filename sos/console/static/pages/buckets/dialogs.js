@@ -35,6 +35,8 @@ const PROTECTION_HINTS = {
 };
 const HISTORY_LOSS =
   "Its contents include snapshots or a history window. They are deleted too, and cannot restore it.";
+const HISTORY_FIRST =
+  "First delete its objects. On the Snapshots tab, delete its snapshots and set the history window to 0.";
 const UNKNOWN_CONTENTS = "SOS refuses the deletion if the bucket has objects or snapshots.";
 const MIRRORS_STOP = "This bucket is mirrored. Each mirror keeps its last copy, and stops following.";
 
@@ -120,6 +122,7 @@ export function deleteBucketDialog(bucket) {
   const contents = count ? `It holds ${plural(count, "object")}, counting old versions.` : "";
   const hasHistory = bucket.snapshots > 0 || bucket.history_keep_s > 0;
   const isEmpty = !count && !hasHistory;
+  const advice = hasHistory ? HISTORY_FIRST : "Delete its contents first.";
   return formDialog({
     title: "Delete bucket",
     content: [
@@ -127,7 +130,7 @@ export function deleteBucketDialog(bucket) {
       hasHistory && notice("warning", HISTORY_LOSS),
       mirrors.length > 0 && notice("warning", h("p", {}, MIRRORS_STOP), mirrors.map(remoteLine)),
       isEmpty && !("objects" in bucket && "snapshots" in bucket) && h("p", {}, UNKNOWN_CONTENTS),
-      !isEmpty && (administers(ADMIN.buckets) ? forceLabel : h("p", {}, "Delete its contents first.")),
+      !isEmpty && (administers(ADMIN.buckets) ? forceLabel : h("p", {}, advice)),
       field("Type the bucket's name to confirm", typed),
       progress,
     ],
