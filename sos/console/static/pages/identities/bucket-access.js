@@ -61,7 +61,7 @@ function grantDialog(entry, { title, effect, submitLabel, action }) {
 
   function submit() {
     const values = grant.read();
-    if (values.Buckets.length === 0) throw new Error("Name at least one bucket.");
+    if (!values?.Buckets.length) throw new Error("Name at least one bucket.");
     return entry.run(action, values);
   }
 
