@@ -91,6 +91,7 @@ _NOT_AFTER_UPGRADES = [
     *((12, version) for version in range(5, 11)),
     (12, 13),
     (12, 14),
+    (15, 5),
     (51, 2),
     (59, 1),
     (119, 1),

@@ -22,11 +22,13 @@ from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorR
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.row_reader import RowReader
+from sos.mirror.rights import rights_differences
 from sos.s3.access.public_read import public_access
 from sos.s3.protection.comparison import compare, missing_statements
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of
 from sos.s3.protection.mirrors import MirrorProtection, access_differences, description_of
+from sos.s3.protection.shared_denies import shared_denies
 
 _NO_SETTINGS: Final = ("policy", Consequence.OTHER, "The source has not sent its settings yet.")
 _OMITTED: Final = (
@@ -89,6 +91,12 @@ def plan_removal(view: RowReader, mirror: MirrorRecord, *, has_level: bool = Tru
     return plan if mirror.base else plan._replace(differences=[])  # No object has arrived.
 
 
+def inherited_denies(view: RowReader, mirror: MirrorRecord, plan: Plan) -> tuple[bytes, ...]:
+    """Return the digests by which the source will recognize the Denies that the bucket takes."""
+    shared = (shared_denies(source, plan.protection) for source in _sides(view, mirror).sources)
+    return tuple(sorted(set[bytes]().union(*shared)))
+
+
 def _sides(view: RowReader, mirror: MirrorRecord) -> MirrorProtection:
     bucket = view.bucket(mirror.bucket)
     assert bucket is not None, "a bucket of a mirror was deleted"
@@ -116,7 +124,7 @@ def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
         differences += in_bucket(own.bucket, notes)
     else:
         differences = in_bucket(own.bucket, [_NO_SETTINGS])
-    changes = [*_changes(own, handover)]
+    changes = [*_changes(own, handover), *_ended_denies(sides, result)]
     if ACCESS_SETTINGS.intersection(changed):
         changes += _public_changes(own, result)
     return Plan(result, differences, changes, handover)
@@ -136,6 +144,14 @@ def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
         yield f"pause the lifecycle rules until `sos lifecycle resume {own.bucket}`"
 
 
+def _ended_denies(sides: MirrorProtection, result: BucketProtection) -> Iterator[str]:
+    for before, after in ((sides.own, sides.lasting), (sides.set_aside, sides.former)):
+        ended = missing_statements(before, after) if before is not after else []
+        for row in missing_statements(before, result) if ended else ():
+            if row in ended:
+                yield f"drop a Deny that the source has since edited or deleted: {json.dumps(row)}"
+
+
 def _public_changes(own: BucketProtection, result: BucketProtection) -> Iterator[str]:
     before, after = (public_access(one.documents.get, own.bucket) for one in (own, result))
     if before.grants or after.grants:
@@ -149,7 +165,8 @@ def _public_changes(own: BucketProtection, result: BucketProtection) -> Iterator
 def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[AspectDifference]:
     """Yield the effects on this cluster's bucket that a comparison of settings does not show."""
     documents = result.documents
-    for row in (*missing_statements(sides.own, result), *missing_statements(sides.former, result)):
+    lost = missing_statements(sides.lasting, result) + missing_statements(sides.former, result)
+    for row in lost:
         effect = Consequence.STRICTER if row["Effect"] == "Allow" else Consequence.MORE_OPEN
         yield "policy", effect, f"The bucket loses its own policy's statement {json.dumps(row)}"
     if BucketSetting.ENCRYPTION in documents and sides.rows.get(MASTER_KEYS, None) is None:
@@ -167,7 +184,7 @@ def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
     """Yield what the source has besides its settings, and what it did not say."""
     description = description_of(sides.mirror.states[-1])
     if description is None:
-        unknown = {"quota": "whether it has a quota", "identities": "who uses the bucket"}
+        unknown = {"quota": "whether it has a quota", "identities": "who may use the bucket"}
         if BucketSetting.ENCRYPTION not in result.documents:
             unknown["encryption"] = "whether its cluster encrypts by default"
         if BucketSetting.LIFECYCLE in result.documents:
@@ -182,8 +199,10 @@ def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
         yield "object_encryption", Consequence.STRICTER, text
     if description.users is None:
         text = "The source did not say who uses the bucket, as the mirror's key may not know that."
-        yield "identities", Consequence.OTHER, text
-    elif description.users:
+        yield "identities", Consequence.OTHER, f"{text} Keys that it has revoked may work here."
+        return
+    yield from rights_differences(sides, result)
+    if description.users:
         present = set(users_of(sides.rows, sides.bucket, result))
         if lacking := ", ".join(one for one in description.users if one not in present):
             text = f"These use the source, but are missing here or have no access: {lacking}."

@@ -11,6 +11,7 @@ import asyncio
 import traceback
 from contextlib import nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
@@ -35,6 +36,7 @@ from sos.catalog.store.views import View
 from sos.mirror.client import MirrorError, mirror_name
 from sos.mirror.findings import CAUSED_BY_OBJECTS, Finding, finding_of, require_accepted
 from sos.mirror.link import Link
+from sos.mirror.overlap import with_overlap
 from sos.mirror.skipped import discovered_state
 from sos.mirror.source_state import state_of
 from sos.mirror.transfer import Transfer
@@ -129,6 +131,7 @@ class Puller:
         offer = await self._link.client.call(Round, "POST", mirror.bucket, arguments)
         state = state_of(offer, mirror, self._clock.wall_ms())
         if offer.description is not None:
+            state = self._catalog.peek(partial(with_overlap, mirror=mirror, state=state))
             self._describe_at_s = self._clock.monotonic() + _IDLE_REPORT_S
         if base is not None and mirror.round is None and base.is_same_snapshot(state):
             has_news = base.versioning != state.versioning or base.settings != state.settings

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from sos.admin.operations.mirrors import MirrorRow, Preview
 from sos.base.errors import Conflict
+from sos.base.features import LEVEL_TEAMS
 from sos.catalog.rules.mirror.settings import names_identities
 from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, Handover, MirrorRecord
@@ -35,7 +37,11 @@ def plan_for(
     if asked.command in ("add", "verify"):
         found += protection.current_differences(view, mirror)
     differences = [one.as_json() for one in found + plan.differences]
-    return {"protection_differences": differences, "changes": plan.changes}, plan.handover
+    handover = plan.handover
+    if view.level() >= LEVEL_TEAMS:  # A failover must not rule out a downgrade for this record.
+        inherited = protection.inherited_denies(view, mirror, plan)
+        handover = replace(handover, inherited_denies=inherited)
+    return {"protection_differences": differences, "changes": plan.changes}, handover
 
 
 def merge_former_denies(view: View, mirror: MirrorRecord) -> PutBucketSetting | None:

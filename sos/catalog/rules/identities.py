@@ -10,6 +10,7 @@ import hashlib
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
+from sos.base.features import LEVEL_TEAMS
 from sos.catalog.rules.fencing import account_of, has_other_rights
 from sos.catalog.rules.identity_reader import identity_state
 from sos.catalog.rules.registry import rule_for
@@ -29,9 +30,12 @@ from sos.catalog.schema.security.identities import (
     id_of,
 )
 from sos.catalog.schema.security.identity_tables import (
+    DELETED_HOLDERS,
     IDENTITY_INDEX,
     IDENTITY_STATE,
     TABLE_OF,
+    DeletedHolders,
+    holder_digest,
     index_keys,
     secret_of,
 )
@@ -39,6 +43,7 @@ from sos.catalog.schema.tables import ACCOUNTS, MASTER_KEYS, Table
 
 _RECORD_TABLES: Final = {table.prefix: table for table in TABLE_OF.values()}
 _LMDB_KEY_BYTES_MAX: Final = 511
+_DELETED_HOLDERS_MAX: Final = 2000  # For each account.
 
 
 class _Change(NamedTuple):
@@ -86,7 +91,30 @@ def decide_change_identities(
     if any(_is_shared(change.old) for change in changes):
         state = IdentityState(epoch=identity_state(view).epoch + 1)
         writes.append(PutRow(IDENTITY_STATE, None, state))
+    if view.level() >= LEVEL_TEAMS:
+        writes += _deletion_writes(view, changes)
     return Decision(Done(), writes)
+
+
+def _deletion_writes(view: CatalogView, changes: list[_Change]) -> list[Write]:
+    """Record the names that end by a deletion or a renaming."""
+    by_account: dict[str, list[bytes]] = {}
+    for _, _, old, new in changes:
+        if isinstance(old, AccessKeyRecord) and new is None:
+            label = f"key {old.access_key}"
+        elif isinstance(old, IdentityRecord) and old.kind is not IdentityKind.GROUP:
+            if isinstance(new, IdentityRecord) and new.name == old.name:
+                continue
+            label = f"{old.kind.name.lower()} {old.name}"
+        else:
+            continue
+        by_account.setdefault(old.account, []).append(holder_digest(label))
+    writes: list[Write] = []
+    for account, added in by_account.items():
+        earlier = view.get(DELETED_HOLDERS, account) or DeletedHolders()
+        digests = (*earlier.digests, *added)[-_DELETED_HOLDERS_MAX:]
+        writes.append(PutRow(DELETED_HOLDERS, account, DeletedHolders(digests)))
+    return writes
 
 
 def _is_well_formed(command: ChangeIdentities) -> bool:

@@ -40,6 +40,8 @@ The tables are listed below as "name (key): value".
 - ``encodable_blobs`` (blob id): Nothing.
 - ``age_marks`` (one row): Up to 32 pairs of a wall time and a log index, which tell the age of a
   blob.
+- ``inherited_denies`` (bucket name): Digests of the Denies that it took from its mirror's source.
+- ``deleted_holders`` (account): Digests of the names of its last deleted users, roles and keys.
 - ``exempt_buckets`` (bucket name): The index at which it opted out of erasure coding.
 - ``dropped`` (node, blob id): The index at which a replica was dropped.
 - ``drop_progress`` (node): Its round, and the highest index among the ``dropped`` rows that it has

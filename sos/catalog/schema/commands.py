@@ -1215,6 +1215,7 @@ _WITH_NEWER_SETTINGS: Final = (
         LEVEL_LEADING_SLASH,
         when=lambda c: bool(c.handover) and any(map(_is_of_level_17, dict(c.handover.settings))),
     ),
+    Version(5, LEVEL_TEAMS, when=lambda c: bool(c.handover and c.handover.inherited_denies)),
 )
 _WITH_REDIRECTS: Final = Version(
     2,

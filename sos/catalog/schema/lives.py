@@ -83,6 +83,7 @@ ENCRYPTION: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)  # It moves as
 BOOKKEEPING: Final = _of_cluster("", CARRIED)
 LOCAL: Final = _of_cluster("", omitted("The new cluster has its own members, log and replicas."))
 SCAN: Final = BOOKKEEPING._replace(owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED)
+ORIGIN: Final = BOOKKEEPING._replace(owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED)
 # Neither cluster may accept the other's session tokens. The first token creates a new seal.
 SESSIONS: Final = _of_cluster(
     "sessions", omitted("Temporary credentials end, and clients must renew them.")

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.mirroring.mirror_tables import INHERITED_DENIES, MIRRORS
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.security.identities import IdentityKind
-from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, DELETED_HOLDERS, holder_digest
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
 from sos.s3.access.bucket_settings import Ownership, ownership_of
 from sos.s3.access.decisions import decide
@@ -21,9 +21,11 @@ from sos.s3.access.policy.references import references
 from sos.s3.access.principal import principal_of
 from sos.s3.access.stored_principals import as_user, narrowed_by_key
 from sos.s3.protection.description import describe, paths_in
+from sos.s3.protection.identity_rights import COMPARED_ACTIONS, RuleReader, holders_of
 from sos.s3.protection.mirrors import MirrorProtection
 from sos.s3.protection.named_policy import NamedPolicy
-from sos.service.mirror.messages import Description
+from sos.service.ingest.messages import encode
+from sos.service.mirror.messages import Description, FailoverFacts, HolderRights, SourceRights
 
 if TYPE_CHECKING:
     from sos.catalog.schema.buckets.protection import BucketProtection
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
     from sos.s3.auth.caller import Caller
 
 USERS_MAX: Final = 1000
+_HOLDERS_MAX: Final = 5000
+_RIGHTS_BYTES_MAX: Final = 256_000  # Each round stores them in the target's log.
 _OBJECTS_MAX: Final = 500  # Read on the event loop, in search of an ACL or a clear object.
 
 
@@ -43,11 +47,13 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
     else:
         protection = describe(rows, bucket)
     users = None
+    rights = None
     if _may_know_users(caller, bucket):
         others = (
             one for one in users_of(rows, bucket, protection) if one != f"key {caller.access_key}"
         )
         users = tuple(islice(others, USERS_MAX))
+        rights = _rights_in(rows, bucket)
     else:
         nameless = tuple(("an identity", digest) for _, digest in protection.identity_denies)
         protection = replace(protection, identity_denies=nameless)
@@ -57,11 +63,39 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
         "object_acls": may_have_object_acls(rows, bucket, protection),
     }
     omitted = tuple(aspect for aspect, is_present in present.items() if is_present)
+    inherited = rows.get(INHERITED_DENIES, bucket.name)
+    facts = FailoverFacts(rights=rights, inherited_denies=inherited.digests if inherited else ())
     return Description(
-        protection=protection.pack(),
+        protection=replace(protection, failover=encode(facts)).pack(),
         users=users,
         omitted=omitted,
         has_clear_objects=_has_clear_objects(rows, bucket),
+    )
+
+
+def _rights_in(rows: RowReader, bucket: BucketRecord) -> SourceRights:
+    reader = RuleReader(rows, bucket, COMPARED_ACTIONS)
+    deleted = rows.get(DELETED_HOLDERS, bucket.owner)
+    revoked = set(deleted.digests if deleted else ())
+    holders: list[HolderRights] = []
+    size_bytes = 0
+    is_complete = True
+    for holder in holders_of(rows, bucket.owner):
+        digest = holder_digest(holder.label)
+        if not holder.is_enabled:
+            revoked.add(digest)
+            continue
+        revoked.discard(digest)
+        is_complete &= len(holders) < _HOLDERS_MAX and size_bytes < _RIGHTS_BYTES_MAX
+        if is_complete and not holder.is_root:
+            layers = reader.layers(holder, reader.principal(holder))
+            holders.append(HolderRights(digest, holder.expires_ms, layers))
+            size_bytes += len(encode(holders[-1]))
+    return SourceRights(
+        actions=COMPARED_ACTIONS,
+        holders=tuple(holders),
+        revoked=tuple(sorted(revoked)[:_HOLDERS_MAX]),
+        is_complete=is_complete and len(revoked) <= _HOLDERS_MAX,
     )
 
 

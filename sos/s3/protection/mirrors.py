@@ -9,6 +9,9 @@ Deny thus applies before the objects of its round, and a deleted one until the r
 Statements that fit into no single policy are replaced by one that denies everything, which the
 owner can replace.
 
+A Deny of this site that the source has had too ends when the source no longer has it. One that was
+set aside ends with that round, and one in the stored policy at the promotion.
+
 At a promotion, all grants come from one side. If the base and the open round disagree, the narrower
 state provides the grants, and differing lifecycle rules are paused. Records always hold their
 locks, which take effect and are shown once the bucket has object lock.
@@ -39,8 +42,9 @@ from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe, in_cluster
 from sos.s3.protection.merging import with_denies
+from sos.s3.protection.shared_denies import shared_denies, without_denies
 from sos.service.ingest.messages import decode
-from sos.service.mirror.messages import Description
+from sos.service.mirror.messages import Description, FailoverFacts, Overlap
 
 if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
@@ -73,12 +77,19 @@ def description_of(state: SourceState) -> Description | None:
     return None if stored is None else decode(Description, stored)
 
 
+def failover_facts(state: SourceState) -> FailoverFacts:
+    """Return no facts for a state that an older release has sent or stored."""
+    description = description_of(state)
+    stored = BucketProtection.unpack(description.protection).failover if description else b""
+    return decode(FailoverFacts, stored) if stored else FailoverFacts()
+
+
 def _protection_of(state: SourceState, bucket: str) -> BucketProtection:
     described = BucketProtection.of_settings(bucket, state.versioning, state.documents)
     if (description := description_of(state)) is None:
         return described
     rest = BucketProtection.unpack(description.protection)
-    return replace(rest, settings=tuple(sorted(rest.settings + described.settings)))
+    return replace(rest, settings=tuple(sorted(rest.settings + described.settings)), failover=b"")
 
 
 def keeps_own_grants(bucket: BucketRecord, mirror: MirrorRecord) -> bool:
@@ -104,7 +115,19 @@ class MirrorProtection:
             has_cluster_encryption=False,
             is_lifecycle_paused=rows.get(LIFECYCLE_PAUSES, bucket.name) is not None,
         )
-        self.former = self.completed(self.own.with_documents(dict(mirror.former_access)))
+        self.set_aside = self.completed(self.own.with_documents(dict(mirror.former_access)))
+        # Until the first copy is complete, the bucket has its own objects and keeps every Deny.
+        has_policy = BucketSetting.POLICY in self.own.documents | self.set_aside.documents
+        overlap = failover_facts(mirror.base).overlap if mirror.base and has_policy else Overlap()
+        self.former = self._following_source(self.set_aside, overlap.former_denies)
+        self.lasting = self._following_source(self.own, overlap.own_denies)
+
+    def _following_source(
+        self, protection: BucketProtection, shared: tuple[bytes, ...]
+    ) -> BucketProtection:
+        """Remove those of the ``shared`` Denies that the source has edited or deleted."""
+        present = (shared_denies(protection, source) for source in self.sources if shared)
+        return without_denies(protection, set(shared).difference(*present))
 
     def completed(self, protection: BucketProtection) -> BucketProtection:
         """Add what this cluster contributes to a result of the other methods."""
@@ -133,7 +156,8 @@ class MirrorProtection:
 
     def promoted(self, *, allows_namesakes: bool = False) -> BucketProtection:
         """Take the source's settings, and the safer side wherever two of its states disagree."""
-        own, carried = self.own, self._carried(allows_namesakes=allows_namesakes)
+        own = self.lasting
+        carried = self._carried(allows_namesakes=allows_namesakes)
         documents = {key: data for key, data in own.documents.items() if not self._is_stale(key)}
         for source in self.sources:
             documents |= {k: data for k, data in source.documents.items() if k in MIRRORED_SETTINGS}

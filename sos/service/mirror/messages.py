@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from dataclasses import field
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.crypto.cipher import derive
 from sos.base.crypto.key_wrapping import MasterKey
@@ -48,6 +48,55 @@ class Description:
     omitted: tuple[str, ...]  # The aspects that the bucket has, and that no round carries.
     has_clear_objects: bool = False  # A short search has found an unencrypted object.
     revision: str = ""  # ``Round.revision`` at the time of this description.
+
+
+class Rule(NamedTuple):
+    """What a statement or a key's limit says about one bucket."""
+
+    is_deny: bool
+    actions: bytes  # A little-endian set of bits, which index ``SourceRights.actions``.
+    keys: tuple[str, ...]  # Patterns of object keys or of listed prefixes.
+    is_inverted: bool  # The rule covers the keys that match no pattern.
+    conditions: tuple[bytes, ...]  # Digests.
+
+
+Layers = tuple[tuple[Rule, ...], ...]  # Each layer must allow a request, and none may deny it.
+
+
+class HolderRights(NamedTuple):
+    """An enabled user, role or key, under its ``holder_digest``."""
+
+    digest: bytes
+    expires_ms: int
+    layers: Layers
+
+
+@value()
+class SourceRights:
+    """The users, roles and keys of the account that owns the source's bucket."""
+
+    actions: tuple[str, ...]
+    holders: tuple[HolderRights, ...]
+    revoked: tuple[bytes, ...]  # The digests of disabled and deleted holders.
+    is_complete: bool  # Whether ``holders`` has every enabled one, except the root key.
+
+
+@value()
+class Overlap:
+    """Digests of what the target has, and its source has or had."""
+
+    holders: tuple[bytes, ...] = ()
+    own_denies: tuple[bytes, ...] = ()  # In the policy that the mirror's bucket stores.
+    former_denies: tuple[bytes, ...] = ()  # In the policy that was set aside.
+
+
+@value()
+class FailoverFacts:
+    """Travels in ``BucketProtection.failover``, so that older nodes of either site skip it."""
+
+    rights: SourceRights | None = None  # None if the caller may not know the users.
+    inherited_denies: tuple[bytes, ...] = ()  # What the source took from its own former source.
+    overlap: Overlap = field(default_factory=Overlap)  # The target replaces this.
 
 
 @value()

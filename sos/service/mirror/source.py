@@ -52,6 +52,7 @@ from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS
 from sos.catalog.schema.mirroring.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.identity_tables import DELETED_HOLDERS
 from sos.service.cluster_names import public_name
 from sos.service.ingest.messages import origin_of
 from sos.service.ingest.records import settings_of
@@ -91,7 +92,9 @@ def _revision_of(view: View, bucket: BucketRecord) -> str:
     """Return a digest of what a promotion applies. Unlike a description, it needs no scan."""
     mirror = view.get(MIRRORS, bucket.name) if bucket.is_mirror else None
     flags = is_paused(view, bucket.name), has_cluster_default(view), bucket.version_count > 0
+    deleted = view.get(DELETED_HOLDERS, bucket.owner)
     return origin_of(
+        b"".join(deleted.digests) if deleted else b"",
         repr((bucket.versioning, bucket.configured, bucket.access_epoch, bucket.quota, flags)),
         basis_of(bucket, mirror) if mirror else b"",
         *(view.setting(bucket.bucket_id, one) or b"" for one in MIRRORED_SETTINGS),

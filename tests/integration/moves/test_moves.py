@@ -1,7 +1,7 @@
 """P38: a move carries each protection, or its command reports the difference.
 
 ``SOS_MOVES`` replaces the chains. It takes seeds, ranges of seeds and named chains, as in
-``SOS_MOVES=7,100:120,fork+promotion``.
+``SOS_MOVES=7,100:120,fork+promotion``. A chain can also name the ``CHANGES`` of rights.
 """
 
 import os
@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.moves.callers import boto_client
 from tests.support.moves.chain import Chain, moves_of_seed
+from tests.support.moves.changes import CHANGES
 from tests.support.moves.judge import Contract
 from tests.support.moves.moves import MOVES, Result
 from tests.support.seeds import seed_of
@@ -18,6 +19,7 @@ pytestmark = pytest.mark.timeout(600)
 
 CHAINS = (
     "1:4,adoption+bucket_restore,cluster_restore+fork,import+bucket_restore_elsewhere+key_rotation,"
+    "key_narrowing+promotion+key_revocation+user_narrowing+deny_edit+adoption,"
     "promotion+adoption,upgrade+rollback,upgrade+growth+drive_restore"
 )
 _ON_DRIVES = ("growth", "drive_restore")
@@ -34,11 +36,12 @@ def parse_chains(text):
 
 
 def check_moves(request, sites, names):
-    moves = [MOVES[name] for name in names]
     fixture = "released_original" if names[0] == "upgrade" else "original"
     chain = Chain(sites, request.getfixturevalue(fixture))
-    for count, move in enumerate(moves, 1):
-        if found := chain.apply(move):
+    for count, name in enumerate(names, 1):
+        if name in CHANGES:
+            chain.change_rights(CHANGES[name])
+        elif found := chain.apply(MOVES[name]):
             heading = f"P38 is broken by the last move of SOS_MOVES={'+'.join(names[:count])}"
             raise AssertionError("\n".join([heading, *found]))
 

@@ -16,6 +16,8 @@ MAY_BE_EMPTY = {
     **dict.fromkeys(("age_marks", "encodable_blobs"), _SEVERAL_NODES),
     **dict.fromkeys(("abandoned", "releasing", "forgotten", "tombstones"), _CLEANUP),
     **dict.fromkeys(("history_trims", "mirror_leftovers"), _CLEANUP),
+    "deleted_holders": "The changes of rights between moves fill it.",
+    "inherited_denies": "A promotion fills it, and the way back reads it.",
     "digests": "Members compare their catalogs with it, and it holds no data of users.",
     "lifecycle_scans": "It holds the position of a running scan, which can start over.",
     "running_tasks": "A task ends by itself. test_restore_snapshots.py restores a running one.",

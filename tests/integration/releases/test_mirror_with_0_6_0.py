@@ -90,7 +90,8 @@ def test_an_upgraded_mirror_keeps_its_access_and_learns_the_protection(tmp_path,
             assert namesake.reads(BUCKET)
         assert "--access source" in differences(sites, "verify", BUCKET)["policy", "more_open"]
 
-        assert promote_without_source(sites, BUCKET).keys() == {("identities", "stricter")}
+        found = promote_without_source(sites, BUCKET)  # Each site has a key that the other lacks.
+        assert found.keys() == {("identities", "stricter"), ("uncompared_rights", "other")}
         assert info(target, BUCKET)["lifecycle_paused"]
         assert not namesake.reads(BUCKET)
 

@@ -145,7 +145,8 @@ FEATURES: Final = {
         fault="integration/s3/test_rollback_cluster.py",
     ),
     "mirrors": Feature(
-        quick="property/test_mirror_states.py integration/admin/test_mirror_status.py",
+        quick="property/test_mirror_states.py integration/admin/test_mirror_status.py "
+        "integration/mirror/test_rights.py::test_rights_are_compared_by_effect_in_both_directions",
         fault="integration/mirror/test_pull.py::test_a_new_leader_continues_the_first_copy",
     ),
     "backup and restore": Feature(

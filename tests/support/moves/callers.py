@@ -98,6 +98,9 @@ class Connection(RawClient):
         key = _new_session(site) if caller == "session" else key_of(caller)
         super().__init__(site.node.host, site.node.s3_port, key)
         self._is_anonymous = caller == "anonymous"
+        self._refusals = {"AccessDenied"}
+        if caller == "limited":  # A change between moves can revoke this key.
+            self._refusals.add("InvalidAccessKeyId")
 
     def call(self, method, bucket, key="", query="", *, headers=None, body=b""):
         path = f"/{bucket}/{quote(key, safe='/-._~')}".removesuffix("/")
@@ -120,7 +123,7 @@ class Connection(RawClient):
         return reply
 
     def may(self, *request, **options):
-        """Send the request, and return whether it succeeded. Only AccessDenied may refuse it."""
+        """Send the request, and return whether it succeeded. Only a lack of rights may fail it."""
         reply = self.call(*request, **options)
-        assert reply.status in (200, 204) or reply.code == "AccessDenied", (request, reply)
+        assert reply.status in (200, 204) or reply.code in self._refusals, (request, reply)
         return reply.status != 403

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from tests.support.moves.callers import key_of
 from tests.support.moves.observer import CLUSTER, NONCURRENT, Fact
 from tests.support.moves.store import DENY_FOLDERS, FOLDERS, GRANT_FOLDERS, GRANTEES
 
@@ -66,6 +67,7 @@ class Contract:
     # The facts of the first site. Its grants may work again, if the command reports that.
     revives: dict = field(default_factory=dict)
     has_own_versions: bool = False  # The noncurrent versions are those that the target had.
+    names_callers: bool = False  # The report names each key that its own rights let do more.
     is_mirror: bool = False  # The result is read-only, and its settings wait for a promotion.
 
 
@@ -142,6 +144,26 @@ def false_alarms(before, after, contract, reported):
         for bucket, aspect, consequence in sorted(reported)
         if bucket != CLUSTER and consequence in WEAKER and aspect not in contract.carries
         if (bucket, aspect) not in changed
+    ]
+
+
+def unnamed_callers(before, after, warnings):
+    """Return a line for each caller who gains access by its own rights, and is not named."""
+    return [
+        f"{change}: the key of {caller} is not named"
+        for change in changes_between(before, after)
+        if change.is_gain and change.fact.bucket == "personal" and change.fact.kind in _ACCESS
+        for caller in sorted(change.items)
+        if f"key {key_of(caller).access_key} " not in warnings
+    ]
+
+
+def revived_denies(before, after, edited):
+    """Return a line for each of the ``edited`` sets of Denies that has grown again."""
+    return [
+        f"{change}: a replaced Deny has returned"
+        for change in changes_between(before, after)
+        if change.is_gain and change.fact in edited
     ]
 
 

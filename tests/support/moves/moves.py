@@ -55,6 +55,7 @@ _PROMOTION = Contract(
     may_tighten=_GRANTS,
     renews={"version id"},
     adds={"history"},
+    names_callers=True,
     has_namesakes=True,
 )
 

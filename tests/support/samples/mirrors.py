@@ -7,9 +7,11 @@ from sos.catalog.rules.history.reads import histories
 from sos.catalog.schema.commands import ImportVersion, RaiseLevel, WholeContent
 from sos.catalog.schema.mirroring.mirror_tables import (
     HELD_BODIES,
+    INHERITED_DENIES,
     LEFTOVERS,
     MIRRORS,
     HeldBody,
+    InheritedDenies,
     Leftover,
 )
 from sos.catalog.schema.mirroring.mirrors import (
@@ -30,6 +32,11 @@ from sos.catalog.schema.mirroring.mirrors import (
     SweepMirror,
 )
 from sos.catalog.schema.model import BucketSetting, Quota, Versioning
+from sos.catalog.schema.security.identity_tables import (
+    DELETED_HOLDERS,
+    DeletedHolders,
+    holder_digest,
+)
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask
 from sos.catalog.schema.snapshots.history import TrimHistory
 from tests.support.samples.catalog import CHECKSUM, MD5, PLAIN
@@ -150,6 +157,7 @@ MIRROR_COMMANDS = {
     "hand_over_slash": replace(
         PROMOTE, handover=replace(_HANDOVER, settings=((BucketSetting.LEADING_SLASH, b"Drop"),))
     ),
+    "hand_over_denies": replace(PROMOTE, handover=replace(_HANDOVER, inherited_denies=(b"d",))),
     "report_mirror": ReportMirror(bucket="bucket", mirror_id=2, base=_STATE, finding="code"),
     "begin_round": BeginRound(bucket="bucket", mirror_id=2, follows=1, state=_STATE),
     "stage_changes": StageChanges(
@@ -165,6 +173,8 @@ _HELD = HeldBody(2, identity(1), "key")
 MIRROR_ROWS = {
     "mirror": (MIRRORS, "bucket", _RECORD),
     "guarded_mirror": (MIRRORS, "bucket", _GUARDED),
+    "inherited_denies": (INHERITED_DENIES, "bucket", InheritedDenies((b"d",))),
+    "deleted_holders": (DELETED_HOLDERS, "", DeletedHolders((holder_digest("user Alice"),))),
     "mirror_body": (HELD_BODIES, _HELD, _HELD),
     "mirror_leftover": (LEFTOVERS, 9, Leftover(9, _RECORD.staging)),
 }

@@ -14,14 +14,15 @@ import pytest
 
 import sos
 from sos.base.crypto.key_wrapping import WrappedKey
-from sos.base.features import LEVEL, LEVEL_LARGE_STORES
+from sos.base.features import LEVEL, LEVEL_LARGE_STORES, LEVEL_TEAMS
 from sos.catalog.rules import view as writes
+from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema import commands, keys, records, upload_records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.buckets.bucket_aspects import Deletion, Owner
 from sos.catalog.schema.feed.changes import EventPosition, TrimFeed
-from sos.catalog.schema.mirroring.mirrors import EndMirror
+from sos.catalog.schema.mirroring.mirrors import EndMirror, Handover
 from sos.catalog.schema.model import Encryption, StoredHeaders, Versioning
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.results import Rejection
@@ -68,7 +69,16 @@ class FullBucket:
         self.add_objects()
         catalog.part(catalog.create(), 1, catalog.body(5))
         source = replace(ADOPT.source, secret=BOTH.wrap(OLD, b"secret"))
+        if level >= LEVEL_TEAMS:
+            self.inherit_denies(source)
         self.do(ALL_COMMANDS["start_fork"], replace(ADOPT, source=source))
+
+    def inherit_denies(self, source):
+        self.do(replace(ADOPT, source=source))
+        mirror = Target(self.catalog).record
+        handover = Handover(basis=basis_of(self.catalog.bucket(), mirror), inherited_denies=(b"d",))
+        self.do(EndMirror(bucket="bucket", handover=handover))
+        self.do(delete_snapshot(mirror.adopted_snapshot))
 
     def do(self, *steps):
         for command in steps:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.base.features import LEVEL_PROTECTION
+from sos.base.features import LEVEL_PROTECTION, LEVEL_TEAMS
 from sos.catalog.rules.history.reads import Difference
 from sos.catalog.rules.history.trimming import queue_trim
 from sos.catalog.rules.mirror.settings import with_current_epoch
@@ -100,4 +100,6 @@ def end_round(
         bucket = replace(bucket, history=history._replace(window=window))
     ended = replace(mirror, base=mirror.round.state, round=None).without_finding()
     bucket = with_current_epoch(bucket, mirror, ended, position)
+    if mirror.base is None and mirror.former_access and view.level() >= LEVEL_TEAMS:
+        bucket = replace(bucket, access_epoch=number)  # The source may have deleted shared Denies.
     return [*writes, PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, ended)]

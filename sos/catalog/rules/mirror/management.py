@@ -37,7 +37,13 @@ from sos.catalog.rules.view import (
 )
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS, MIRRORS, Leftover
+from sos.catalog.schema.mirroring.mirror_tables import (
+    INHERITED_DENIES,
+    LEFTOVERS,
+    MIRRORS,
+    InheritedDenies,
+    Leftover,
+)
 from sos.catalog.schema.mirroring.mirrors import (
     ALL_BUCKETS,
     HISTORY_DEFAULT_S,
@@ -180,11 +186,22 @@ def decide_end_mirror(view: CatalogView, command: EndMirror, position: Position)
         if handover.pauses_lifecycle and view.get(LIFECYCLE_PAUSES, bucket.name) is None:
             pause = LifecyclePause(reason=PauseReason.MIRROR, since_ms=command.now_ms)
             writes.append(PutRow(LIFECYCLE_PAUSES, bucket.name, pause))
+    writes += _inherit_denies(view, mirror, handover)
     if (parent := view.get(MIRRORS, ALL_BUCKETS)) is not None:
         excluded = tuple(sorted({*parent.excluded, mirror.bucket}))
         writes.append(PutRow(MIRRORS, ALL_BUCKETS, replace(parent, excluded=excluded)))
     writes.append(PutRow(LEFTOVERS, mirror.mirror_id, Leftover(mirror.mirror_id)))
     return Decision(Done(), writes)
+
+
+def _inherit_denies(
+    view: CatalogView, mirror: MirrorRecord, handover: Handover | None
+) -> list[Write]:
+    name = mirror.bucket
+    if handover and handover.inherited_denies:
+        return [PutRow(INHERITED_DENIES, name, InheritedDenies(handover.inherited_denies))]
+    is_outdated = mirror.base is not None and view.get(INHERITED_DENIES, name) is not None
+    return [DeleteRow(INHERITED_DENIES, name)] if is_outdated else []
 
 
 def _has_slash_obstacle(view: CatalogView, bucket: BucketRecord, handover: Handover) -> bool:

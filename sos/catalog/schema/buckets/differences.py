@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
+from typing import Final
 
 from sos.base.values import value
 
@@ -17,6 +18,8 @@ class Consequence(Enum):
     OTHER = "other"
 
 
+# The aspect of notes on the users and keys that cannot be compared with a mirror's source.
+RIGHTS_NOTE: Final = "uncompared_rights"
 AspectDifference = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
 
 
@@ -43,7 +46,7 @@ class ProtectionDifference:
     @property
     def is_usual_for_mirror(self) -> bool:
         """Whether no mirror carries this, so that it does not fail a mirror's `--strict`."""
-        is_omitted = self.aspect in ("versions", "uploads", "history", "object_acls")
+        is_omitted = self.aspect in ("versions", "uploads", "history", "object_acls", RIGHTS_NOTE)
         return is_omitted and self.consequence is not Consequence.MORE_OPEN
 
     def as_json(self) -> dict[str, str]:

@@ -40,6 +40,8 @@ class BucketProtection:
     identity_denies: tuple[tuple[str, bytes], ...] = ()
     identity_grants: tuple[bytes, ...] = ()  # Digests of the Allows and key limits that name it.
     unknown: tuple[str, ...] = ()  # The names of the aspects that could not be read.
+    # Only for a mirror: the encoded ``FailoverFacts``. Older releases ignore this field.
+    failover: bytes = b""
 
     @classmethod
     def of_settings(
@@ -82,7 +84,7 @@ class BucketProtection:
         return dict(self.accounts).get(self.owner_id, "")
 
     def pack(self) -> bytes:
-        return pack(_LAYOUT.encoder(1)(self))
+        return pack(_LAYOUT.encoder(2 if self.failover else 1)(self))
 
     @classmethod
     def unpack(cls, data: bytes) -> BucketProtection:
@@ -93,6 +95,5 @@ class BucketProtection:
             raise PackingError("not a valid description of a bucket's protection") from error
 
 
-_LAYOUT: Final = Layout(
-    BucketProtection, " ".join([*(each.name for each in fields(BucketProtection)), "..."])
-)
+_FIELDS: Final = " ".join(field.name for field in fields(BucketProtection))
+_LAYOUT: Final = Layout(BucketProtection, _FIELDS.replace("failover", "v2: failover") + " ...")

@@ -29,6 +29,12 @@ class Leftover(NamedTuple):
     staging: str = ""
 
 
+class InheritedDenies(NamedTuple):
+    """``Handover.inherited_denies`` of the bucket's last mirror."""
+
+    digests: tuple[bytes, ...]
+
+
 # The key is the name of a bucket, or ``ALL_BUCKETS``.
 MIRRORS: Final[Table[str, MirrorRecord]] = declare_table(
     0xC0,
@@ -50,4 +56,8 @@ HELD_BODIES: Final[Table[HeldBody, HeldBody]] = declare_table(
 )
 LEFTOVERS: Final[Table[int, Leftover]] = declare_table(
     0xC2, "mirror_leftovers", Leftover, lives.BOOKKEEPING, secret=None, tag=242, key=packed
+)
+# The key is the name of a bucket that was a mirror.
+INHERITED_DENIES: Final[Table[str, InheritedDenies]] = declare_table(
+    0xC3, "inherited_denies", InheritedDenies, lives.ORIGIN, secret=None, tag=243, key=str.encode
 )

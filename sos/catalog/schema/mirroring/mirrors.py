@@ -196,6 +196,8 @@ class Handover:
     versioning: Versioning = Versioning.NEVER
     quota: Quota | None = None
     pauses_lifecycle: bool = False
+    # Digests of the source's Denies that the bucket takes. The source gets them on the way back.
+    inherited_denies: tuple[bytes, ...] = field(default=(), metadata=SINCE_V2)
 
 
 @value()

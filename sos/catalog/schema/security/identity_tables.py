@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+import hashlib
+from typing import Any, Final, NamedTuple
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema import keys, lives, records
@@ -60,6 +61,30 @@ IDENTITY_INDEX: Final[Table[bytes, IndexEntry]] = declare_table(
 )
 PROVIDER_NAMES: Final = b"provider "
 SEAL_NUMBERS: Final = b"seal "
+
+
+class DeletedHolders(NamedTuple):
+    """The ``holder_digest`` of an account's last deleted users, roles and keys, oldest first."""
+
+    digests: tuple[bytes, ...] = ()
+
+
+# The key is the account. A mirror learns from this row what must not work after a failover.
+DELETED_HOLDERS: Final[Table[str, DeletedHolders]] = declare_table(
+    0xC4,
+    "deleted_holders",
+    DeletedHolders,
+    lives.BOOKKEEPING,
+    secret=None,
+    tag=244,
+    key=lambda account: f"account {account}".encode(),
+)
+
+
+def holder_digest(label: str) -> bytes:
+    """Identify "user NAME", "role NAME" or "key ID" across clusters. Names ignore case."""
+    text = label.encode(errors="surrogatepass") if label.startswith("key ") else folded(label)
+    return hashlib.blake2b(text, digest_size=8).digest()
 
 
 def secret_of(record: AnyRecord | None) -> WrappedKey | None:

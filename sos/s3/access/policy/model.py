@@ -144,6 +144,10 @@ class Statement:
                 return False
         return True
 
+    def is_for(self, request: PolicyRequest) -> bool:
+        """Whether the principal matches."""
+        return self._names(request) is not self.is_not_principals
+
     def _names(self, request: PolicyRequest) -> bool:
         if self.principals is None or request.identity_id in self.principals:
             return True

@@ -1,0 +1,64 @@
+"""Finds the actions that one set of rules allows beyond another.
+
+Each pattern of either side gives a sample key that only wider patterns also match. Conditions are
+opaque and independent, so a reworded condition counts as a difference.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from itertools import product
+from math import prod
+from typing import Final
+
+from sos.s3.access.policy.patterns import Pattern
+from sos.service.mirror.messages import Layers, Rule
+
+_STEPS_MAX: Final = 50_000  # A comparison runs on Raft's event loop.
+_pattern = lru_cache(maxsize=1024)(Pattern)
+
+
+@lru_cache(maxsize=1024)
+def excess_actions(wider: Layers, narrower: Layers) -> int | None:
+    """Return the bits of the actions that only ``wider`` allows, or None if that costs too much."""
+    if wider == narrower or not all(wider):
+        return 0
+    rules = {rule for layer in (*wider, *narrower) for rule in layer}
+    patterns = {"*"}.union(*(rule.keys for rule in rules))
+    # A request needs one Allow of each layer, and one Deny suffices to refuse it.
+    choices = [{rule.conditions for rule in layer if not rule.is_deny} for layer in wider]
+    choices.append({(), *(rule.conditions for layer in narrower for rule in layer if rule.is_deny)})
+    endings = {pattern for pattern in patterns if pattern.startswith("*")}
+    steps_per_key = sum(len(rule.keys) for rule in rules) + len(rules) * prod(map(len, choices))
+    if len(patterns) * len(endings) * steps_per_key > _STEPS_MAX:
+        return None
+    samples = patterns | {
+        start + ending for start, ending in product(patterns, endings - {"*"}) if start[-1:] == "*"
+    }
+    cases = {frozenset[bytes]().union(*chosen) for chosen in product(*choices)}
+    excess = 0
+    for sample in samples:
+        key = sample.replace("*", "\0" * 16).replace("?", "\0")
+        matching = [rule for rule in rules if _matches(rule, key)]
+        for conditions in cases:
+            applying = {rule for rule in matching if conditions.issuperset(rule.conditions)}
+            excess |= _allowed(wider, applying) & ~_allowed(narrower, applying)
+    return excess
+
+
+def _matches(rule: Rule, key: str) -> bool:
+    return any(_pattern(text).matches(key) for text in rule.keys) is not rule.is_inverted
+
+
+def _allowed(layers: Layers, applying: set[Rule]) -> int:
+    allowed = -1 if layers else 0
+    for layer in layers:
+        granted = 0
+        for rule in applying.intersection(layer):
+            actions = int.from_bytes(rule.actions, "little")
+            if rule.is_deny:
+                allowed &= ~actions
+            else:
+                granted |= actions
+        allowed &= granted
+    return allowed

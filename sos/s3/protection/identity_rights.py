@@ -1,0 +1,212 @@
+"""Reduces the rights of users, roles and keys in one bucket to rules that two sites can compare.
+
+A rule has no id and no other bucket's name. Conditions on the caller are decided here. Any other
+condition becomes a digest, because its value can be a secret. Rules never authorize a request.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
+from sos.s3.access.actions import BYPASS, LIST
+from sos.s3.access.limited_keys import is_limited
+from sos.s3.access.policy.model import Effect, Policy, Statement
+from sos.s3.access.policy.patterns import Pattern, Template, unescape_pattern
+from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit
+from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.stored_principals import as_role, as_user, narrowed_by_key
+from sos.s3.protection.description import paths_in
+from sos.s3.routing.declaration import KeyScope
+from sos.service.mirror.messages import Layers, Rule
+
+if TYPE_CHECKING:
+    from sos.catalog.schema.model import AccessKeyRecord, AccountId, BucketRecord
+    from sos.catalog.store.row_reader import RowReader
+    from sos.s3.access.policy.conditions import Condition
+
+
+def _actions_with(*scopes: KeyScope) -> frozenset[str]:
+    chosen = (actions for declared, actions in OPERATIONS.values() if declared.key_scope in scopes)
+    return frozenset().union(*chosen)
+
+
+_ON_OBJECTS: Final = _actions_with(KeyScope.OBJECT, KeyScope.EACH_KEY) | {BYPASS}
+_LISTINGS: Final = frozenset({LIST, "s3:listbucketversions"})
+_ON_BUCKET: Final = _actions_with(KeyScope.BUCKET, KeyScope.LISTING) - _ON_OBJECTS - _LISTINGS
+COMPARED_ACTIONS: Final = tuple(sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS}))
+_ALL_KEYS: Final = ("*",)
+
+
+class Holder(NamedTuple):
+    """A user or role, or a key with its user, if it has one."""
+
+    identity: IdentityRecord | None
+    key: AccessKeyRecord | None = None
+
+    @property
+    def label(self) -> str:
+        if self.key:
+            return f"key {self.key.access_key}"
+        assert self.identity is not None
+        return f"{self.identity.kind.name.lower()} {self.identity.name}"
+
+    @property
+    def is_enabled(self) -> bool:
+        if self.key and not self.key.is_usable:
+            return False
+        return self.identity.enabled if self.identity else not (self.key and self.key.user)
+
+    @property
+    def is_root(self) -> bool:
+        return self.key is not None and self.key.root
+
+    @property
+    def expires_ms(self) -> int:
+        return self.key.expires_ms if self.key else 0
+
+
+def holders_of(rows: RowReader, account: AccountId) -> Iterator[Holder]:
+    """Yield the account's users, roles and keys, including the disabled and revoked ones."""
+    by_id = {}
+    for kind in (IdentityKind.USER, IdentityKind.ROLE):
+        for record in IdentityReader(rows).identities(account, kind):
+            by_id[record.unique_id] = record
+            yield Holder(record)
+    for row in rows.scan_rows(ACCESS_KEYS.prefix, ACCESS_KEYS.prefix):
+        key = ACCESS_KEYS.decode(*row)
+        if key.account == account:
+            yield Holder(by_id.get(key.user), key)
+
+
+class RuleReader:
+    """Builds the rules for one bucket. ``actions`` gives the bits of a rule their meaning."""
+
+    def __init__(self, rows: RowReader, bucket: BucketRecord, actions: tuple[str, ...]) -> None:
+        self._reader = IdentityReader(rows)
+        self._bucket = bucket
+        self._actions = actions
+        self._account = principal_of(bucket.owner, rows.formation().owner_id)
+        self._on_objects = self._mask(_ON_OBJECTS)
+        self._listings = self._mask(_LISTINGS)
+        self._on_bucket = self._mask(_ON_BUCKET.union(ADMIN_ACTIONS))
+        self._of_account = self._mask(_ON_OBJECTS | _LISTINGS | _ON_BUCKET)
+        self._by_limits: dict[tuple[bool, ...], int] = {}
+
+    def principal(self, holder: Holder) -> Principal:
+        principal = self._account
+        if holder.identity and holder.identity.kind is IdentityKind.ROLE:
+            principal = as_role(principal, self._reader, holder.identity, "")
+        elif holder.identity:
+            principal = as_user(principal, self._reader, holder.identity)
+        return narrowed_by_key(principal, holder.key) if holder.key else principal
+
+    def layers(self, holder: Holder, principal: Principal) -> Layers:
+        """Return the rules of the identity, and then those of the key's policy and limits."""
+        layers: list[tuple[Rule, ...]] = [(_rule(self._of_account, _ALL_KEYS),)]
+        if principal.policies is not None:
+            own = (statement for policy in principal.policies for statement in policy.statements)
+            layers = [self._rules(own, principal)]
+        layers += [self._rules(policy.statements, principal) for policy in principal.narrowing]
+        if holder.key and is_limited(holder.key):
+            layers.append(self._limits(holder.key))
+        return tuple(layers)
+
+    def of_bucket(self, policy: Policy | None, principal: Principal) -> tuple[Rule, ...]:
+        """Return the Denies of a bucket policy for ``principal``, and its direct grants."""
+        request = principal.request("", "", {})
+        statements = (
+            statement
+            for statement in (policy.statements if policy else ())
+            if statement.is_for(request)
+            if statement.effect is Effect.DENY or not statement.is_delegated(principal.identity_id)
+        )
+        return self._rules(statements, principal)
+
+    def _mask(self, chosen: frozenset[str]) -> int:
+        return sum(1 << bit for bit, action in enumerate(self._actions) if action in chosen)
+
+    def _limits(self, key: AccessKeyRecord) -> tuple[Rule, ...]:
+        if key.buckets and self._bucket.name not in key.buckets:
+            return ()
+        limits = (key.read_only, key.objects_only, bool(key.prefixes))
+        if limits not in self._by_limits:
+            target = Target(self._bucket.name, prefix=min(key.prefixes, default=""))
+            allowed = set() if key.read_only or key.objects_only else {BYPASS}
+            for declaration, actions in OPERATIONS.values():
+                if not exceeded_limit(key, declaration, target):
+                    allowed.update(actions)
+            self._by_limits[limits] = self._mask(frozenset(allowed))
+        mask = self._by_limits[limits]
+        keys = [f"{prefix}*" for prefix in key.prefixes] or _ALL_KEYS
+        return _rule(mask & ~self._on_bucket, keys), _rule(mask & self._on_bucket, _ALL_KEYS)
+
+    def _rules(self, statements: Iterable[Statement], principal: Principal) -> tuple[Rule, ...]:
+        known = {**principal.context, **dict.fromkeys(RESOURCE_ACCOUNT_KEYS, self._account.number)}
+        rules = {rule for statement in statements for rule in self._split(statement, known)}
+        return tuple(sorted(rule for rule in rules if rule.actions))
+
+    def _split(self, statement: Statement, known: Mapping[str, str]) -> Iterator[Rule]:
+        """Yield separate rules for objects, for the bucket, and for listings."""
+        filled = (item._replace(path=_filled(item.path, known)) for item in statement.resources)
+        paths = {path for resource in filled for path in paths_in(resource, self._bucket.name)}
+        is_inverted = statement.is_not_resources
+        if not paths and not is_inverted:
+            return
+        undecided = [test for test in statement.conditions if not _is_about_caller(test, known)]
+        if not all(test.holds(known) for test in statement.conditions if test not in undecided):
+            return
+        mask = _covered(statement, self._actions)
+        is_deny = statement.effect is Effect.DENY
+        keys = [path[1:] for path in paths if path]
+        if keys or is_inverted:
+            yield _rule(mask & self._on_objects, keys, is_inverted, is_deny, undecided)
+        if ("" in paths) is is_inverted:
+            return
+        yield _rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
+        prefix = next(filter(_is_prefix_pattern, undecided), None)
+        others = [test for test in undecided if test is not prefix]
+        listed = prefix.values if prefix else _ALL_KEYS
+        yield _rule(mask & self._listings, listed, False, is_deny, others)
+
+
+@lru_cache(maxsize=4096)
+def _covered(statement: Statement, actions: tuple[str, ...]) -> int:
+    return sum(1 << bit for bit, action in enumerate(actions) if statement.covers(action))
+
+
+def _filled(path: Pattern | Template, known: Mapping[str, str]) -> Pattern | Template:
+    return path if isinstance(path, Pattern) else path.pattern(known) or path
+
+
+def _is_about_caller(condition: Condition, known: Mapping[str, str]) -> bool:
+    keys = {condition.key}.union(*(template.keys for template in condition.templates))
+    return all(
+        key in known or key.startswith((PRINCIPAL_TAG_PREFIX, "aws:username")) for key in keys
+    )
+
+
+def _is_prefix_pattern(condition: Condition) -> bool:
+    is_pattern = condition.operator == "StringLike" and not condition.templates
+    return is_pattern and condition.key == "s3:prefix"
+
+
+def _rule(
+    mask: int,
+    keys: Iterable[str],
+    is_inverted: bool = False,
+    is_deny: bool = False,
+    conditions: Iterable[Condition] = (),
+) -> Rule:
+    texts = (ascii((test.operator, test.key, sorted(test.values))) for test in conditions)
+    digests = (hashlib.blake2b(text.encode(), digest_size=8).digest() for text in texts)
+    patterns = (unescape_pattern(key).encode(errors="replace").decode() for key in keys)
+    actions = mask.to_bytes((mask.bit_length() + 7) // 8, "little")
+    return Rule(is_deny, actions, tuple(sorted(patterns)), is_inverted, tuple(sorted(digests)))

@@ -1,0 +1,209 @@
+"""A failover names the keys that would come back, and revives no Deny that the source replaced."""
+
+import json
+import re
+import shlex
+
+import pytest
+
+from tests.integration.mirror.test_commands import follow, put, rows
+from tests.integration.mirror.test_protection import (
+    User,
+    differences,
+    promote_without_source,
+    put_policy,
+    reads,
+    statement,
+    switch_back,
+)
+from tests.support.cluster.identity import allow, aws_client, policy
+from tests.support.cluster.mirrors import two_sites
+from tests.support.cluster.operator import error_code, run, run_json, s3_client
+
+BUCKET = "data"
+SECRET = "the-secret-of-both-sites"
+OPEN = ("identities", "more_open")
+NOTE = ("uncompared_rights", "other")
+WRITE = ("--bucket", BUCKET, "--access", "write")
+READ = ("--bucket", BUCKET, "--access", "read")
+
+
+@pytest.fixture
+def sites(tmp_path):
+    with two_sites(tmp_path) as started:
+        started.source_s3.create_bucket(Bucket=BUCKET)
+        put(started, BUCKET, "key")
+        yield started
+
+
+def succeed(node, *words):
+    done = run(node, *words)
+    assert done.exit_code == 0, (words, done.output)
+
+
+def import_key(node, access_key, *words):
+    file = node.data.parent / "secret"
+    file.write_text(SECRET)
+    succeed(node, *words, "--access-key", access_key, "--secret-key-file", str(file))
+
+
+def create_writer(node, name):
+    iam = aws_client(node, "iam")
+    iam.create_user(UserName=name)
+    succeed(node, "user", "set-access", name, *WRITE)
+    import_key(node, f"KEYOF{name.upper()}", "user", "key", "create", name)
+
+
+def named(text):
+    return set(re.findall(r"The (?:user|role|key) (\S+)", text))
+
+
+def test_every_check_names_what_was_revoked_and_its_commands_correct_it(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    for node in (source, target):
+        for name in ("early", "left", "rotated", "narrowed", "same"):
+            create_writer(node, name)
+        import_key(node, "REVOKEDKEY", "key", "create")
+    import_key(source, "LIMITEDKEY", "key", "create", *READ)
+    import_key(target, "LIMITEDKEY", "key", "create")
+    create_writer(target, "local")
+    succeed(source, "user", "delete", "early", "--force", "--yes")
+    mirroring = run_json(source, "user", "create", "mirror", "--policy", "SOSMirrorAccess")
+    received = []
+    sites.link.alter = lambda data: received.append(data) or data
+    follow(sites, BUCKET, key=(mirroring["access_key"], mirroring["secret_key"]))
+    succeed(source, "user", "disable", "left")
+    succeed(source, "user", "key", "delete", "rotated", "KEYOFROTATED", "--yes")
+    succeed(source, "user", "set-access", "narrowed", *READ)
+    succeed(source, "key", "delete", "REVOKEDKEY", "--yes")
+    keys = {"KEYOFEARLY", "KEYOFLEFT", "KEYOFROTATED", "KEYOFNARROWED", "REVOKEDKEY", "LIMITEDKEY"}
+
+    found = differences(sites, "verify", BUCKET)
+    assert named(found[OPEN]) == keys | {"early", "left", "narrowed"}
+    assert named(found[NOTE]) == {"local", "KEYOFLOCAL"}
+    assert "user narrowed can write, delete here" in found[OPEN]
+    assert SECRET.encode() not in b"".join(received)
+    rows(sites, "verify", BUCKET, "--strict", exit_code=1)
+
+    sites.link.cut()
+    doctor = run(target, "doctor", "--strict", "--json")
+    assert doctor.exit_code == 1
+    assert named(doctor.stdout) >= named(found[OPEN])
+    dry_run = ("promote", BUCKET, "--dry-run", "--strict", "--timeout", "1s")
+    assert differences(sites, *dry_run, exit_code=1) == found
+    assert promote_without_source(sites, BUCKET) == found
+
+    for command in re.findall(r"Run `sos (.*?)`", found[OPEN]):
+        succeed(target, *shlex.split(command), *["--yes"] * ("delete" in command))
+    for key in keys:
+        assert error_code(s3_client(target, key, SECRET).put_object, Bucket=BUCKET, Key="new")
+    s3_client(target, "KEYOFSAME", SECRET).put_object(Bucket=BUCKET, Key="new")
+
+    succeed(target, "user", "key", "delete", "same", "KEYOFSAME", "--yes")
+    assert "KEYOFSAME" in named(switch_back(sites, BUCKET)[OPEN])
+
+
+def test_users_of_this_site_alone_pass_strict_and_a_longer_life_does_not(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    create_writer(target, "local")
+    follow(sites, BUCKET)
+    assert differences(sites, "verify", BUCKET, "--strict").keys() == {NOTE}
+    sites.target.wait(lambda: run(target, "doctor", "--strict").exit_code == 0, "doctor passes")
+    import_key(source, "EXPIRINGKEY", "key", "create", "--expires", "1d")
+    import_key(target, "EXPIRINGKEY", "key", "create")
+    assert "EXPIRINGKEY stays valid here" in differences(sites, "verify", BUCKET)[OPEN]
+
+
+def test_rights_are_compared_by_effect_in_both_directions(sites):
+    def read(keys="*", **more):
+        return allow("s3:GetObject", f"arn:aws:s3:::{BUCKET}/{keys}", **more)
+
+    def listing(prefix):
+        condition = {"StringLike": {"s3:prefix": prefix}}
+        return allow("s3:ListBucket", f"arn:aws:s3:::{BUCKET}", Condition=condition)
+
+    referer = {"StringEquals": {"aws:Referer": SECRET}}
+    narrow_and_wide = {
+        "prefix": ([read("a/b/*")], [read("a/*")]),
+        "listing": ([listing("a/b/*")], [listing("a/*")]),
+        "suffix": ([read("a/*"), read("*.key", Effect="Deny")], [read("a/*")]),
+        "condition": ([read(Condition=referer)], [read()]),
+        "variable": ([read("${aws:username}/*")], [read()]),
+        "action": ([read()], [read(), allow("s3:PutBucketPolicy")]),
+    }
+    users = {f"more-{name}": pair for name, pair in narrow_and_wide.items()}
+    users |= {f"less-{name}": pair[::-1] for name, pair in narrow_and_wide.items()}
+    users["reworded"] = [read(), allow("s3:*", "arn:aws:s3:::elsewhere/*")], [allow("s3:GetObject")]
+    for side, cluster in enumerate((sites.source, sites.target)):
+        iam = aws_client(cluster.nodes[0], "iam")
+        for name, pair in users.items():
+            iam.create_user(UserName=name)
+            iam.put_user_policy(UserName=name, PolicyName="p", PolicyDocument=policy(*pair[side]))
+    received = []
+    sites.link.alter = lambda data: received.append(data) or data
+    follow(sites, BUCKET)
+    found = differences(sites, "verify", BUCKET)
+    assert named(found[OPEN]) == {f"more-{name}" for name in narrow_and_wide}
+    assert named(found["identities", "stricter"]) == {f"less-{name}" for name in narrow_and_wide}
+    assert not any(text.encode() in b"".join(received) for text in (SECRET, "elsewhere"))
+
+
+def sids(s3):
+    stored = json.loads(s3.get_bucket_policy(Bucket=BUCKET)["Policy"])
+    return sorted(row["Sid"] for row in stored["Statement"])
+
+
+def deny_agent(name):
+    return statement("Deny", Sid=name, Condition={"StringEquals": {"aws:UserAgent": name}})
+
+
+@pytest.mark.parametrize("is_edited_first", [False, True])
+def test_a_shared_deny_follows_the_source_at_the_next_failover(sites, is_edited_first):
+    (old, new), (far_old, far_new) = (
+        [User(site, name, BUCKET) for name in ("old", "new")]
+        for site in (sites.source, sites.target)
+    )
+
+    def only_for(user):
+        others = {"ArnLike": {"aws:PrincipalArn": "arn:aws:iam::*:user/*"}}
+        others["ArnNotEquals"] = {"aws:PrincipalArn": user.arn}
+        put_policy(sites.source_s3, BUCKET, statement("Deny", Sid="Only", Condition=others))
+
+    only_for(old)
+    follow(sites, BUCKET)
+    rows(sites, "promote", BUCKET, "--yes", "--allow-namesakes")
+    switch_back(sites, BUCKET)
+    if is_edited_first:
+        only_for(new)
+    sites.add(BUCKET, "--adopt")
+    rows(sites, "wait", BUCKET)
+    only_for(new)
+    (row,) = rows(sites, "promote", BUCKET, "--yes", "--allow-namesakes")
+    assert "drop a Deny" in str(row["changes"])
+    assert "policy" not in {item["aspect"] for item in row["protection_differences"]}
+    assert sids(sites.target_s3) == ["Only"]
+    assert (far_old.reads(BUCKET), far_new.reads(BUCKET)) == (False, True)
+
+
+def test_only_shared_denies_end_on_the_way_back(sites):
+    put_policy(sites.source_s3, BUCKET, deny_agent("Shared"))
+    follow(sites, BUCKET)
+    promote_without_source(sites, BUCKET)
+    put_policy(sites.source_s3, BUCKET, deny_agent("Shared"), deny_agent("NeverSent"))
+    put_policy(sites.target_s3, BUCKET, deny_agent("Edited"))
+    switch_back(sites, BUCKET)
+    assert sids(sites.source_s3) == ["Edited", "NeverSent"]
+
+
+def test_a_deny_that_is_put_on_the_mirror_again_stays(sites):
+    for s3 in (sites.target_s3, sites.source_s3):
+        s3.create_bucket(Bucket=BUCKET)
+        put_policy(s3, BUCKET, statement("Deny", Sid="Again"))
+    sites.add(BUCKET, "--adopt")
+    rows(sites, "wait", BUCKET)
+    sites.source_s3.delete_bucket_policy(Bucket=BUCKET)
+    rows(sites, "wait", BUCKET)
+    assert reads(sites.target_s3, BUCKET)
+    put_policy(sites.target_s3, BUCKET, statement("Deny", Sid="Again"))
+    rows(sites, "promote", BUCKET, "--yes")
+    assert not reads(sites.target_s3, BUCKET)
