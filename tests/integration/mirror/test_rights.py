@@ -12,7 +12,6 @@ from tests.integration.mirror.test_protection import (
     differences,
     promote_without_source,
     put_policy,
-    reads,
     statement,
     switch_back,
 )
@@ -196,14 +195,15 @@ def test_only_shared_denies_end_on_the_way_back(sites):
 
 
 def test_a_deny_that_is_put_on_the_mirror_again_stays(sites):
-    for s3 in (sites.target_s3, sites.source_s3):
-        s3.create_bucket(Bucket=BUCKET)
-        put_policy(s3, BUCKET, statement("Deny", Sid="Again"))
+    user, namesake = (User(site, "app", BUCKET) for site in (sites.source, sites.target))
+    sites.target_s3.create_bucket(Bucket=BUCKET)
+    put_policy(sites.source_s3, BUCKET, statement("Deny", user.arn))
+    put_policy(sites.target_s3, BUCKET, statement("Deny", namesake.arn))
     sites.add(BUCKET, "--adopt")
     rows(sites, "wait", BUCKET)
     sites.source_s3.delete_bucket_policy(Bucket=BUCKET)
     rows(sites, "wait", BUCKET)
-    assert reads(sites.target_s3, BUCKET)
-    put_policy(sites.target_s3, BUCKET, statement("Deny", Sid="Again"))
+    assert namesake.reads(BUCKET)
+    put_policy(sites.target_s3, BUCKET, statement("Deny", namesake.arn))
     rows(sites, "promote", BUCKET, "--yes")
-    assert not reads(sites.target_s3, BUCKET)
+    assert not namesake.reads(BUCKET)
