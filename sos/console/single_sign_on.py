@@ -27,17 +27,17 @@ from sos.console.call import read_json
 from sos.console.logins import Logins, cookie_of, is_equal, require_privacy, set_cookie
 from sos.console.origin import Browser
 from sos.console.responses import ConsoleError, NotSignedIn, respond_json
-from sos.iam.oidc.code_flow import Attempt, Client, CodeFlow
+from sos.iam.oidc.code_flow import NAME_CLAIMS, Attempt, Client, CodeFlow
 from sos.iam.oidc.grants import claim_values
 from sos.iam.oidc.issuers import Issuers, IssuerUnavailable
 from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
 from sos.s3.access.policy.context import context_of_session_tags, context_of_web_session
+from sos.s3.auth.session_endings import context_of_user_info, ending_names
 from sos.s3.auth.signer import Credentials
 
 ATTEMPT_S_MAX: Final = 600
 _COOKIE: Final = "sos_sign_in"
-_NAME_CLAIMS: Final = ("preferred_username", "email", "name")
 _NAME_CHARS_MAX: Final = 64
 
 
@@ -103,6 +103,7 @@ class SingleSignOn:
             access_key=credentials.access_key,
             issuer=client.issuer.url,
             subject=person.subject,
+            names=" ".join(sorted(ending_names(person.context.items()))),
             client=browser.address,
         )
         owner = f"{client.provider_id} {person.subject}"
@@ -158,18 +159,22 @@ class SingleSignOn:
 
 
 def _person(client: Client, identity: WebIdentity) -> Person:
-    names = (name for claim in _NAME_CLAIMS for name in identity.values(claim) if name)
+    names = [name for claim in NAME_CLAIMS for name in identity.values(claim) if name]
+    names += [*identity.user_info_names.values(), identity.subject]
     try:
-        policies = claim_values(identity, client.policy_claim)
+        policies = claim_values(
+            identity, client.policy_claim, reads_objects=client.has_level_20_defaults
+        )
         tags = context_of_session_tags(token_tags(identity.claims), can_grant=False)
     except TokenRefused as error:
         raise NotSignedIn(str(error)) from error
+    context = context_of_web_session(client.issuer.url, identity.claims, client.client_id)
     return Person(
         provider_id=client.provider_id,
         client_id=client.client_id,
         policy_claim=client.policy_claim,
         subject=identity.subject,
-        name=next(names, identity.subject)[:_NAME_CHARS_MAX],
+        name=names[0][:_NAME_CHARS_MAX],
         policy_names=policies,
-        context=context_of_web_session(client.issuer.url, identity.claims, client.client_id) | tags,
+        context=context | tags | context_of_user_info(identity.user_info_names),
     )

@@ -13,7 +13,7 @@ from sos.catalog.schema.security.identities import ProviderRecord, SignInSetting
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.iam.actions import minio, providers
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
-from sos.iam.oidc.grants import EVERYONE
+from sos.iam.oidc.mappings import EVERYONE
 from sos.iam.scope import Scope
 
 if TYPE_CHECKING:
@@ -74,8 +74,7 @@ def _provider(scope: Scope, address: str, public_url: str) -> ProviderRecord:
         raise EntityAlreadyExists(message=f"{url} keeps the settings that `sos issuer` gave it.")
     if own and named and own != named:
         scope.draft.delete(own)
-    new = ProviderRecord(unique_id=scope.new_id("AOPA"), url=url, created_ms=scope.now_ms)
-    return replace(named or own or new, url=url)
+    return replace(named or own or providers.new_provider(scope, url), url=url)
 
 
 def _sign_in(scope: Scope, wanted: DeclaredIssuer, old: SignInSettings | None) -> SignInSettings:

@@ -15,14 +15,15 @@ from sos.catalog.schema.security.identities import (
     IdentityKind,
     IdentityRecord,
     ProviderRecord,
-    SignInSettings,
     issuer_url,
 )
 from sos.catalog.store.views import View
 from sos.iam.directory import Catalog
 from sos.iam.oidc import issuers, tokens
-from sos.iam.oidc.grants import claim_values, granted_policies, policy_names
+from sos.iam.oidc.code_flow import requested_scopes
+from sos.iam.oidc.grants import claim_values, granted_policies
 from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, Jwk
+from sos.iam.oidc.mappings import policy_names
 from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, UnverifiedToken, WebIdentity
 from sos.iam.results import IssuerFinding
@@ -31,6 +32,7 @@ from sos.iam.sts.rules import SessionRules
 from sos.iam.sts.service import registered_provider
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.principal import principal_of
+from sos.s3.auth.session_endings import ENDING_CLAIMS
 from sos.s3.errors import S3Error
 
 _REFUSALS: Final = (TokenRefused, IssuerUnavailable, S3Error)
@@ -62,12 +64,14 @@ class IssuerCheck:
                 if token:
                     tokens.check_name(token, Issuer.of(provider))
                 self._report(f"{provider.url} is registered")
-            keys = await self._check_issuer(Issuer.of(provider), provider.sign_in)
+            keys = await self._check_issuer(provider)
             if token:
                 await self._check_token(provider, token, keys)
         return self._findings
 
-    async def _check_issuer(self, issuer: Issuer, sign_in: SignInSettings | None) -> list[Jwk]:
+    async def _check_issuer(self, provider: ProviderRecord) -> list[Jwk]:
+        issuer = Issuer.of(provider)
+        sign_in = provider.sign_in
         discovery = Discovery(issuer.url, jwks_uri="")
         if sign_in or not issuer.keys:
             with self._step("discovery"):
@@ -85,6 +89,14 @@ class IssuerCheck:
                     # This is no failure, because an issuer need not list all of its scopes.
                     if discovery.scopes_supported and scope not in discovery.scopes_supported:
                         self._report(f"the issuer does not list the scope {scope!r}", "note")
+            with self._step("scopes"):
+                claim = sign_in.policy_claim
+                scopes = requested_scopes(
+                    sign_in.scopes, claim, discovery, chooses=provider.has_level_20_defaults
+                )
+                self._report(" ".join(scopes))
+                if claim not in scopes and claim in (discovery.scopes_supported or ()):
+                    self._report(f"the claim may also need --scope {claim}", "note")
         return keys
 
     async def _check_token(
@@ -97,6 +109,9 @@ class IssuerCheck:
         with self._step("lifetime"):
             tokens.check_lifetime(token, self._clock)
             self._report(f"{token.standard.exp - self._clock.wall_ms() / 1000:.0f} s remain")
+        with self._step("names"):
+            claims = [claim for claim in ("sub", *ENDING_CLAIMS) if token.claims.get(claim)]
+            self._report(f"`sos session delete` can use the token's {', '.join(claims)}")
         # A token is useful if the console or one role accepts it.
         if provider.sign_in:
             with suppress(*_REFUSALS), self._step("console", "denied"):
@@ -117,12 +132,13 @@ class IssuerCheck:
         tokens.check_client(token, client_id)
         identity = tokens.identity_for(token, Issuer.of(provider), [client_id])
         token_tags(identity.claims)  # Malformed tags end a sign-in.
-        names = claim_values(identity, claim)
+        names = claim_values(identity, claim, reads_objects=provider.has_level_20_defaults)
         if identity.claim(claim) is None:
             self._report(f"no claim {claim!r}: a sign-in also looks for it in user info", "note")
         granted = granted_policies(IdentityReader(view), provider, names)
         if not granted:
-            raise TokenRefused(f"The claim {claim!r} names no policy or mapped group: {[*names]}.")
+            wanted = "policy or mapped group" if provider.matches_policy_names else "mapped group"
+            raise TokenRefused(f"The claim {claim!r} names no {wanted}: {[*names]}.")
         self._report(", ".join(granted.values()), "granted")
 
     def _trusting_roles(self, provider: ProviderRecord, view: View) -> list[IdentityRecord]:

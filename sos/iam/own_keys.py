@@ -2,6 +2,7 @@
 
 A change needs an Allow of its IAM action, because a new key outlives the one that created it. In
 MinIO mode it needs none, as with ``mc admin accesskey``. A Deny of either API's action applies.
+A person from an issuer has no stored keys, and gets temporary credentials instead.
 """
 
 from __future__ import annotations
@@ -13,7 +14,10 @@ from sos.iam.actions import ACTIONS
 from sos.iam.actors import SignedCaller
 from sos.iam.declaration import Action, Step
 from sos.iam.scope import Scope
+from sos.iam.shapes import Page, Paging
+from sos.iam.sign_in_credentials import authorize_credentials, issue_credentials
 from sos.s3.access.decisions import decide
+from sos.s3.auth.session_token import SessionKind
 from sos.s3.errors import AccessDenied
 
 _PERMISSIONS: Final = {
@@ -52,11 +56,25 @@ class _OwnAction(Action):
                 )
 
 
-def own_step(step: Step, *, minio_compat: bool) -> Step:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _SignInAction(Action):
+    def authorize(self, scope: Scope, actor: SignedCaller, arguments: dict[str, Any]) -> None:
+        if arguments["name"]:
+            raise AccessDenied(message="A single sign-on is not a user. Omit UserName.")
+        if self.name == "IssueAccessKey":
+            authorize_credentials(scope, actor)
+        elif self.is_write:
+            raise AccessDenied(
+                message="The credentials of a single sign-on are not stored. An administrator can "
+                "end them with `sos session delete`."
+            )
+
+
+def own_step(step: Step, actor: SignedCaller, *, minio_compat: bool) -> Step:
     """Return ``step`` as an action on the caller's own keys. Raises: AccessDenied."""
     if step.action.name not in _PERMISSIONS:
         raise AccessDenied(message=f"{step.action.name} is not an action on your own keys.")
-    return _own_action(step.action, minio_compat).step(step.arguments)
+    return _own_action(step.action, actor, minio_compat).step(step.arguments)
 
 
 def own_denials(scope: Scope, *, minio_compat: bool) -> dict[str, str]:
@@ -64,13 +82,22 @@ def own_denials(scope: Scope, *, minio_compat: bool) -> dict[str, str]:
     assert isinstance(scope.actor, SignedCaller)
     denials = {}
     for name in _PERMISSIONS:
+        action = _own_action(ACTIONS[name], scope.actor, minio_compat)
         try:
-            _own_action(ACTIONS[name], minio_compat).authorize(scope, scope.actor, {"name": ""})
+            action.authorize(scope, scope.actor, {"name": ""})
         except AccessDenied as error:
             denials[name] = error.message
     return denials
 
 
-def _own_action(action: Action, minio_compat: bool) -> Action:
+def _no_keys(_scope: Scope, *, paging: Paging, **_arguments: object) -> Page[str]:
+    return paging.page("AccessKeyMetadata", [], str)
+
+
+def _own_action(action: Action, actor: SignedCaller, minio_compat: bool) -> Action:
     declared = {each.name: getattr(action, each.name) for each in fields(Action)}
+    session = actor.caller.session
+    if session is not None and session.kind is SessionKind.SIGN_IN:
+        declared["function"] = issue_credentials if action.name == "IssueAccessKey" else _no_keys
+        return _SignInAction(**declared)
     return _OwnAction(**declared, needs_allow=action.is_write and not minio_compat)

@@ -21,6 +21,7 @@ class AccessKey(Shape, frozen=True):
     create_date: datetime
     user_name: str | None = None
     secret_access_key: str | None = None
+    session_token: str | None = None
     expiration: datetime | None = None
     policy_document: str | None = None
     description: str | None = None
@@ -114,6 +115,11 @@ class Options(Shape, frozen=True):
 class Grant(Shape, frozen=True):
     group: str
     policy_names: list[str]
+    other_policies: list[str] | None = None  # What members get besides, each with its reason.
+
+
+class MappingEffect(Shape, frozen=True):
+    effect: str | None = None  # An older node does not say.
 
 
 class Provider(Shape, frozen=True):
@@ -126,6 +132,8 @@ class Provider(Shape, frozen=True):
     sign_in: SignIn | None = None
     options: Options | None = None
     sign_in_policies: list[Grant] | None = None
+    match_policy_names: bool | None = None
+    chooses_scopes: bool | None = None
 
 
 class NewProvider(Shape, frozen=True):

@@ -13,6 +13,7 @@ from tests.console.objects_page import click
 from tests.support.browser import Visitor, visit
 from tests.support.cluster.nodes import Cluster
 from tests.support.console_client import ConsoleClient
+from tests.support.s3.aws_tools import aws_cli
 from tests.support.s3.tls import make_certificate
 
 ROOT = Path(__file__).parents[2]
@@ -22,6 +23,7 @@ PEOPLE = {
     "u1": {"preferred_username": "ada", "groups": ["staff", "read-only"]},
     "u2": {"preferred_username": "bob", "groups": ["staff"]},
     "u3": {"preferred_username": "cleo", "groups": ["read-only"]},
+    "u4": {"preferred_username": "dora", "email": "dora@example.com", "groups": ["analysts"]},
 }
 
 
@@ -68,7 +70,6 @@ def open_sign_in(browser, root, urls):
         root.iam(
             "EnableSignIn",
             OpenIDConnectProviderArn=urls.issuer,
-            Scopes=["profile", "groups"],
             PolicyClaim="groups",
             DisplayName="Example ID",
             **client,
@@ -119,6 +120,25 @@ def test_administrator_ends_one_persons_sign_on(open_sign_in, page, urls, bucket
     expect(page.get_by_text("sessions have ended")).to_be_visible()
     click(person, "Refresh")
     expect(person.get_by_text("Your login has ended")).to_be_visible()
+
+
+def test_person_downloads_a_profile_for_the_aws_cli(open_sign_in, root, urls, bucket, tmp_path):
+    aws = aws_cli(root.node, tmp_path)
+    issuer = {"OpenIDConnectProviderArn": urls.issuer}
+    policies = ["read-only", "SOSOwnKeysAccess"]
+    root.iam("SetSignInPolicies", Group="analysts", PolicyNames=policies, **issuer)
+    page = open_sign_in(urls.console, ClientID="public")
+    visit(page, "/my-keys")
+    log_in(page, "u4")
+    click(page, "Create key")
+    click(page, "Create")
+    with page.expect_download() as download:
+        click(page, "Download AWS profile")
+    download.value.save_as(tmp_path / ".aws" / "credentials")
+    assert bucket in aws("--profile", "sos", "s3", "ls")
+    root.iam("EndSubjectSessions", Subject="dora@example.com", **issuer)
+    with pytest.raises(AssertionError, match="InvalidToken"):
+        aws("--profile", "sos", "s3", "ls")
 
 
 def test_sign_in_page_says_why_an_attempt_failed(open_sign_in, urls):

@@ -33,7 +33,8 @@ async def manage_own_keys(call: Call, body: ops.OwnAction) -> Response:
     """Run ListAccessKeys, IssueAccessKey, UpdateAccessKey or DeleteAccessKey for the signer's user.
 
     The reply is that of `POST /iam`, with the `rights` of the listed keys. `denials` has the
-    reason for each of these actions that the signer may not run.
+    reason for each of these actions that the signer may not run. For a single sign-on,
+    IssueAccessKey returns temporary credentials with a `SessionToken`.
     """
     if call.caller.login is None:
         return error_response(403, "the root key belongs to no user: name a user")

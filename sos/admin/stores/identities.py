@@ -15,6 +15,7 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
 from sos.admin.stores.rights import RulesIndexer, rights_of
 from sos.base.errors import NotFound
+from sos.base.reporting.telemetry import log
 from sos.base.text.validation import readable
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_reader import IdentityReader
@@ -111,10 +112,22 @@ class Identities:
         callers = Callers(self._member.master_keys.wrapper, self._clock)
         actor = SignedCaller(login.caller, callers, login.context)
         try:
-            own = own_step(step, minio_compat=minio_compat)
+            own = own_step(step, actor, minio_compat=minio_compat)
             result = msgspec.to_builtins(await self._directory.run(actor, own, client)) or {}
         except S3Error as error:
             return error_response(error.status, f"{error.code}: {error.message}", error.code)
+        if (session := login.caller.session) and (issued := result.get("AccessKey")):
+            log.info(
+                "sts.session.issued",
+                access_key=issued["AccessKeyId"],
+                principal=login.caller.principal.arn,
+                session=session.name,
+                parent_access_key=login.caller.access_key,
+                subject=session.subject,
+                tags="",
+                expires=issued["Expiration"],
+                client=client,
+            )
         ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]
         store, now_ms = self._member.store, self._clock.wall_ms()
         rights = await rights_of(

@@ -24,8 +24,9 @@ from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
-from sos.iam.oidc.grants import granted_policies, mapped_policies
+from sos.iam.oidc.grants import granted_policies
 from sos.iam.oidc.issuers import Issuer
+from sos.iam.oidc.mappings import mapped_policies
 from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
 from sos.s3.access.administration import Login, admin_denials
@@ -199,6 +200,7 @@ class ConsoleLogins:
             "client_secret": plain_secret(secret, self._master_keys).decode() if secret else "",
             "scopes": settings.scopes,
             "policy_claim": settings.policy_claim,
+            "has_level_20_defaults": provider.has_level_20_defaults,
         }
 
     async def sign_in(self, catalog: Catalog, person: Person) -> Credentials:
@@ -220,9 +222,13 @@ class ConsoleLogins:
         policy_ids = tuple(granted_policies(reader, provider, person.policy_names))
         if not policy_ids:
             found = ", ".join(person.policy_names) or "missing or empty"
+            hint = "" if provider.matches_policy_names else " Only mapped groups count here."
+            if not person.policy_names:
+                hint = " The claim may need another scope: see `sos issuer check`."
             raise _NotSignedIn(
                 f"The issuer knows you as {person.name}, but your claim {person.policy_claim!r} "
                 f"names no policy or mapped group ({found:.300}). Ask an administrator for access."
+                + hint
             )
         mapped = mapped_policies(reader, provider, person.policy_names)
         context = person.context | administrator_context(reader, mapped)

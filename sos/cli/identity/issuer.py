@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
 from functools import partial
 from typing import Final, TypedDict, Unpack
@@ -16,13 +17,13 @@ from sos.catalog.schema.security.identities import issuer_url
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
-from sos.cli.options import TRIMMED, fail
+from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
 from sos.host.filesystem.user_files import clean_pem
 from sos.iam.oidc.issuers import parse_keys
 from sos.iam.oidc.tokens import TOKEN_CHARS_MAX
-from sos.iam.results import NewProvider, Options, Provider
+from sos.iam.results import MappingEffect, NewProvider, Options, Provider
 
 _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name
 
@@ -53,6 +54,11 @@ _OPTIONS: Final = (
         default=None,
         help="Let STS also find the audience in azp, as Keycloak's access tokens need.",
     ),
+    click.option(
+        "--match-policy-names/--no-match-policy-names",
+        default=None,
+        help="Also give each group the policy of its own name, whatever is mapped (the default).",
+    ),
 )
 
 
@@ -62,6 +68,7 @@ class _Options(TypedDict):
     keys_file: str | None
     allow_http: bool | None
     accept_azp: bool | None
+    match_policy_names: bool | None
 
 
 def _issuer_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -102,6 +109,7 @@ def _set_options(url: str, options: _Options, *, published_keys: bool = False) -
         "Keys": keys,
         "AllowHttp": options["allow_http"],
         "AcceptAzp": options["accept_azp"],
+        "MatchPolicyNames": options["match_policy_names"],
     }
     actions = []
     if any(value is not None for value in given.values()):
@@ -130,8 +138,14 @@ def create(
 
     Example: `sos issuer create https://login.example.com --audience sos`
     """
-    url, http = issuer_url(url), options["allow_http"]
-    first = action("CreateOpenIDConnectProvider", Url=url, ClientIDList=audiences, AllowHttp=http)
+    url = issuer_url(url)
+    first = action(
+        "CreateOpenIDConnectProvider",
+        Url=url,
+        ClientIDList=audiences,
+        AllowHttp=options["allow_http"],
+        MatchPolicyNames=options["match_policy_names"],
+    )
     created = client.run_all([first, *_set_options(url, options)])[0]
     client.report(
         created, f"added issuer {url}", f"arn {decode(created, NewProvider).provider_arn}"
@@ -169,7 +183,11 @@ def update(
     if not actions:
         raise click.UsageError("nothing to change: give --audience or another option")
     client.run_all(actions)
-    client.report_change(f"updated issuer {url}")
+    parts = [f"updated issuer {url}"]
+    if options["match_policy_names"] is not None:
+        facts = _mapping_facts(decode(_describe(client, url), Provider))
+        parts += [*map(": ".join, facts), _running_sessions(url)]
+    client.report({"message": "; ".join(parts)}, *parts)
 
 
 @issuer.command("list")
@@ -205,17 +223,39 @@ def show(client: Client, url: str) -> None:
         ("audience claim", "aud or azp" if options.accept_azp else "aud"),
         ("sign-in", "on" if sign_in else "off"),
     ]
-    if sign_in:
-        facts += [
-            ("display name", sign_in.display_name or "the default"),
-            ("client id", sign_in.client_id),
-            ("scopes", " ".join(sign_in.scopes) or "the default"),
-            ("policy claim", sign_in.policy_claim),
-        ]
-    for grant in found.sign_in_policies or ():
-        who = f"group {grant.group}" if grant.group else "everyone"
-        facts.append((who, ", ".join(grant.policy_names) or "only deleted policies"))
+    facts += [*_sign_in_facts(found).items(), *_mapping_facts(found)]
     client.report(document, *columns(facts))
+
+
+def _sign_in_facts(provider: Provider) -> dict[str, str]:
+    sign_in = provider.sign_in
+    if sign_in is None:
+        return {}
+    default_scopes = "chosen for the claim" if provider.chooses_scopes else "openid"
+    return {
+        "display name": sign_in.display_name or "the default",
+        "client id": sign_in.client_id,
+        "scopes": " ".join(sign_in.scopes) or default_scopes,
+        "policy claim": sign_in.policy_claim,
+    }
+
+
+def _mapping_facts(provider: Provider) -> list[tuple[str, str]]:
+    facts = [("policy names", "each group also gets the policy of its own name")]
+    if provider.match_policy_names is False:
+        facts = [("policy names", "not matched, so only mappings give rights")]
+    for grant in provider.sign_in_policies or ():
+        who = f"group {grant.group}" if grant.group else "everyone"
+        policies = [*grant.policy_names, *(grant.other_policies or ())]
+        facts.append((who, ", ".join(policies) or "only deleted policies"))
+    return facts
+
+
+def _running_sessions(url: str) -> str:
+    return (
+        "people who are signed in keep their rights until their sessions end, or until you run "
+        f"`sos session delete PERSON --issuer {shlex.quote(url)}`"
+    )
 
 
 @issuer.command("map")
@@ -242,7 +282,7 @@ def map_group(
 @_everyone_option
 @_url_argument
 def unmap(client: Client, group: str | None, everyone: bool, url: str) -> None:
-    """Stop giving policies to a group of the issuer URL."""
+    """Remove the mapping of a group of the issuer URL, and show the policies that remain."""
     _map(client, url, group, everyone, ())
 
 
@@ -251,11 +291,15 @@ def _map(
 ) -> None:
     if group == "" or everyone == (group is not None):
         raise click.UsageError("give either --group with a name, or --everyone")
-    client.run_all([_on_issuer("SetSignInPolicies", url, Group=group or "", PolicyNames=policies)])
-    client.report_change(
-        f"mapped {group or 'everyone'} to {', '.join(policies) or 'no policy'}; "
-        "people who are signed in keep their rights until their sessions end"
-    )
+    mapping = _on_issuer("SetSignInPolicies", url, Group=group or "", PolicyNames=policies)
+    effect = decode(client.run_all([mapping])[0], MappingEffect).effect
+    who = group or "everyone"
+    parts = [
+        f"mapped {who} to {', '.join(policies)}" if policies else f"removed the mapping of {who}",
+        effect or "a group also gets the policies for everyone, and the policy of its own name",
+        _running_sessions(url),
+    ]
+    client.report({"message": "; ".join(parts)}, *parts)
 
 
 @issuer.command()
@@ -298,7 +342,7 @@ def delete(client: Client, url: str) -> None:
 
 @issuer.command("enable-sign-in")
 @pass_cluster_client
-@click.option("--client-id", type=TRIMMED, required=True, help="The console's id at the issuer.")
+@click.option("--client-id", type=TRIMMED, help="The console's id at the issuer.")
 @click.option(
     "--client-secret-file",
     "secret_file",
@@ -307,7 +351,12 @@ def delete(client: Client, url: str) -> None:
     help=f"The client secret's file, or - for standard input. [default: {_SECRET_VARIABLE}]",
 )
 @click.option(
-    "--scope", "scopes", type=TRIMMED, multiple=True, help="Request this scope (repeatable)."
+    "--scope",
+    "scopes",
+    type=TRIMMED,
+    multiple=True,
+    help="Request this scope (repeatable). By default, a new issuer is asked for those that it "
+    "lists among profile, email and the claim's name.",
 )
 @click.option(
     "--policy-claim",
@@ -318,7 +367,7 @@ def delete(client: Client, url: str) -> None:
 @_url_argument
 def enable_sign_in(
     client: Client,
-    client_id: str,
+    client_id: str | None,
     secret_file: str | None,
     scopes: tuple[str, ...],
     policy_claim: str | None,
@@ -327,8 +376,9 @@ def enable_sign_in(
 ) -> None:
     """Let people sign in to the console through the registered issuer URL.
 
-    The command replaces all earlier sign-in settings. A public client needs no secret. At the
-    issuer, register the console's address as the redirect URI: `https://HOST:9400/console/`.
+    With --client-id, the command replaces all earlier sign-in settings. Without it, only the given
+    ones change. A public client needs no secret. At the issuer, register the console's address as
+    the redirect URI: `https://HOST:9400/console/`.
 
     Example: `sos issuer enable-sign-in https://login.example.com --client-id sos`
     """
@@ -336,6 +386,11 @@ def enable_sign_in(
         secret = trim(from_environment(_SECRET_VARIABLE))
     else:
         secret = read_secret("--client-secret-file", secret_file, "client secret")
+    before = decode(_describe(client, url), Provider)
+    if client_id is None and before.sign_in is None:
+        raise click.UsageError("sign-in through this issuer is off: give --client-id")
+    if client_id is None and not (secret or scopes or policy_claim) and display_name is None:
+        raise click.UsageError("nothing to change: give --client-id or another option")
     enable = _on_issuer(
         "EnableSignIn",
         url,
@@ -347,6 +402,20 @@ def enable_sign_in(
     if secret:
         enable["sealed_arguments"] = {"ClientSecret": seal_for_node(client.data, secret)}
     client.run_all([enable])
+    if client_id is None:
+        client.report_change(
+            f"updated sign-in through {url}{', with a new secret' if secret else ''}"
+        )
+        return
+    old = _sign_in_facts(before)
+    new = _sign_in_facts(decode(_describe(client, url), Provider))
+    given = {"scopes": scopes, "policy claim": policy_claim, "display name": display_name}
+    for name, value in given.items():
+        if old and new and not value and old[name] != new[name]:
+            warn(
+                f"reset the {name} from {old[name]!r} to {new[name]!r}; "
+                "without --client-id, the command keeps the settings that you do not give"
+            )
     client.report_change(
         f"enabled sign-in through {url}, {'with' if secret else 'without'} a client secret"
     )

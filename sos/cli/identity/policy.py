@@ -68,6 +68,8 @@ def show(client: Client, document: bool, name: str) -> None:
         details[field] = rows_of(pages, field)
         holders = [decode(row, named(Holder, kind.title)) for row in details[field]]
         facts.append((f"{kind}s", names(holder.name for holder in holders)))
+    details["SignIns"] = decode(pages[0].get("SignIns", []), list[str])
+    facts += [("sign-in", people) for people in details["SignIns"]]
     client.report(details, *columns(facts), "", *policy_lines(text))
 
 

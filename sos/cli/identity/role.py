@@ -141,6 +141,8 @@ def delete_sessions(client: Client, issuer: str | None, name: str) -> None:
         client.run("EndSubjectSessions", OpenIDConnectProviderArn=issuer, Subject=name)
         client.report_change(
             f"ended any sessions whose sub, email or preferred_username is {name};"
+            " SOS cannot tell whether any had that name, but the log's console.sign_in lines show"
+            " the subject and names of each sign-in;"
             " to prevent new ones, disable that account at the issuer"
         )
 

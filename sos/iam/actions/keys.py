@@ -103,10 +103,7 @@ def issue_key(
     prefixes: Names = (),
 ) -> Single[AccessKey]:
     """Create a key, which a policy can narrow. Without a user, the key acts for the account."""
-    if access and not policy_document:
-        policy_document = access_policy(access, buckets, prefixes)
-    elif access or buckets or prefixes:
-        raise InvalidInput(message="Give either a policy, or Access with its buckets and prefixes.")
+    policy_document = narrowing_policy(policy_document, access, buckets, prefixes)
     owner = _owner(scope, name)
     if len(scope.draft.keys_of(scope.account, owner)) >= KEYS_PER_USER_MAX:
         raise LimitExceeded(message=f"A user has at most {KEYS_PER_USER_MAX} access keys.")
@@ -118,7 +115,7 @@ def issue_key(
         created_ms=scope.now_ms,
         account=scope.account,
         user=owner,
-        expires_ms=_expiry_ms(scope, expiration),
+        expires_ms=expiry_ms(scope, expiration),
         policy=policy_document and scope.checked_policy(policy_document),
         description=description,
     )
@@ -146,7 +143,7 @@ def edit_key(
     if secret_access_key not in ("", with_plain_secret(key, scope.master_keys).secret_key):
         key = _with_secret(scope, key, secret_access_key)
     if expiration is not UNSET:
-        key = replace(key, expires_ms=_expiry_ms(scope, expiration))
+        key = replace(key, expires_ms=expiry_ms(scope, expiration))
     if policy_document is not None:
         policy = policy_document and scope.checked_policy(policy_document, key.policy)
         key = replace(key, policy=policy)
@@ -154,6 +151,15 @@ def edit_key(
         key = replace(key, description=description)
     scope.draft.put(key)
     return single("AccessKey", shown_key(scope, key))
+
+
+def narrowing_policy(document: str, access: Access | None, buckets: Names, prefixes: Names) -> str:
+    """Return the policy that the arguments of IssueAccessKey describe, or ""."""
+    if access and not document:
+        return access_policy(access, buckets, prefixes)
+    if access or buckets or prefixes:
+        raise InvalidInput(message="Give either a policy, or Access with its buckets and prefixes.")
+    return document
 
 
 def _with_secret(scope: Scope, key: AccessKeyRecord, secret: str) -> AccessKeyRecord:
@@ -164,7 +170,7 @@ def _with_secret(scope: Scope, key: AccessKeyRecord, secret: str) -> AccessKeyRe
     return scope.draft.with_secret(key, secret, scope.master_keys)
 
 
-def _expiry_ms(scope: Scope, expiration: datetime | None) -> int:
+def expiry_ms(scope: Scope, expiration: datetime | None) -> int:
     if expiration is None:
         return 0
     expires_ms = int(expiration.timestamp() * 1000)

@@ -14,6 +14,7 @@ from sos.catalog.schema.security.identities import (
 from sos.catalog.schema.security.identity_tables import folded
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
+from sos.iam.oidc.mappings import people_with_policy
 from sos.iam.results import Holder, Policy, Version
 from sos.iam.scope import BUILTIN_RECORDS, Scope, noun
 from sos.iam.shapes import (
@@ -158,6 +159,7 @@ class Holders(Shape, frozen=True):
     policy_roles: list[Holder]
     is_truncated: bool
     marker: str | None = None
+    sign_ins: list[str] | None = None  # only for the operator
 
 
 @action("ListEntitiesForPolicy", On.POLICY)
@@ -183,7 +185,9 @@ def list_holders(
         word = record.kind.name.title()
         if entity_filter in (None, word) and record.path.startswith(path_prefix):
             found[record.kind].append(named(Holder, word)(record.name, record.unique_id))
-    return Holders(found[USER], found[GROUP], found[ROLE], marker is not None, marker)
+    shows_people = scope.is_operator and not scope.account
+    people = people_with_policy(scope.draft, policy) if shows_people else None
+    return Holders(found[USER], found[GROUP], found[ROLE], marker is not None, marker, people)
 
 
 @action("TagPolicy", On.POLICY)

@@ -7,14 +7,15 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
+from sos.base.features import LEVEL_TEAMS
 from sos.base.limits import KIB
 from sos.base.text.validation import text_form
 from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings, issuer_url
 from sos.iam.declaration import On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
-from sos.iam.oidc.grants import POLICIES_MAX, policy_names
 from sos.iam.oidc.issuers import Issuer, check_issuer
-from sos.iam.results import Grant, NewProvider, Options, Provider, SignIn
+from sos.iam.oidc.mappings import POLICIES_MAX, describe_rights, policies_for, policy_names
+from sos.iam.results import Grant, MappingEffect, NewProvider, Options, Provider, SignIn
 from sos.iam.scope import Scope
 from sos.iam.shapes import (
     Arn,
@@ -52,6 +53,17 @@ def store_provider(scope: Scope, record: ProviderRecord) -> None:
     scope.draft.put(replace(record, audiences=audiences))
 
 
+def new_provider(scope: Scope, url: str, *, matches_policy_names: bool = True) -> ProviderRecord:
+    """Return a provider whose defaults do not raise the cluster's feature level by themselves."""
+    return ProviderRecord(
+        unique_id=scope.new_id("AOPA"),
+        url=url,
+        created_ms=scope.now_ms,
+        matches_policy_names=matches_policy_names,
+        has_level_20_defaults=scope.view.level() >= LEVEL_TEAMS or not matches_policy_names,
+    )
+
+
 @action("CreateOpenIDConnectProvider", On.ROOT_ONLY)
 def create_provider(
     scope: Scope,
@@ -61,13 +73,12 @@ def create_provider(
     thumbprint_list: _Thumbprints = (),
     tags: Tags = (),
     allow_http: bool = False,
+    match_policy_names: bool = True,
 ) -> NewProvider:
     """Register an issuer, and the audiences that its tokens may have."""
-    record = ProviderRecord(
-        unique_id=scope.new_id("AOPA"),
-        url=issuer_url(url),
+    record = replace(
+        new_provider(scope, issuer_url(url), matches_policy_names=match_policy_names),
         allows_http=allow_http,
-        created_ms=scope.now_ms,
         audiences=client_id_list,
         thumbprints=thumbprint_list,
         tags=with_tags((), tags),
@@ -88,9 +99,7 @@ def get_provider(scope: Scope, *, provider_arn: Arn) -> Provider:
     if scope.is_operator and (stored := record.sign_in):
         sign_in = SignIn(stored.client_id, stored.scopes, stored.policy_claim, stored.display_name)
     options = Options(record.internal_url, record.keys, record.allows_http, record.accepts_azp)
-    grants = [
-        Grant(group, list(policy_names(scope.draft, ids).values())) for group, ids in record.grants
-    ]
+    grants = [_shown_grant(scope, record, group, ids) for group, ids in record.grants]
     # AWS omits the scheme. Terraform cannot parse that with a port, and would replace the provider.
     has_port = ":" in record.name.partition("/")[0]
     return Provider(
@@ -103,7 +112,15 @@ def get_provider(scope: Scope, *, provider_arn: Arn) -> Provider:
         sign_in=sign_in,
         options=options if scope.is_operator else None,
         sign_in_policies=grants if scope.is_operator else None,
+        match_policy_names=record.matches_policy_names if scope.is_operator else None,
+        chooses_scopes=record.has_level_20_defaults if scope.is_operator else None,
     )
+
+
+def _shown_grant(scope: Scope, record: ProviderRecord, group: str, ids: tuple[str, ...]) -> Grant:
+    granted = policies_for(scope.draft, record, [group])
+    others = [reason for policy_id, reason in granted.items() if policy_id not in ids]
+    return Grant(group, list(policy_names(scope.draft, ids).values()), others or None)
 
 
 @action("ListOpenIDConnectProviders", On.ANYTHING)
@@ -178,6 +195,7 @@ def set_options(
     keys: Annotated[str, Meta(max_length=32 * KIB)] | None = None,
     allow_http: bool | None = None,
     accept_azp: bool | None = None,
+    match_policy_names: bool | None = None,
 ) -> None:
     """Change how nodes reach an issuer and check its tokens. An empty text clears its option."""
     old = scope.provider(provider_arn)
@@ -188,6 +206,8 @@ def set_options(
         allows_http=old.allows_http if allow_http is None else allow_http,
         accepts_azp=old.accepts_azp if accept_azp is None else accept_azp,
     )
+    if match_policy_names is not None:
+        new = replace(new, matches_policy_names=match_policy_names)
     store_provider(scope, new)
 
 
@@ -198,7 +218,7 @@ def set_sign_in_policies(
     provider_arn: Arn,
     group: Text,
     policy_names: Annotated[tuple[Arn, ...], Meta(max_length=POLICIES_MAX)],
-) -> None:
+) -> MappingEffect:
     """Replace the policies of an issuer's group. The empty group stands for everyone."""
     if scope.account:
         raise InvalidInput(message="People sign in to the root account, so use its policies.")
@@ -207,10 +227,13 @@ def set_sign_in_policies(
     if policy_names:
         grants[group] = tuple(sorted({scope.policy(name).unique_id for name in policy_names}))
     elif grants.pop(group, None) is None:
-        raise NoSuchEntity(message=f"No policy is mapped to {group or 'everyone'}.")
+        rights = describe_rights(scope.draft, record, group)
+        raise NoSuchEntity(message=f"No policy is mapped to {group or 'everyone'}: {rights}.")
     if len(grants) > MAPPED_GROUPS_MAX:
         raise LimitExceeded(message=f"An issuer has at most {MAPPED_GROUPS_MAX} mapped groups.")
-    store_provider(scope, replace(record, grants=tuple(sorted(grants.items()))))
+    record = replace(record, grants=tuple(sorted(grants.items())))
+    store_provider(scope, record)
+    return MappingEffect(describe_rights(scope.draft, record, group))
 
 
 @action("EnableSignIn", On.OPERATOR_ONLY)
@@ -218,22 +241,26 @@ def enable_sign_in(
     scope: Scope,
     *,
     provider_arn: Arn,
-    client_id: Word,
+    client_id: Word = "",
     client_secret: Text = "",
     scopes: Annotated[tuple[Word, ...], Meta(max_length=20)] = (),
-    policy_claim: Word = "policy",
-    display_name: Text = "",
+    policy_claim: Word = "",
+    display_name: Text | None = None,
 ) -> None:
-    """Let people sign in to the console through a provider. This replaces earlier settings."""
+    """Let people sign in through a provider. With `ClientID`, this replaces earlier settings."""
+    record = scope.provider(provider_arn)
+    base = SignInSettings(client_id=client_id) if client_id else record.sign_in
+    if base is None:
+        raise InvalidInput(message="Sign-in through this provider is off, so give ClientID.")
     secret = scope.draft.wrap(client_secret.encode(), scope.master_keys) if client_secret else None
-    settings = SignInSettings(
-        client_id=client_id,
-        client_secret=secret,
-        scopes=scopes,
-        policy_claim=policy_claim,
-        display_name=display_name,
+    settings = replace(
+        base,
+        client_secret=secret or base.client_secret,
+        scopes=scopes or base.scopes,
+        policy_claim=policy_claim or base.policy_claim,
+        display_name=base.display_name if display_name is None else display_name,
     )
-    store_provider(scope, replace(scope.provider(provider_arn), sign_in=settings))
+    store_provider(scope, replace(record, sign_in=settings))
 
 
 @action("DisableSignIn", On.OPERATOR_ONLY)

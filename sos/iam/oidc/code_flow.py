@@ -5,23 +5,32 @@ Sources: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE); RFC 9207 (the pa
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 import msgspec
 
+from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.iam.oidc.issuers import (
     Discovery,
     Issuer,
     Issuers,
+    IssuerUnavailable,
     request,
     sign_in_page,
 )
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity, check_client, parse_token, verify
+from sos.s3.auth.session_endings import ENDING_CLAIMS
+
+NAME_CLAIMS: Final = ("preferred_username", "email", "name")
+_NAME_SCOPES: Final = ("profile", "email")
+_NAME_CHARS_MAX: Final = 255
+_NAMES_WAIT_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +43,7 @@ class Client:
     client_secret: str = field(repr=False)  # empty for a public client
     scopes: tuple[str, ...]
     policy_claim: str
+    has_level_20_defaults: bool
 
 
 class Attempt(NamedTuple):
@@ -62,11 +72,17 @@ class CodeFlow:
         published = await self._issuers.cached(client.issuer)
         endpoint = sign_in_page(client.issuer, published.discovery)
         challenge = hashlib.sha256(attempt.code_verifier.encode()).digest()
+        scopes = requested_scopes(
+            client.scopes,
+            client.policy_claim,
+            published.discovery,
+            chooses=client.has_level_20_defaults,
+        )
         query = {
             "response_type": "code",
             "client_id": client.client_id,
             "redirect_uri": attempt.redirect_uri,
-            "scope": " ".join(dict.fromkeys(("openid", *client.scopes))),
+            "scope": " ".join(scopes),
             "state": attempt.state,
             "nonce": attempt.nonce,
             "code_challenge": base64.urlsafe_b64encode(challenge).decode().rstrip("="),
@@ -87,16 +103,56 @@ class CodeFlow:
         identity = await verify(token, issuer, [client.client_id], self._issuers, self._clock)
         if identity.claim("nonce") != attempt.nonce:
             raise TokenRefused("The token's nonce is not that of this sign-in.")
-        if identity.claim(client.policy_claim) is not None or not discovery.userinfo_endpoint:
+        if not discovery.userinfo_endpoint:
             return identity
         # In this flow, an issuer may keep the claims of scopes out of the ID token (section 5.4).
-        bearer = f"Bearer {tokens.access_token}"
-        more = await request(
-            issuer, discovery.userinfo_endpoint, dict[str, Any], authorization=bearer
-        )
-        if more.get("sub") != identity.subject:
-            raise TokenRefused("The issuer's user info is about another subject than its token.")
-        return replace(identity, claims={**more, **identity.claims})
+        if identity.claim(client.policy_claim) is None:
+            more = await _user_info(issuer, discovery, tokens, identity.subject)
+            return replace(identity, claims={**more, **identity.claims})
+        if all(identity.claim(claim) for claim in ENDING_CLAIMS):
+            return identity
+        names = await _user_info_names(issuer, discovery, tokens, identity.subject)
+        return replace(identity, user_info_names=names)
+
+
+def requested_scopes(
+    configured: tuple[str, ...], claim: str, discovery: Discovery, *, chooses: bool
+) -> tuple[str, ...]:
+    """Return the scopes of a sign-in. Only listed ones are chosen: Keycloak refuses others."""
+    scopes = configured
+    if chooses and not configured:
+        listed = discovery.scopes_supported or _NAME_SCOPES
+        wanted = (*_NAME_SCOPES, claim, *claim.split("."))
+        scopes = tuple(scope for scope in wanted if scope in listed)
+    return tuple(dict.fromkeys(("openid", *scopes)))
+
+
+async def _user_info(
+    issuer: Issuer, discovery: Discovery, tokens: _Tokens, subject: str
+) -> dict[str, Any]:
+    bearer = f"Bearer {tokens.access_token}"
+    info = await request(issuer, discovery.userinfo_endpoint, dict[str, Any], authorization=bearer)
+    if info.get("sub") != subject:
+        raise TokenRefused("The issuer's user info is about another subject than its token.")
+    return info
+
+
+async def _user_info_names(
+    issuer: Issuer, discovery: Discovery, tokens: _Tokens, subject: str
+) -> dict[str, str]:
+    """Return a person's names by claim. A failure is only logged."""
+    try:
+        async with asyncio.timeout(_NAMES_WAIT_S):
+            info = await _user_info(issuer, discovery, tokens, subject)
+    except (IssuerUnavailable, TokenRefused, TimeoutError) as error:
+        reason = str(error) or f"no answer within {_NAMES_WAIT_S:.0f} s"
+        log.warning("oidc.user_info.failed", issuer=issuer.url, subject=subject, reason=reason)
+        return {}
+    return {
+        claim: name
+        for claim in NAME_CLAIMS
+        if isinstance(name := info.get(claim), str) and 0 < len(name) <= _NAME_CHARS_MAX
+    }
 
 
 async def _request_tokens(

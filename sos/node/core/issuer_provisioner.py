@@ -12,14 +12,15 @@ from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Rejection
 from sos.cluster.local_member import LocalMember
 from sos.config.model import DeclaredIssuer
 from sos.iam.actors import Operator
 from sos.iam.declared_issuers import declare, withdraw_others
-from sos.iam.oidc.grants import EVERYONE
 from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, request
+from sos.iam.oidc.mappings import EVERYONE
 from sos.iam.scope import Scope
 from sos.s3.errors import S3Error
 
@@ -48,6 +49,9 @@ class IssuerProvisioner:
                 " into an existing store: set MINIO_APPLY_OPENID=on, or use `sos issuer`",
             )
             return
+        # A new issuer's defaults depend on the level, which a new cluster is about to adopt.
+        if level := self._member.consensus.feature_gate.level_to_adopt():
+            await self._member.propose(RaiseLevel(level=level))
         for each in wanted:
             try:
                 await self._change(partial(declare, wanted=each))

@@ -11,14 +11,26 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from sos.catalog.rules.identity_reader import IdentityReader
     from sos.catalog.schema.security.identities import TokenSeal
     from sos.s3.auth.session_token import SessionClaims
 
 LAST_ENDING: Final = "last ending"  # a key of a session's context, which no policy can name
-_NAME_KEYS: Final = ("jwt:email", "jwt:preferred_username")
+ENDING_CLAIMS: Final = ("email", "preferred_username")  # Besides `sub`, these name a person.
+_USER_INFO: Final = "user info "  # No policy can name a key with this prefix either.
+_NAME_KEYS: Final = {prefix + claim for prefix in ("jwt:", _USER_INFO) for claim in ENDING_CLAIMS}
+
+
+def context_of_user_info(names: Mapping[str, str]) -> dict[str, str]:
+    """Return the keys that let an ending find a session by the names in an issuer's user info."""
+    return {_USER_INFO + claim: names[claim] for claim in ENDING_CLAIMS if claim in names}
+
+
+def ending_names(context: Iterable[tuple[str, str]]) -> set[str]:
+    """Return the names, other than its subject, by which a session can be ended."""
+    return {value.lower() for key, value in context if key in _NAME_KEYS}
 
 
 def with_last_ending(claims: SessionClaims, newest: TokenSeal) -> SessionClaims:
@@ -42,7 +54,7 @@ def last_ended_ms(
     context: Iterable[tuple[str, str]] = (),
 ) -> int:
     """Return when the sessions of a user, or of an issuer's subject, were last ended, or 0."""
-    names = {value.lower() for key, value in context if key in _NAME_KEYS}
+    names = ending_names(context)
     times_ms = (
         each.ended_ms
         for seal in reader.seals()

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.integration.identity.test_console_logins import sign_in
+from tests.integration.identity.test_sign_on import scopes_of
 from tests.integration.minio.test_server import Container
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.objects import until
@@ -19,6 +20,7 @@ def issuer():
     with LoopbackIssuer(algorithm="ES256") as started:
         for name in ("authorization", "token"):
             started.discovery[f"{name}_endpoint"] = f"{started.url}/{name}"
+        started.discovery["scopes_supported"] = ["openid", "email", "groups"]
         yield started
 
 
@@ -46,6 +48,7 @@ def test_new_store_follows_the_variables_although_the_issuer_starts_later(tmp_pa
         until(lambda: "of the client console" in node.log.read_text(), "the warning", 60)
         issuer.is_down = False
         until(lambda: buttons(node) == [issuer.host], "the issuer's own name", 60)
+        assert scopes_of(console(node)) == "openid email groups"
         assert sign_in(console(node), issuer, groups=["readwrite"]).s3("PUT", "team").status == 200
     assert "hidden-secret" not in node.log.read_text()
 

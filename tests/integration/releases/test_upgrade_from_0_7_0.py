@@ -102,6 +102,8 @@ def test_administrators_mapped_groups_and_ended_sessions_are_kept(tmp_path, old)
         assert outcome(aws_client(node, "s3", ended).list_buckets) == "InvalidToken"
         assert outcome(aws_client(node, "iam", boss).create_user, UserName="new") == "ok"
         assert shown.items() <= run_json(node, "issuer", "show", issuer.url).items()
+        kept = run_json(node, "issuer", "show", issuer.url)
+        assert (kept["MatchPolicyNames"], kept["ChoosesScopes"]) == (True, False)
         run_json(node, "issuer", "unmap", issuer.url, "--group=staff")
         assert "staff" not in str(run_json(node, "issuer", "show", issuer.url))
 

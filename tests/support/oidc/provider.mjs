@@ -55,7 +55,7 @@ const provider = new Provider(issuer, {
     { client_id: "confidential", client_secret: clientSecret, redirect_uris },
     { client_id: "public", token_endpoint_auth_method: "none", redirect_uris },
   ],
-  claims: { openid: ["sub"], profile: ["preferred_username"], groups: ["groups"] },
+  claims: { openid: ["sub"], profile: ["preferred_username"], email: ["email"], groups: ["groups"] },
   cookies: { keys: [randomUUID()] },
   features: { devInteractions: { enabled: false }, rpInitiatedLogout: { enabled: false } },
   findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, ...people[sub] }) }),

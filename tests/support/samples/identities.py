@@ -60,6 +60,7 @@ PROVIDER = ProviderRecord(
 PROVIDER_WITH_OPTIONS = replace(
     PROVIDER, internal_url="http://id", keys="{}", allows_http=True, grants=(("/a b", ("id",)),)
 )
+NEW_PROVIDER = replace(PROVIDER, matches_policy_names=False, has_level_20_defaults=True)
 SEAL = TokenSeal(number=1, secret=WrappedKey("", b"hidden-seal"), created_ms=1)
 RECORDS = (POLICY, GROUP, USER, ROLE, KEY, PROVIDER, SEAL)
 
@@ -100,6 +101,7 @@ ELEVENTH_COMMANDS = {
         access_key="ROOTKEY", keys=(replace(KEY, access_key="my app"),)
     ),
     "issuer_options": ChangeIdentities(access_key="ROOTKEY", providers=(PROVIDER_WITH_OPTIONS,)),
+    "new_issuer": ChangeIdentities(access_key="ROOTKEY", providers=(NEW_PROVIDER,)),
     "change_identities": ChangeIdentities(
         access_key=identity_id("", KEY, [USER, ROLE], 3),
         seen=(SeenRows(IDENTITIES.row_key("a"), IDENTITIES.row_key("b"), bytes(16)),),

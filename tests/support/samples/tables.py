@@ -19,6 +19,7 @@ from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from tests.support.samples.catalog import NODES, blob_id
 from tests.support.samples.identities import (
     KEY,
+    NEW_PROVIDER,
     POLICY,
     PROVIDER,
     PROVIDER_WITH_OPTIONS,
@@ -178,6 +179,7 @@ TABLE_ROWS = {
         replace(PROVIDER, thumbprints=("t",), ca_certificate="ca"),
     ),
     "oidc_provider_options": (identity_tables.PROVIDERS, PROVIDER.unique_id, PROVIDER_WITH_OPTIONS),
+    "oidc_provider_new": (identity_tables.PROVIDERS, PROVIDER.unique_id, NEW_PROVIDER),
     "token_seal": (identity_tables.TOKEN_SEALS, SEAL.unique_id, replace(SEAL, created_ms=2)),
     "token_seal_endings": (
         identity_tables.TOKEN_SEALS,

@@ -16,7 +16,7 @@ from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL_ENCODED_BODIES, LEVEL_TEAMS
 from sos.base.names.admin_actions import ADMINISTRATOR_POLICY
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, Codec, account_id, items, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, SINCE_V3, Codec, account_id, items, refuse, text
 from sos.catalog.schema.layout import Computed, Layout
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.condition_keys import policy_level
@@ -135,6 +135,11 @@ class ProviderRecord:
     accepts_azp: bool = field(default=False, metadata=SINCE_V2)
     # Each group with the ids of the policies that its members get when they sign in.
     grants: tuple[tuple[str, tuple[str, ...]], ...] = field(default=(), metadata=SINCE_V2)
+    # Whether a name in the claim also selects the policy of that name.
+    matches_policy_names: bool = field(default=True, metadata=SINCE_V3)
+    # Such an issuer chooses its default scopes, and reads a claim that is an object. Both reveal
+    # more groups, so an older issuer does neither: an upgrade must give nobody a right.
+    has_level_20_defaults: bool = field(default=False, metadata=SINCE_V3)
 
     @property
     def name(self) -> str:
@@ -146,6 +151,9 @@ class ProviderRecord:
 
     def needs_level_16(self) -> bool:
         return any(getattr(self, each.name) for each in fields(self) if each.metadata == SINCE_V2)
+
+    def needs_level_20(self) -> bool:
+        return self.has_level_20_defaults or not self.matches_policy_names
 
 
 def issuer_url(url: str) -> str:
@@ -277,6 +285,8 @@ class ChangeIdentities:
         return has_space or self._policy_level() >= LEVEL_ENCODED_BODIES
 
     def needs_level_20(self) -> bool:
+        if any(provider.needs_level_20() for provider in self.providers):
+            return True
         return self._policy_level() >= LEVEL_TEAMS
 
     def _policy_level(self) -> int:

@@ -23,7 +23,7 @@ export function adminDenial(action) {
   return administers(action) ? "" : `This needs ${action}, which the policy SOSAdministrator allows.`;
 }
 
-/** Whether the login is a user. Single sign-ons and keys without a user own no keys. */
+/** Whether the login is a user or a single sign-on. A key without a user owns no keys. */
 export function ownsKeys() {
-  return Boolean(session.name && !session.issuer);
+  return Boolean(session.name);
 }

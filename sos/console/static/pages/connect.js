@@ -15,6 +15,7 @@ import { checkbox, textInput, withCode } from "./shared/widgets.js";
 const LOCAL_ONLY =
   "This address works only on the node's own machine. For other machines, start the node with " +
   "`--s3 0.0.0.0:PORT`, and give the address that they use in `--s3-public-url`.";
+const NO_TOKEN = "The snippets for mc and curl send no session token, so they need a permanent key.";
 const TRUST =
   "This node has made its own certificate authority. Before you trust it, check that this " +
   "command prints the fingerprint that the node showed when it started:";
@@ -52,9 +53,8 @@ function keyCard() {
     const load = `chmod 600 ${ENV_FILE} && . ./${ENV_FILE}`;
     return card({ title: "Key", description, actions }, h("pre", { tabindex: 0 }, load));
   }
-  const [description, accessKey] = session.issuer
-    ? ["A single sign-on has no key for programs. Ask an administrator for one.", "YOUR_ACCESS_KEY"]
-    : ["Programs can use the key with which you signed in.", quote(session.access_key)];
+  const description = "Programs can use the key with which you signed in.";
+  const accessKey = quote(session.access_key);
   const load = `export AWS_ACCESS_KEY_ID=${accessKey}\nexport AWS_SECRET_ACCESS_KEY=YOUR_SECRET_KEY`;
   return card({ title: "Key", description, actions }, h("pre", { tabindex: 0 }, load));
 }
@@ -94,6 +94,7 @@ function clientCard(signal) {
     field("Bucket and folder", path),
     session.is_s3_certificate_generated && caLabel,
     snippet.element,
+    Boolean(session.issuer) && h("p", { class: "hint" }, NO_TOKEN),
   );
 }
 

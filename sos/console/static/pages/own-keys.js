@@ -13,6 +13,8 @@ import { withCode } from "./shared/widgets.js";
 
 const TITLE = "My keys";
 const NO_USER = "This login is not a user. An administrator can create a key for you.";
+const TEMPORARY =
+  "A key for the AWS CLI or an SDK expires with this sign-in. Such keys are not stored or listed.";
 
 export async function render(container) {
   if (!ownsKeys()) {
@@ -29,7 +31,10 @@ export async function render(container) {
     const rows = results[0].AccessKeyMetadata.map((key) => ({ ...key, may: rights[key.AccessKeyId] }));
     const denial = denials.IssueAccessKey;
     fill(actions, !denial && create);
-    return [table(TITLE, columns(run, denials), rows), denial && notice("info", withCode(denial))];
+    const keys = session.issuer
+      ? h("div", { class: "card" }, emptyState("key", "Your keys are temporary", TEMPORARY))
+      : table(TITLE, columns(run, denials), rows);
+    return [keys, denial && notice("info", withCode(denial))];
   }
 
   const actions = h("div");

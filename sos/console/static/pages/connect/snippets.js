@@ -123,6 +123,7 @@ export function envFile(pair, { endpoint, region }) {
   return lines(
     `export AWS_ACCESS_KEY_ID=${quote(pair.access_key)}`,
     `export AWS_SECRET_ACCESS_KEY=${quote(pair.secret_key)}`,
+    Boolean(pair.session_token) && `export AWS_SESSION_TOKEN=${quote(pair.session_token)}`,
     `export AWS_ENDPOINT_URL=${quote(endpoint)}`,
     `export AWS_REGION=${quote(region)}`,
     `export AWS_DEFAULT_REGION=${quote(region)}`,
@@ -136,6 +137,7 @@ export function profileFile(pair, { endpoint, region }) {
     "[sos]",
     `aws_access_key_id = ${pair.access_key}`,
     `aws_secret_access_key = ${pair.secret_key}`,
+    Boolean(pair.session_token) && `aws_session_token = ${pair.session_token}`,
     `endpoint_url = ${endpoint}`,
     `region = ${region}`,
     "",

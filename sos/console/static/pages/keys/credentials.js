@@ -9,7 +9,7 @@ import { withCode } from "../shared/widgets.js";
 const RELEASE_MS = 10000; // Some browsers read the file only after the click has returned.
 const USAGE =
   `Load the first file with \`. ./${ENV_FILE}\`. Or append the second to \`~/.aws/credentials\`, ` +
-  "and use `aws --profile sos`.";
+  "in place of any earlier `[sos]`, and use `aws --profile sos`.";
 
 export function credentialDownloads(pair) {
   const site = { endpoint: session.s3_endpoint, region: session.region };

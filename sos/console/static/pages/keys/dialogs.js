@@ -104,6 +104,7 @@ export function showSecret(pair, note) {
       notice("warning", "Copy or download the secret key now. It will not be shown again."),
       copyField("Access key", pair.access_key),
       copyField("Secret key", pair.secret_key),
+      pair.session_token && copyField("Session token", pair.session_token),
       copyField("S3 endpoint", session.s3_endpoint),
       credentialDownloads(pair),
       note,

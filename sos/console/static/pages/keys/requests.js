@@ -9,7 +9,8 @@ const USER_NAME_PARTS = /[\w+=,.@-]+/g;
 const STEM_CHARS_MAX = 54; // With a suffix, the name fits in 64 characters.
 
 export function pairOf({ AccessKey }) {
-  return { access_key: AccessKey.AccessKeyId, secret_key: AccessKey.SecretAccessKey };
+  const { AccessKeyId, SecretAccessKey, SessionToken } = AccessKey;
+  return { access_key: AccessKeyId, secret_key: SecretAccessKey, session_token: SessionToken };
 }
 
 export function expirationIn(seconds) {
