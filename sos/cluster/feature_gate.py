@@ -95,6 +95,12 @@ class FeatureGate:
             return None
         return level
 
+    def is_adopting(self) -> bool:
+        """Return whether this is a new cluster whose level is about to rise."""
+        if not self._is_new_cluster or self.applied_level() >= LEVEL:
+            return False
+        return self.awaits_reports() or self.level_to_adopt() is not None
+
     def can_count_parts(self) -> bool:
         """Return whether level 8 is inactive, although all members are connected and support it.
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from sos.catalog.schema.security.condition_keys import policy_level
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.iam.access_levels import Access, Names
 from sos.iam.actions.keys import expiry_ms, narrowing_policy
@@ -71,6 +72,11 @@ def issue_credentials(
     if policy := narrowing_policy(policy_document, access, buckets, prefixes):
         with policy_errors():
             parse_policy(scope.checked_policy(policy), PolicyKind.SESSION)
+        if (level := policy_level(policy)) > scope.view.level():  # Older nodes would misread it.
+            raise InvalidInput(
+                message=f"These limits need feature level {level}. An administrator can run "
+                "`sos cluster raise-level`."
+            )
     expires_ms = min(session.expires_ms, expiry_ms(scope, expiration) or session.expires_ms)
     claims = replace(session, policy=policy, expires_ms=expires_ms)
     seal = plain_secret(scope.draft.seals()[-1].secret, scope.master_keys)

@@ -94,6 +94,8 @@ class Identities:
         """Run ``steps`` as one change, and answer with their results or with IAM's error."""
         if sum(not step.action.is_write for step in steps) > 1:
             raise ValueError("only one action of a request may be a read")
+        if any(step.action.name == "CreateOpenIDConnectProvider" for step in steps):
+            await OperatorCatalog(self._member).await_first_level()  # Its defaults depend on it.
         operator = Operator(await self._keys.find_account(account), log_fields)
         try:
             results = await self._directory.run_all(operator, steps, client)

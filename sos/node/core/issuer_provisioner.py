@@ -12,7 +12,6 @@ from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Rejection
 from sos.cluster.local_member import LocalMember
@@ -49,9 +48,7 @@ class IssuerProvisioner:
                 " into an existing store: set MINIO_APPLY_OPENID=on, or use `sos issuer`",
             )
             return
-        # A new issuer's defaults depend on the level, which a new cluster is about to adopt.
-        if level := self._member.consensus.feature_gate.level_to_adopt():
-            await self._member.propose(RaiseLevel(level=level))
+        await OperatorCatalog(self._member).await_first_level()  # for the defaults of an issuer
         for each in wanted:
             try:
                 await self._change(partial(declare, wanted=each))
