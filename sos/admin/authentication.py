@@ -89,6 +89,10 @@ class Caller:
             **caller.log_fields,
         }
 
+    @property
+    def title(self) -> str:
+        return "root" if self.login is None else self.login.caller.title
+
     def denial(self, needs: Admin | None) -> str:
         """Return why the signer lacks an action, or "". None stands for the rights of root."""
         if self.login is None:

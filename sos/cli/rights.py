@@ -15,22 +15,30 @@ from sos.admin.operations.identities import SHOW_RIGHTS, Subjects
 from sos.base.errors import SosError
 from sos.cli.options import warn
 
+_Post = Callable[[Operation[Subjects, Any], Subjects], Answer[Any]]
 
-def fetch_rights(
-    post: Callable[[Operation[Subjects, Any], Subjects], Answer[Any]], subjects: Subjects
-) -> JsonObject:
+
+def fetch_rights(post: _Post, subjects: Subjects) -> JsonObject:
     """Return the rights by name. A node of an older release reports none."""
+    return fetch_rights_and_note(post, subjects)[0]
+
+
+def fetch_rights_and_note(post: _Post, subjects: Subjects) -> tuple[JsonObject, str]:
+    """Also return the sentence that names the public buckets, if there are any."""
     found: JsonObject = {}
+    note = ""
     for start in range(0, len(subjects.names), RIGHTS_NAMES_MAX):
         batch = replace(subjects, names=subjects.names[start : start + RIGHTS_NAMES_MAX])
         try:
-            found |= post(SHOW_RIGHTS, batch).document["rights"]
+            reply = post(SHOW_RIGHTS, batch).document
         except UnknownRoute:
             break
         except SosError as error:  # The listing is still needed, for example to delete a key.
             warn(f"some rights are not shown: {error}")
             break
-    return found
+        found |= reply["rights"]
+        note = reply.get("note", "")
+    return found, note
 
 
 def rights_text(document: JsonObject | None) -> str:

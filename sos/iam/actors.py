@@ -24,6 +24,7 @@ class Operator:
 
     account: AccountId
     log_fields: Mapping[str, str] = field(default_factory=dict)  # of a named administrator
+    title: str = "root"  # as ``Caller.title``
 
     @property
     def signer(self) -> AccessKeyId:
@@ -45,6 +46,10 @@ class SignedCaller:
     @property
     def signer(self) -> AccessKeyId:
         return self.caller.signer
+
+    @property
+    def title(self) -> str:
+        return self.caller.title
 
     def refreshed(self, view: View) -> SignedCaller:
         """Return the caller with the rights that it has in ``view``. Raises: S3Error."""

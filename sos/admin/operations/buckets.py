@@ -165,6 +165,36 @@ class BucketPage(Struct, frozen=True):
     buckets: list[BucketRow]
 
 
+class SettingRow(Struct, frozen=True):
+    name: str  # as declared in ``bucket_aspects``
+    label: str
+    lines: tuple[str, ...]
+
+
+class Settings(Struct, frozen=True):
+    settings: list[SettingRow]
+
+
+class AccessQuestion(Struct, frozen=True, forbid_unknown_fields=True):
+    name: _Name
+    after: Annotated[
+        str, text_form("[ -~]{0,200}", "a position"), Meta(description="The previous `next`.")
+    ] = ""
+
+
+class AccessRow(Struct, frozen=True):
+    kind: str  # "everyone", "user", "group", "role", "key" or "sign-on group"
+    may: str
+    name: str = ""
+    account: str = ""
+    label: str = ""  # a key's name, or the issuer of a sign-on group
+
+
+class AccessPage(Struct, frozen=True):
+    access: list[AccessRow]
+    next: str
+
+
 class Namesakes(Struct, frozen=True):
     allowed: list[str]
     missing: list[str]
@@ -195,6 +225,26 @@ DESCRIBE_BUCKET = Operation(
     needs=Admin.BUCKETS,
     resource=OnBuckets(Lookup.NAME, LIST),
     audit=Audit("bucket.info", arguments=("name",)),
+)
+DESCRIBE_SETTINGS = Operation(
+    "GET",
+    "/buckets/settings",
+    body=ExistingBucket,
+    reply=Settings,
+    errors=(Code.NOT_FOUND,),
+    needs=Admin.BUCKETS,
+    resource=OnBuckets(Lookup.NAME, LIST),
+    audit=Audit("bucket.settings", arguments=("name",)),
+)
+LIST_ACCESS = Operation(
+    "GET",
+    "/buckets/access",
+    body=AccessQuestion,
+    reply=AccessPage,
+    errors=(Code.NOT_FOUND,),
+    needs=Admin.IDENTITIES,
+    resource=OnBuckets(Lookup.NAME, ("s3:GetBucketPolicy",)),
+    audit=Audit("bucket.access", arguments=("name",), is_polled=True),
 )
 CREATE_BUCKET = Operation(
     "POST",

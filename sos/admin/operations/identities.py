@@ -95,6 +95,7 @@ class OwnResults(Struct, frozen=True):
 
 class RightsByName(Struct, frozen=True):
     rights: dict[str, Rights]
+    note: str = ""
 
 
 class IssuerStep(Struct, frozen=True):

@@ -125,6 +125,8 @@ class KeyReply(TypedDict, total=False):
     user: str
     access: str
     expires: str
+    created: str
+    creator: str
     root: bool
     enabled: bool
     active: bool

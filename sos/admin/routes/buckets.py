@@ -20,8 +20,22 @@ async def list_buckets(call: Call, page: Page) -> ops.BucketPage:
 
 @ROUTES.serves(ops.DESCRIBE_BUCKET)
 async def describe_bucket(call: Call, bucket: ops.ExistingBucket) -> ops.BucketRow:
-    """Return a bucket as `sos bucket show --json` shows it. An unknown bucket gives 404."""
+    """Return a bucket as `sos bucket list --json` shows it. An unknown bucket gives 404."""
     return await call.stores.buckets.describe(bucket.name)
+
+
+@ROUTES.serves(ops.DESCRIBE_SETTINGS)
+async def describe_settings(call: Call, bucket: ops.ExistingBucket) -> ops.Settings:
+    """Return all `settings` in words. A Deny of reading a document hides its `lines`."""
+    settings = await call.stores.buckets.settings(bucket.name, call.caller.login)
+    return ops.Settings(settings)
+
+
+@ROUTES.serves(ops.LIST_ACCESS)
+async def list_access(call: Call, question: ops.AccessQuestion) -> ops.AccessPage:
+    """Return a page of those who have `access` to a bucket. The last page has an empty `next`."""
+    identities = await call.stores.identities()
+    return await identities.access_to(question.name, question.after)
 
 
 @ROUTES.serves(ops.CREATE_BUCKET)

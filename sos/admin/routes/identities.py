@@ -24,7 +24,11 @@ async def run_actions(call: Call, body: ops.Actions) -> Response:
         for one in body.actions
     ]
     return await identities.run(
-        body.account, steps, client=call.client, log_fields=call.caller.log_fields
+        body.account,
+        steps,
+        client=call.client,
+        log_fields=call.caller.log_fields,
+        title=call.caller.title,
     )
 
 
@@ -49,10 +53,12 @@ async def manage_own_keys(call: Call, body: ops.OwnAction) -> Response:
 
 @ROUTES.serves(ops.SHOW_RIGHTS)
 async def show_rights(call: Call, body: ops.Subjects) -> ops.RightsByName:
-    """Return `rights` by name, each with `lines`, `can_destroy_history` and `policies`."""
+    """Return `rights` by name, each with `lines`, `can_destroy_history` and `policies`.
+
+    The lines omit what everyone may read. `note` names those public buckets.
+    """
     identities = await call.stores.identities()
-    rights = await identities.rights(body.account, body.kind, body.names)
-    return ops.RightsByName(rights=rights)
+    return await identities.rights(body.account, body.kind, body.names)
 
 
 @ROUTES.serves(ops.EXPLAIN_ACCESS)

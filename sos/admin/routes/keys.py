@@ -17,6 +17,7 @@ from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.keys import KeyChange, KeyLimits, KeyPair, KeyRow
 from sos.base.errors import Conflict, NotFound
+from sos.s3.protocol.dates import format_iso_ms
 
 # Signature Version 4 separates the fields of a credential with the characters that are left out.
 _IMPORTED_ID: Final = re.compile(r"[A-Za-z0-9._@+:~-]{3,128}")
@@ -27,7 +28,8 @@ _SECRET_CHARS: Final = range(8, 129)
 async def list_keys(call: Call, page: Page) -> ops.KeyPage:
     """Return one page of `keys`, without secrets. An empty page ends the listing.
 
-    A user's key also has `user`, `active` and `has_policy`.
+    A user's key also has `user`, `active` and `has_policy`. `created` and `creator` are present
+    where they were recorded.
     """
     rows = await call.stores.keys.list_keys(page.after)
     return ops.KeyPage(keys=[_key_document(row) for row in rows])
@@ -42,6 +44,10 @@ def _key_document(row: KeyRow) -> ops.KeyReply:
     document = asdict(row)
     del document["objects_only"], document["expires_ms"], document["is_expired"]
     document |= document.pop("managed") or {}
+    if created_ms := document.pop("created_ms"):
+        document["created"] = format_iso_ms(created_ms)
+    if not row.creator:
+        del document["creator"]
     if row.expires_ms:
         expires = datetime.fromtimestamp(row.expires_ms // 1000, UTC)
         document |= {"expires": f"{expires:%Y-%m-%dT%H:%M:%SZ}", "is_expired": row.is_expired}
@@ -67,9 +73,9 @@ async def create_key(call: Call, key: ops.NewKey) -> ops.KeyReply:
         lifetime_s=key.expires_s or 0,
     )
     if key.access_key is None or key.sealed_secret_key is None:
-        return _pair_document(await call.stores.keys.create(limits))
+        return _pair_document(await call.stores.keys.create(limits, call.caller.title))
     pair = _imported_pair(key.access_key, key.sealed_secret_key, call)
-    await call.stores.keys.import_pair(pair, limits)
+    await call.stores.keys.import_pair(pair, limits, call.caller.title)
     return ops.KeyReply(access_key=pair.access_key)
 
 
@@ -114,7 +120,7 @@ async def rotate_key(call: Call, key: ops.ExistingKey) -> ops.KeyReply:
 
     A user's key gives 409.
     """
-    pair = await call.stores.keys.rotate(key.access_key)
+    pair = await call.stores.keys.rotate(key.access_key, call.caller.title)
     if pair is None:
         message = f"no such access key that can be rotated: {key.access_key}"
         if key.access_key == call.stores.keys.root_key().access_key:

@@ -17,10 +17,12 @@ from sos.admin.operations.buckets import (
     FeedRow,
     NewQuota,
     QuotaRow,
+    SettingRow,
 )
 from sos.admin.stores.bucket_deletion import BucketDeletion
+from sos.admin.stores.bucket_settings import describe_settings
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
-from sos.admin.stores.keys import AccessKeys
+from sos.admin.stores.keys import AccessKeys, account_name
 from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.names.bucket_names import check_bucket_name
@@ -37,7 +39,7 @@ from sos.catalog.schema.commands import (
     SetDefaultEncryption,
 )
 from sos.catalog.schema.feed.changes import KEEP_DEFAULT_S, SetFeed, is_recording
-from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId, account_number
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Quota, UploadId
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption_default import DEFAULT_WAIT_S
@@ -47,6 +49,7 @@ from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
 from sos.s3.access import public_read, publishing
+from sos.s3.access.administration import Login
 from sos.s3.access.bucket_settings import block_of
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.protection.carrying import carry
@@ -114,6 +117,11 @@ class Buckets:
         """Return one bucket."""
         async with self._catalog.bucket(name) as (view, bucket):
             return _row(view, bucket, self._clock)
+
+    async def settings(self, name: str, login: Login | None) -> list[SettingRow]:
+        """Describe every setting, for root or for the administrator ``login``."""
+        async with self._catalog.bucket(name) as (view, bucket):
+            return describe_settings(view, bucket, _row(view, bucket, self._clock), login)
 
     async def create(self, name: str, account: str = ROOT_ACCOUNT, *, policy: bytes = b"") -> bool:
         """Create a bucket as CreateBucket does. Returns False if it exists. Raises: ValueError."""
@@ -241,11 +249,10 @@ class Buckets:
 
 def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
     usage = view.usage(bucket)
-    account = view.account(account_number(bucket.owner)) if bucket.owner else None
     public = public_read.public_access(partial(view.setting, bucket.bucket_id), bucket.name)
     return BucketRow(
         name=bucket.name,
-        account=ROOT_ACCOUNT if account is None else account.name,
+        account=account_name(view, bucket.owner),
         created=format_iso_ms(bucket.created_ms),
         objects=usage.object_count,
         bytes=usage.size_bytes,

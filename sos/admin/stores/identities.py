@@ -7,13 +7,15 @@ from typing import TypeVar
 
 import msgspec
 
-from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject, OperationFailed, Response, error_response, json_response
+from sos.admin.operations.buckets import AccessPage
 from sos.admin.operations.codes import Code
+from sos.admin.operations.identities import RightsByName
 from sos.admin.signing import unseal_secret
+from sos.admin.stores.bucket_access import access_page
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
-from sos.admin.stores.rights import RulesIndexer, rights_of
+from sos.admin.stores.rights import RulesIndexer, public_note, rights_of
 from sos.base.errors import NotFound
 from sos.base.reporting.telemetry import log
 from sos.base.text.validation import readable
@@ -34,6 +36,7 @@ from sos.iam.results import IssuerFinding
 from sos.iam.shapes import Paging
 from sos.s3.access.administration import Login
 from sos.s3.access.explain import Explanation, explain
+from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.callers import Callers
 from sos.s3.errors import S3Error
 
@@ -89,14 +92,20 @@ class Identities:
         return secret
 
     async def run(
-        self, account: str, steps: Sequence[Step], *, client: str, log_fields: Mapping[str, str]
+        self,
+        account: str,
+        steps: Sequence[Step],
+        *,
+        client: str,
+        log_fields: Mapping[str, str],
+        title: str,
     ) -> Response:
         """Run ``steps`` as one change, and answer with their results or with IAM's error."""
         if sum(not step.action.is_write for step in steps) > 1:
             raise ValueError("only one action of a request may be a read")
         if any(step.action.name == "CreateOpenIDConnectProvider" for step in steps):
             await OperatorCatalog(self._member).await_first_level()  # Its defaults depend on it.
-        operator = Operator(await self._keys.find_account(account), log_fields)
+        operator = Operator(await self._keys.find_account(account), log_fields, title)
         try:
             results = await self._directory.run_all(operator, steps, client)
         except S3Error as error:
@@ -134,7 +143,7 @@ class Identities:
         store, now_ms = self._member.store, self._clock.wall_ms()
         rights = await rights_of(
             store,
-            self._indexer,
+            await self._indexer.current(store),
             "key",
             ids,
             account=actor.account,
@@ -147,11 +156,20 @@ class Identities:
             {"results": [result], "rights": msgspec.to_builtins(rights), "denials": denials}
         )
 
-    async def rights(self, account: str, kind: str, names: Sequence[str]) -> dict[str, Rights]:
-        account_id, now_ms = await self._keys.find_account(account), self._clock.wall_ms()
-        return await rights_of(
-            self._member.store, self._indexer, kind, names, account=account_id, now_ms=now_ms
+    async def rights(self, account: str, kind: str, names: Sequence[str]) -> RightsByName:
+        account_id = await self._keys.find_account(account)
+        store = self._member.store
+        buckets = await self._indexer.current(store)
+        rights = await rights_of(
+            store, buckets, kind, names, account=account_id, now_ms=self._clock.wall_ms()
         )
+        return RightsByName(rights, public_note(buckets))
+
+    async def access_to(self, name: str, after: str) -> AccessPage:
+        """Return a page of those who have access to a bucket. Raises: NotFound."""
+        async with OperatorCatalog(self._member).bucket(name) as (view, bucket):
+            rules = read_rules(view, bucket)
+        return await access_page(self._member.store, rules, after, self._clock.wall_ms())
 
     async def explain(
         self,

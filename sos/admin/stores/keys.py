@@ -11,6 +11,7 @@ from sos.admin.operations.keys import AccountRow
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
+from sos.catalog.rules.access_keys import recorded_creator
 from sos.catalog.schema.commands import (
     CreateAccessKey,
     CreateAccount,
@@ -71,6 +72,8 @@ class KeyRow:
     account: str = ROOT_ACCOUNT  # the account's name
     expires_ms: int = 0  # 0 if the key never expires
     is_expired: bool = False
+    created_ms: int = 0
+    creator: str = ""
     managed: ManagedKey | None = None
 
 
@@ -162,17 +165,17 @@ class AccessKeys:
             raise Unavailable("a read was not confirmed in time: `sos doctor` says why")
         return self._member.store.view()
 
-    async def create(self, limits: KeyLimits) -> KeyPair:
+    async def create(self, limits: KeyLimits, creator: str = "") -> KeyPair:
         """Create an access key. Raises: ValueError, if the account does not exist."""
         pair = self._new_pair()
-        await self.import_pair(pair, limits)
+        await self.import_pair(pair, limits, creator)
         return pair
 
-    async def import_pair(self, pair: KeyPair, limits: KeyLimits) -> None:
+    async def import_pair(self, pair: KeyPair, limits: KeyLimits, creator: str) -> None:
         """Create a key from an existing pair. Raises: ValueError; Conflict, if the id was used."""
         account = await self.find_account(limits.account)
         expires_ms = limits.lifetime_s and self._clock.wall_ms() + 1000 * limits.lifetime_s
-        await self._create(pair, limits, account, expires_ms)
+        await self._create(pair, limits, account, expires_ms, creator)
 
     def _new_pair(self) -> KeyPair:
         access_key = "SOS" + self._ids.random_bytes(8).hex().upper()
@@ -184,7 +187,10 @@ class AccessKeys:
         limits: KeyLimits | AccessKeyRecord,
         account: AccountId,
         expires_ms: int,
+        creator: str,
     ) -> None:
+        with self._member.store.view() as view:
+            creator = recorded_creator(view, creator)
         what = "a key with --access write" if limits.objects_only else "this key"
         sealed = self._member.master_keys.seal(pair.secret_key)
         result = await self._propose(
@@ -201,6 +207,7 @@ class AccessKeys:
                 prefixes=limits.prefixes,
                 account=account,
                 expires_ms=expires_ms,
+                creator=creator,
             ),
         )
         if result is Rejection.ACCESS_KEY_EXISTS:
@@ -229,7 +236,7 @@ class AccessKeys:
                 return AccountId("" if row == self._root_account() else row.canonical_id)
         raise ValueError(f"there is no account {name}: sos account create makes one")
 
-    async def rotate(self, access_key: str) -> KeyPair | None:
+    async def rotate(self, access_key: str, creator: str = "") -> KeyPair | None:
         """Create a key with the limits of ``access_key``, which stays valid.
 
         Returns None if ``access_key`` is unknown, revoked, expired or a root key. Raises: Conflict,
@@ -245,7 +252,7 @@ class AccessKeys:
                 "use `sos user key create`, and then `sos user key delete`"
             )
         pair = self._new_pair()
-        await self._create(pair, old, old.account, old.expires_ms)
+        await self._create(pair, old, old.account, old.expires_ms, creator)
         return pair
 
     async def change_limits(self, access_key: str, change: KeyChange) -> KeyRow:
@@ -318,8 +325,12 @@ class AccessKeys:
         return not isinstance(result, Rejection)
 
 
+def account_name(view: View, account: AccountId) -> str:
+    record = view.account(account_number(account)) if account else None
+    return ROOT_ACCOUNT if record is None else record.name
+
+
 def _key_row(view: View, key: AccessKeyRecord, now_ms: int) -> KeyRow:
-    account = view.account(account_number(key.account)) if key.account else None
     managed = None
     if key.incarnation:
         user = view.get(IDENTITIES, key.user)
@@ -334,9 +345,11 @@ def _key_row(view: View, key: AccessKeyRecord, now_ms: int) -> KeyRow:
         objects_only=key.objects_only,
         buckets=key.buckets,
         prefixes=key.prefixes,
-        account=ROOT_ACCOUNT if account is None else account.name,
+        account=account_name(view, key.account),
         expires_ms=key.expires_ms,
         is_expired=key.is_expired(now_ms),
+        created_ms=key.created_ms,
+        creator=key.creator,
         managed=managed,
     )
 

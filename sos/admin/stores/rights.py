@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
+from sos.admin.stores.keys import account_name
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
@@ -25,6 +26,7 @@ from sos.s3.auth.caller import Caller, unlimited_key
 
 _STEPS_PER_PAUSE: Final = 4
 _BUCKETS_PER_PAUSE: Final = 100
+_PUBLIC_NAMES_MAX: Final = 20
 
 
 class RulesIndexer:
@@ -66,7 +68,7 @@ class RulesIndexer:
 
 async def rights_of(
     store: CatalogStore,
-    indexer: RulesIndexer,
+    buckets: RulesIndex,
     kind: str,
     names: Iterable[str],
     *,
@@ -78,7 +80,6 @@ async def rights_of(
 
     With ``hides_buckets``, the result names only the buckets that its own policies name.
     """
-    buckets = await indexer.current(store)
     found = {}
     for name in names:
         with store.view() as view:
@@ -91,18 +92,34 @@ async def rights_of(
                 key = unlimited_key(NO_KEY, account) if record else None
             if key is None:
                 continue
-            principal = stored_principals.narrowed_by_key(_principal(view, key, record), key)
+            principal = stored_principals.narrowed_by_key(listed_principal(view, key, record), key)
+            names_account = not hides_buckets and (key.account or buckets.has_tenants)
+            owner = account_name(view, key.account) if names_account else ""
         labels = (each.name.removeprefix("policy ") for each in principal.policies or ())
         policies = tuple(dict.fromkeys(labels))
-        if reason := _suspension(key, record, now_ms):
+        if reason := suspension(key, record, now_ms):
             found[name] = Rights((f"nothing: {reason}",), False, policies)
             continue
         summary = RightsSummary(principal, key, context_of_time(now_ms))
-        for step, _ in enumerate(summary.evaluate(buckets)):
+        for step, _ in enumerate(summary.evaluate(buckets, omits_public=True)):
             if step % _STEPS_PER_PAUSE == 0:
                 await asyncio.sleep(0)
-        found[name] = Rights(summary.lines(hides_buckets), summary.can_destroy_history, policies)
+        found[name] = Rights(
+            summary.lines(hides_buckets, owner), summary.can_destroy_history, policies
+        )
     return found
+
+
+def public_note(buckets: RulesIndex) -> str:
+    """Name the buckets whose public grants ``rights_of`` omits."""
+    names = [name for name, entry in buckets.entries.items() if entry.private]
+    if not names:
+        return ""
+    surplus = len(names) - _PUBLIC_NAMES_MAX
+    listed = ", ".join(names[:_PUBLIC_NAMES_MAX]) + (
+        f" and {surplus:,} more" if surplus > 0 else ""
+    )
+    return f"Everyone may also read what is public in: {listed}"
 
 
 async def granted_buckets(
@@ -128,7 +145,7 @@ async def granted_buckets(
     return rows
 
 
-def _principal(view: View, key: AccessKeyRecord, record: IdentityRecord | None) -> Principal:
+def listed_principal(view: View, key: AccessKeyRecord, record: IdentityRecord | None) -> Principal:
     reader = IdentityReader(view)
     account = principal_of(key.account, view.formation().owner_id)
     if record is None:
@@ -141,7 +158,7 @@ def _principal(view: View, key: AccessKeyRecord, record: IdentityRecord | None) 
     )
 
 
-def _suspension(key: AccessKeyRecord, record: IdentityRecord | None, now_ms: int) -> str:
+def suspension(key: AccessKeyRecord, record: IdentityRecord | None, now_ms: int) -> str:
     if not key.is_usable:
         return "the key is disabled" if key.enabled else "the key is revoked"
     if key.is_expired(now_ms):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.features import LEVEL_TEAMS
 from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (
@@ -79,6 +80,11 @@ def _is_key_retired(view: CatalogView, sealed: WrappedKey | None) -> bool:
     return state is None or sealed.key_id not in state.key_ids
 
 
+def recorded_creator(view: CatalogView, creator: str) -> str:
+    """Return what a new key may store. Creating a key must not rule out a downgrade."""
+    return creator if view.level() >= LEVEL_TEAMS else ""
+
+
 @rule_for(CreateAccessKey)
 def decide_create_access_key(
     view: CatalogView, command: CreateAccessKey, position: Position
@@ -103,6 +109,7 @@ def decide_create_access_key(
         account=command.account,
         objects_only=command.objects_only,
         expires_ms=command.expires_ms,
+        creator=command.creator,
         sealed_secret=command.sealed_secret,
     )
     return Decision(Done(existed=False), [PutAccessKey(record)])

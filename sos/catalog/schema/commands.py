@@ -1048,7 +1048,7 @@ def _check_surplus(fields: dict[str, Any]) -> None:
     layout="""access_key secret_key created_ms
         v2: [name read_only buckets prefixes v3: account *surplus] ...""",
     finish=_check_surplus,
-    indirect="expires_ms sealed_secret",
+    indirect="expires_ms sealed_secret creator",
 )
 @value()
 class CreateAccessKey:
@@ -1065,6 +1065,7 @@ class CreateAccessKey:
     objects_only: bool = False
     expires_ms: int = 0
     sealed_secret: WrappedKey | None = None
+    creator: str = ""
 
 
 @command(45, *_key_versions(LEVEL_QUOTAS), fenced=False)
@@ -1310,6 +1311,21 @@ COMMAND_REGISTRY.declare_wrapper(
     (CreateAccessKey, RotateRootKey),
     split=lambda c: (replace(c, sealed_secret=None), wrapped_key_fields(c.sealed_secret)),
     join=_join_sealed_secret,
+)
+
+
+def _join_creator(inner: CreateAccessKey, creator: object) -> Command:
+    if inner.creator:
+        raise refuse("creator")
+    return replace(inner, creator=text(creator))
+
+
+COMMAND_REGISTRY.declare_wrapper(
+    9,
+    Version(5, LEVEL_TEAMS, when=lambda c: c.creator != ""),
+    (CreateAccessKey,),
+    split=lambda c: (replace(c, creator=""), c.creator),
+    join=_join_creator,
 )
 
 

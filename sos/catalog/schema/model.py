@@ -520,6 +520,7 @@ class AccessKeyRecord:
     expires_ms: int = 0  # 0 if the key never expires.
     revision: int = 0
     sealed_secret: WrappedKey | None = None
+    creator: str = ""  # Such as "user alice". Empty if it was not recorded.
     incarnation: int = 0  # 0 for a standalone key, which has none of the fields below.
     user: str = ""  # The owner's unique id, or "" if the key acts for its account.
     active: bool = True  # Unlike ``enabled``, this can be turned on again.

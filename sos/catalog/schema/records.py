@@ -526,8 +526,10 @@ def encode_access_key(record: AccessKeyRecord) -> bytes:
     limits = (record.objects_only, record.expires_ms, record.revision)
     secret = record.sealed_secret
     sealed = None if secret is None else (secret.key_id, secret.ciphertext)
+    managed = [getattr(record, name) for name in _MANAGED_KEY_FIELDS]
+    if record.creator:
+        return pack((41, 7, *plain, *more, *limits, sealed, managed, record.creator))
     if record.incarnation:
-        managed = [getattr(record, name) for name in _MANAGED_KEY_FIELDS]
         return pack((41, 6, *plain, *more, *limits, sealed, managed))
     if sealed is not None:
         return pack((41, 5, *plain, *more, *limits, sealed))
@@ -543,9 +545,10 @@ _MANAGED_KEY_FIELDS: Final = ("incarnation", "user", "active", "policy", "descri
 
 
 def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
-    fields = unseal_fields(row_key, value, 41, 4, 9, 10, 12, 13, 14)
+    fields = unseal_fields(row_key, value, 41, 4, 9, 10, 12, 13, 14, 15)
     _, version, secret_key, root, enabled, created_ms, *more = fields
-    managed = dict(zip(_MANAGED_KEY_FIELDS, more.pop(), strict=True)) if version == 6 else {}
+    creator = more.pop() if version == 7 else ""
+    managed = dict(zip(_MANAGED_KEY_FIELDS, more.pop(), strict=True)) if version >= 6 else {}
     more += (*_PLAIN_ACCESS_KEY, False, 0, 0, None)[len(more) :]
     name, account, read_only, buckets, prefixes, objects_only, expires_ms, revision, sealed = more
     return AccessKeyRecord(
@@ -563,6 +566,7 @@ def decode_access_key(row_key: bytes, value: bytes) -> AccessKeyRecord:
         expires_ms=expires_ms,
         revision=revision,
         sealed_secret=None if sealed is None else WrappedKey(*sealed),
+        creator=creator,
         **managed,
     )
 

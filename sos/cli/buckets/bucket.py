@@ -8,6 +8,7 @@ import click
 from msgspec.structs import replace
 from rich.console import Console
 
+from sos.admin.bucket_text import describe_erasure, describe_feed, describe_quota
 from sos.admin.client import decode, for_terminal
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.buckets import (
@@ -28,7 +29,6 @@ from sos.admin.operations.buckets import (
     Deletion,
     DeletionProgress,
     ExistingBucket,
-    FeedRow,
     NewBucket,
     NewFeed,
     NewQuota,
@@ -36,12 +36,12 @@ from sos.admin.operations.buckets import (
 )
 from sos.base.errors import SosError
 from sos.base.names.bucket_names import check_bucket_name
-from sos.base.text.durations import format_duration
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
 from sos.catalog.schema.buckets.differences import describe_access
 from sos.cli.buckets import losses
-from sos.cli.buckets.leading_slash import describe_slash, drop_leading_slash
+from sos.cli.buckets.leading_slash import drop_leading_slash
+from sos.cli.buckets.overview import overview
 from sos.cli.buckets.retention import expiry, versioning
 from sos.cli.buckets.snapshot import fork, history
 from sos.cli.buckets.website import website
@@ -54,15 +54,9 @@ from sos.cli.replies import ask, list_all, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
 
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
-_ENCRYPTION = {
-    None: "no default",
-    "bucket": "SSE-S3 by default",
-    "cluster": "SSE-S3 by the cluster-wide default",
-}
 
 
 def _common_options(function: Function) -> Function:
@@ -118,7 +112,7 @@ def _cells(row: BucketRow) -> tuple[str, ...]:
         f"{row.versions:,}",
         f"{row.uploads:,}",
         "public" if row.is_public else "private",
-        _quota(row),
+        describe_quota(row),
     )
 
 
@@ -126,35 +120,9 @@ def _cells(row: BucketRow) -> tuple[str, ...]:
 @_common_options
 @_name_argument
 def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
-    """Show the usage and the settings of the bucket NAME."""
-    row, document = _read(admin, data, name)
-    counting = ", still counting" if row.is_counting else ""
-    facts = {
-        "bucket": row.name,
-        "account": row.account,
-        "created": format_iso_time(row.created),
-        "objects": f"{row.objects:,}",
-        "size": f"{format_bytes(row.bytes)}, including old versions",
-        "versions": f"{row.versions:,} old versions and delete markers",
-        "uploads": f"{row.uploads:,} unfinished, {format_bytes(row.upload_bytes)}{counting}",
-        "quota": _quota(row),
-        "versioning": "off" if row.versioning == "never" else row.versioning,
-        "object lock": "on" if row.has_object_lock else "off",
-        "encryption": _ENCRYPTION[row.default_encryption],
-        "erasure": _erasure(row),
-        "access": _access(row),
-        "change feed": _feed(row.changes),
-        "snapshots": _snapshots(row),
-    }
-    if row.drops_leading_slash:
-        facts["keys"] = describe_slash(is_dropped=True)
-    if scope := row.lifecycle_paused:
-        facts["expiry"] = f"paused for the {scope}; `sos lifecycle show` says why"
-    if row.is_mirror:
-        facts["mirror"] = "read-only; `sos mirror list` shows its source and lag"
-    if remote := decode(row.mirrored_by, list[RemoteMirror]):
-        facts["mirrored by"] = "; ".join(one.describe() for one in remote)
-    print_reply(document, as_json, "\n".join(f"{label:12} {fact}" for label, fact in facts.items()))
+    """Show the usage and the settings of the bucket NAME, and who has access."""
+    document, lines = overview(admin, data, name)
+    print_reply(document, as_json, *lines)
 
 
 @bucket.command()
@@ -303,7 +271,7 @@ def quota(
         row, document = ask(admin, data, SET_QUOTA, NewQuota(name, **(limits if clear else given)))
     else:
         row, document = ask(admin, data, DESCRIBE_BUCKET, ExistingBucket(name))
-    print_reply(document, as_json, f"quota of {name}: {_quota(row)}")
+    print_reply(document, as_json, f"quota of {name}: {describe_quota(row)}")
 
 
 @bucket.command()
@@ -327,13 +295,7 @@ def erasure(
                 body = replace(body, resume=True)
                 line.show("applying the setting to the existing blobs")
     row, document = _read(admin, data, name)
-    print_reply(document, as_json, f"erasure coding of {name}: {_erasure(row)}")
-
-
-def _erasure(row: BucketRow) -> str:
-    if row.allows_erasure:
-        return "follows the cluster's setting (`sos cluster show`)"
-    return "off, except for blobs that were already encoded"
+    print_reply(document, as_json, f"erasure coding of {name}: {describe_erasure(row)}")
 
 
 @bucket.group()
@@ -357,7 +319,7 @@ def enable(admin: Address, data: str | None, as_json: bool, keep_s: int | None, 
         confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, keep_s))
     body = NewFeed(name, keep_s)
     feed, document = ask(admin, data, ENABLE_FEED, body)
-    print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
+    print_reply(document, as_json, f"change feed of {name}: {describe_feed(feed)}")
 
 
 @changes.command()
@@ -371,7 +333,7 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """
     confirm(lambda: losses.shorter_feed(name, _read(admin, data, name)[0].changes, 0))
     feed, document = ask(admin, data, DISABLE_FEED, ExistingBucket(name))
-    print_reply(document, as_json, f"change feed of {name}: {_feed(feed)}")
+    print_reply(document, as_json, f"change feed of {name}: {describe_feed(feed)}")
 
 
 @changes.command("show")
@@ -380,42 +342,13 @@ def disable(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 def show_changes(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Show whether NAME records its changes, and which events it keeps."""
     feed, document = ask(admin, data, DESCRIBE_FEED, ExistingBucket(name))
-    lines = [f"change feed of {name}: {_feed(feed)}"]
+    lines = [f"change feed of {name}: {describe_feed(feed)}"]
     if feed.oldest_event and feed.newest_event:
         oldest, newest = map(format_iso_time, (feed.oldest_event, feed.newest_event))
         lines.append(f"events from {oldest} to {newest}")
     elif feed.keep_s is not None:
         lines.append("no events are kept at present")
     print_reply(document, as_json, "\n".join(lines))
-
-
-def _feed(feed: FeedRow) -> str:
-    """Describe a change feed. A node of an older release reports none."""
-    if not feed.keep_s:
-        return "disabled"
-    state = "enabled" if feed.is_enabled else "disabled"
-    is_reading = {"notifications": feed.has_notifications, "listeners": feed.has_listeners}
-    if readers := [each for each in is_reading if is_reading[each]]:
-        state += f", recording for {' and '.join(readers)}"
-    return f"{state}, keeps events for {format_duration(feed.keep_s)}"
-
-
-def _snapshots(row: BucketRow) -> str:
-    """Describe a bucket's history. A node of an older release reports none."""
-    text = f"{row.snapshots:,}, {format_bytes(row.retained_bytes)} retained (logical size)"
-    keep_s = row.history_keep_s
-    return f"{text}, keeps every state for {format_duration(keep_s)}" if keep_s else text
-
-
-def _quota(row: BucketRow) -> str:
-    """Describe each limit together with the usage that counts toward it."""
-    size_bytes, objects = row.quota.bytes, row.quota.objects
-    limits = []
-    if size_bytes is not None:
-        limits.append(f"{format_bytes(row.bytes + row.upload_bytes)} of {format_bytes(size_bytes)}")
-    if objects is not None:
-        limits.append(f"{row.objects + row.versions:,} of {objects:,} objects")
-    return ", ".join(limits) or "none"
 
 
 def _access(row: BucketRow) -> str:

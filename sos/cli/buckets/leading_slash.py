@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from sos.admin.bucket_text import describe_slash
 from sos.cli.buckets.snapshot import Output, on_bucket
 from sos.cli.buckets.snapshot_api import SnapshotApi
 from sos.cli.confirmation import confirm, yes_option
@@ -43,10 +44,6 @@ def disable(api: SnapshotApi) -> Output:
         confirm(f"Requests for /a will no longer find the key a in {api.bucket}. Continue?")
         api.setting("DELETE", SELECTOR)
     return _output(api)
-
-
-def describe_slash(*, is_dropped: bool) -> str:
-    return "a leading slash is dropped" if is_dropped else "a leading slash is part of the key"
 
 
 def _is_enabled(api: SnapshotApi) -> bool:

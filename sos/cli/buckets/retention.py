@@ -8,8 +8,7 @@ from typing import Final
 
 import click
 
-from sos.base.text.times import format_time
-from sos.base.text.units import format_bytes
+from sos.admin.bucket_text import describe_actions, describe_scope
 from sos.catalog.schema.buckets.lifecycle import LifecycleRule, Rules
 from sos.cli.buckets.snapshot import Output, on_bucket, prefix_option
 from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line
@@ -123,8 +122,8 @@ def set_expiry(
         new = replace(new, noncurrent_days=noncurrent_days, removes_markers=removes_markers)
     if new != old:
         confirm(
-            f"For {_scope(new)} in {api.bucket}, this deletes {_actions(new)}. Data that is "
-            "already older can be lost permanently within an hour. Set this expiry?"
+            f"For {describe_scope(new)} in {api.bucket}, this deletes {describe_actions(new)}. "
+            "Data that is already older can be lost permanently within an hour. Set this expiry?"
         )
         rules = _read_rules(api) | {name: new}  # Rules may have changed during the question.
         _write_rules(api, rules)
@@ -173,34 +172,10 @@ def _rules_output(api: SnapshotApi) -> Output:
     documents = [asdict(rule) for rule in rules.values()]
     for each in documents:
         del each["form"]
-    rows = [(name, _scope(rule), _actions(rule)) for name, rule in rules.items()]
+    rows = [(name, describe_scope(rule), describe_actions(rule)) for name, rule in rules.items()]
     table = columns([("rule", "applies to", "deletes"), *rows])
     lines = table if rules else [f"nothing expires in {api.bucket}"]
     if pause:
         command = admin_command_line("lifecycle", "show", api.bucket)
         lines.append(f"nothing expires while rules are paused for the {pause}: see `{command}`")
     return Output({"rules": documents, "lifecycle_paused": pause}, lines)
-
-
-def _scope(rule: LifecycleRule) -> str:
-    parts = [f"keys that start with {rule.prefix!r}" if rule.prefix else "all keys"]
-    parts += [f"tagged {key}={value}" for key, value in rule.tags]
-    sizes = {"over": rule.larger_than, "under": rule.smaller_than}
-    parts += [f"{word} {format_bytes(size)}" for word, size in sizes.items() if size is not None]
-    return ", ".join(parts)
-
-
-def _actions(rule: LifecycleRule) -> str:
-    kept = f" beyond the newest {rule.newer_noncurrent}" if rule.newer_noncurrent else ""
-    ages = {
-        "objects": rule.days,
-        f"old versions{kept}": rule.noncurrent_days,
-        "unfinished uploads": rule.abort_days,
-    }
-    parts = [f"{what} after {days}d" for what, days in ages.items() if days is not None]
-    if rule.date_ms is not None:
-        parts.append(f"all objects from {format_time(rule.date_ms)} on")
-    if rule.removes_markers:
-        parts.append("delete markers without versions")
-    text = ", ".join(parts) or "nothing"
-    return text if rule.is_enabled else f"nothing while disabled ({text})"

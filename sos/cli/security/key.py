@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from contextlib import suppress
+from datetime import UTC, datetime
 from difflib import get_close_matches
 from functools import partial
 from typing import Final
@@ -40,13 +41,13 @@ from sos.admin.operations.keys import (
 )
 from sos.base.errors import SosError
 from sos.base.names.bucket_names import is_bucket_name
-from sos.base.text.times import format_iso_time
+from sos.base.text.times import format_iso_time, parse_iso_time
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import cluster_key, data_option, environment_root_secret, seal_for_node
 from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
 from sos.cli.replies import ask, checked, list_all
-from sos.cli.rights import fetch_rights, rights_text
+from sos.cli.rights import fetch_rights_and_note, rights_text
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.target.resolver import current_target
@@ -101,20 +102,26 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     rows = checked(list_all(admin, data, LIST_KEYS, by="access_key"), list[KeyReply])
     for row in rows:  # a node of release 0.2.0 reports only read_only
         row.setdefault("access", "read" if row.get("read_only") else "admin")
-    _add_rights(admin, data, rows)
+    note = _add_rights(admin, data, rows)
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
-    heading = ("access key", "name", "account", "user", "state", "may")
+    heading = ("access key", "name", "account", "user", "state", "age", "creator", "may")
     click.echo("\n".join(columns([heading, *map(_cells, rows)])))
+    if note:
+        click.echo(for_terminal(note), err=True)
 
 
-def _add_rights(admin: Address, data: str | None, rows: list[KeyReply]) -> None:
+def _add_rights(admin: Address, data: str | None, rows: list[KeyReply]) -> str:
+    """Add the rights to each row, and return the note on public buckets."""
     post = partial(ask, admin, data)
-    rights = fetch_rights(post, Subjects("key", tuple(row["access_key"] for row in rows)))
+    rights, note = fetch_rights_and_note(
+        post, Subjects("key", tuple(row["access_key"] for row in rows))
+    )
     for row in rows:
         if row["access_key"] in rights:
             row["rights"] = rights[row["access_key"]]
+    return note
 
 
 def _cells(row: KeyReply) -> tuple[str, ...]:
@@ -123,7 +130,13 @@ def _cells(row: KeyReply) -> tuple[str, ...]:
     if state == "enabled" and not row.get("active", True):
         state = "inactive"
     names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-    return (*names, user, state, _permissions(row))
+    return (*names, user, state, _age(row), row.get("creator", "-"), _permissions(row))
+
+
+def _age(row: KeyReply) -> str:
+    if "created" not in row:
+        return "-"
+    return f"{max(0, (datetime.now(UTC) - parse_iso_time(row['created'])).days)}d"
 
 
 @key.command()
@@ -356,8 +369,13 @@ def rotate_root(
 def _permissions(row: KeyReply) -> str:
     """Summarize what a key may do. A node of an older release reports only the limits."""
     text = rights_text(row["rights"]) if "rights" in row else _limits(row)
-    expires = None if row.get("is_expired") else row.get("expires")
-    return f"{text} until {format_iso_time(expires)}" if expires else text
+    if "expires" not in row or row.get("is_expired") or not row["enabled"]:
+        return text
+    expires = format_iso_time(row["expires"])
+    # A suspension does not end when the key expires.
+    return (
+        f"{text} (expires {expires})" if text.startswith("nothing") else f"{text} until {expires}"
+    )
 
 
 def _limits(row: KeyReply) -> str:

@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from sos.base.text.validation import text_form
+from sos.catalog.rules.access_keys import recorded_creator
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.access_levels import Access, Names, access_policy
@@ -118,6 +119,7 @@ def issue_key(
         expires_ms=expiry_ms(scope, expiration),
         policy=policy_document and scope.checked_policy(policy_document),
         description=description,
+        creator=recorded_creator(scope.view, scope.actor.title),
     )
     if scope.draft.access_key(key.access_key) is not None:
         raise EntityAlreadyExists(message=f"The access key id {key.access_key} is taken.")

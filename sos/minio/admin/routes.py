@@ -129,7 +129,7 @@ def require(scope: Scope, permission: str, *, is_own: bool = False) -> Scope:
             message=f"Access Denied: {principal.arn} may not perform admin:{permission}:"
             f" {decision.reason}."
         )
-    return replace(scope, actor=Operator(scope.account))
+    return replace(scope, actor=Operator(scope.account, title=actor.title))
 
 
 def own_name(scope: Scope) -> str | None:

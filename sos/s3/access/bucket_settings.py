@@ -35,7 +35,7 @@ class PublicAccessBlock(NamedTuple):
 
 BLOCKED: Final = PublicAccessBlock(True, True, True, True)
 OPEN: Final = PublicAccessBlock(False, False, False, False)
-_FLAGS: Final = (
+BLOCK_FLAGS: Final = (
     "BlockPublicAcls",
     "IgnorePublicAcls",
     "BlockPublicPolicy",
@@ -109,12 +109,12 @@ def parse_block(data: bytes) -> bytes:
     Raises: MalformedXML.
     """
     given = child_texts(parse_document(data, "PublicAccessBlockConfiguration"))
-    return pack_block(PublicAccessBlock(*(given.get(name) == "true" for name in _FLAGS)))
+    return pack_block(PublicAccessBlock(*(given.get(name) == "true" for name in BLOCK_FLAGS)))
 
 
 def render_block(stored: bytes) -> bytes:
     """Render the stored setting as a ``PublicAccessBlockConfiguration`` document."""
-    flags = zip(_FLAGS, block_of(stored), strict=True)
+    flags = zip(BLOCK_FLAGS, block_of(stored), strict=True)
     return document(
         "PublicAccessBlockConfiguration",
         *(element(name, "true" if flag else "false") for name, flag in flags),

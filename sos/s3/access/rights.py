@@ -42,6 +42,7 @@ _ABILITIES: Final = {
     "delete": ("DeleteObject",),
     "delete versions": ("DeleteObjectVersion",),
     "read snapshots": ("ListSnapshots",),
+    "take snapshots": ("CreateSnapshot",),
     "delete snapshots": ("DeleteSnapshot",),
     "deploy": ("DeployWebsite",),
     "configure": _CONFIGURE,
@@ -89,7 +90,7 @@ class RightsSummary:
         self._found: dict[str, dict[str, _Extent]] = {}
         self._is_evaluated = False
 
-    def evaluate(self, buckets: RulesIndex) -> Iterator[None]:
+    def evaluate(self, buckets: RulesIndex, *, omits_public: bool = False) -> Iterator[None]:
         """Find the rights in short steps, between which the caller can run other work."""
         names = self.named | buckets.affecting(self._principal)
         for pattern in self._patterns:
@@ -103,15 +104,38 @@ class RightsSummary:
             yield
             entry = buckets.entries.get(name)
             rules = entry.rules if entry else None
+            if omits_public and entry and entry.private:
+                rules = entry.private
             if rules and not self._may_differ(rules):
                 continue
             bucket_class = self._class_of(entry) if entry else name
             if bucket_class not in by_class:
-                abilities = yield from self._abilities(_ABILITIES, name, rules)
-                if not abilities and (yield from self._abilities(_OTHERS, name, rules)):
-                    abilities = dict.fromkeys(_OTHERS, _WHOLE_BUCKET)
-                by_class[bucket_class] = abilities
+                by_class[bucket_class] = yield from self._all_abilities(name, rules)
             self._add(name, rules, by_class[bucket_class])
+
+    def evaluate_bucket(self, rules: BucketRules) -> Iterator[None]:
+        """Find the rights in one bucket only, for ``words_in``."""
+        self._found[rules.name] = yield from self._all_abilities(rules.name, rules)
+
+    def words_in(self, bucket: str) -> str:
+        """Return a text such as "list, read; write in uploads/*", or "" without any right."""
+        abilities = self._found[bucket]
+        parts = [
+            ", ".join(words) + (f" in {prefix}*" if prefix else "")
+            for prefix, words in sorted(_words_by_prefix(abilities).items() if abilities else ())
+        ]
+        is_administrator = any(policy.administers for policy in self._principal.policies or ())
+        if (is_administrator or self._key.root) and (areas := self._administered()):
+            parts.append(f"administer {', '.join(areas)}")
+        return "; ".join(parts)
+
+    def _all_abilities(
+        self, bucket: str, rules: BucketRules | None
+    ) -> Generator[None, None, dict[str, _Extent]]:
+        abilities = yield from self._abilities(_ABILITIES, bucket, rules)
+        if not abilities and (yield from self._abilities(_OTHERS, bucket, rules)):
+            return dict.fromkeys(_OTHERS, _WHOLE_BUCKET)
+        return abilities
 
     def _class_of(self, entry: IndexEntry) -> Hashable:
         """Return a value that two buckets share only if the principal has equal rights in them."""
@@ -149,7 +173,7 @@ class RightsSummary:
                 yield
             if extents != {()}:
                 abilities[ability] = extents.pop() if len(extents) == 1 else None
-        if "configure" in abilities:  # It includes the website.
+        if abilities.get("configure") == _WHOLE_BUCKET:  # It includes the website.
             abilities.pop("deploy", None)
         return abilities
 
@@ -169,12 +193,14 @@ class RightsSummary:
         in_buckets = any(_DESTRUCTIVE.intersection(each) for each in self._found.values())
         return in_buckets or any(each != "cluster" for each in self._administered())
 
-    def lines(self, hides_buckets: bool) -> tuple[str, ...]:
+    def lines(self, hides_buckets: bool, account_name: str = "") -> tuple[str, ...]:
         """Return lines such as "list, read in photos, logs/2026/*"."""
         if not self._is_evaluated:
             return ("unknown: too many buckets and resources; use `sos policy explain`",)
         places_by_words = defaultdict(list)
         rest = "all buckets" if len(self._found) == 1 else "other buckets"
+        if account_name:
+            rest += f" of account {account_name}"
         for bucket in sorted(self._found, key=lambda name: name == "*"):
             for prefix, words in _words_by_prefix(self._found[bucket]).items():
                 place = f"{bucket}/{prefix}*" if prefix else bucket

@@ -5,28 +5,34 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import defaultdict
+from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from sos.s3.access.permissions import BucketRules
-from sos.s3.access.policy.model import ARN_PREFIX, Statement
+from sos.s3.access.policy.context import CONNECTION_KEYS
+from sos.s3.access.policy.model import ARN_PREFIX, Effect, Policy, Statement
 from sos.s3.access.principal import Principal
 
 _ANYBODY: Final = "*"
+_READS: Final = {"s3:getobject", "s3:getobjectversion", "s3:listbucket", "s3:getbucketlocation"}
 
 
 class IndexEntry(NamedTuple):
     rules: BucketRules
     audience: frozenset[str]  # The ids of the principals that the policy or the ACL may affect.
     fingerprint: bytes  # Equal for buckets whose rules differ only in the bucket's name.
+    private: BucketRules | None = None  # The result of ``without_public_reads``.
 
 
 class RulesIndex:
     def __init__(self) -> None:
         self.entries: dict[str, IndexEntry] = {}
+        self.has_tenants = False  # Whether an account other than root owns a bucket.
         self._names_by_audience: dict[str, list[str]] = defaultdict(list)
 
     def add(self, entry: IndexEntry) -> None:
         self.entries[entry.rules.name] = entry
+        self.has_tenants |= entry.rules.owner != ""
         for principal_id in entry.audience:
             self._names_by_audience[principal_id].append(entry.rules.name)
 
@@ -50,7 +56,35 @@ def index_entry(rules: BucketRules) -> IndexEntry:
         rules._replace(name="", policy=None),
         [_without_name(statement, rules.name) for statement in statements],
     )
-    return IndexEntry(rules, frozenset(audience), hashlib.sha256(repr(nameless).encode()).digest())
+    fingerprint = hashlib.sha256(repr(nameless).encode()).digest()
+    return IndexEntry(rules, frozenset(audience), fingerprint, without_public_reads(rules))
+
+
+def without_public_reads(rules: BucketRules) -> BucketRules | None:
+    """Remove the grants that let everyone read. Returns None if there are none.
+
+    The grants stay if the policy could refuse an anonymous client what it allows to a key.
+    """
+    private = rules
+    if rules.acl == "public-read" and rules.has_acls and not rules.block.ignore_acls:
+        private = private._replace(acl="")
+    if policy := rules.policy:
+        has_exemptions = any(statement.is_not_principals for statement in policy.statements)
+        if has_exemptions or not policy.condition_keys.issubset(CONNECTION_KEYS):
+            return None
+        kept = tuple(filterfalse(_is_public_read, policy.statements))
+        if len(kept) < len(policy.statements) and not rules.block.restrict:
+            private = private._replace(policy=Policy(name=policy.name, statements=kept))
+    return None if private is rules else private
+
+
+def _is_public_read(statement: Statement) -> bool:
+    return (
+        statement.effect is Effect.ALLOW
+        and statement.principals is None
+        and not (statement.conditions or statement.is_not_actions)
+        and all(action.text in _READS for action in statement.actions)
+    )
 
 
 def _without_name(statement: Statement, bucket: str) -> object:

@@ -64,14 +64,21 @@ def as_signed_in(account: Principal, reader: IdentityReader, claims: SessionClai
         for unique_id in claims.granted_policy_ids
         for policy in managed_policies(reader, [unique_id])
     ]
-    person = account.as_role(
-        unique_id=f"{claims.provider_id}:sign-in",
-        arn=f"arn:aws:sts::{account.number}:federated-user/{claims.subject}",
-        session_name=claims.subject,
-        policies=policies,
-    )
+    person = as_person(account, claims.provider_id, claims.subject, policies)
     if len(policies) < len(claims.granted_policy_ids):
         person = person.narrowed(_AFTER_DELETION)
+    return person
+
+
+def as_person(
+    account: Principal, provider_id: str, subject: str, policies: Iterable[Policy]
+) -> Principal:
+    person = account.as_role(
+        unique_id=f"{provider_id}:sign-in",
+        arn=f"arn:aws:sts::{account.number}:federated-user/{subject}",
+        session_name=subject,
+        policies=policies,
+    )
     return person.with_context({"aws:principaltype": "FederatedUser"})
 
 

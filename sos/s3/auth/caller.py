@@ -64,6 +64,18 @@ class Caller:
             names["subject"] = session.subject
         self.log_fields = {label: name for label, name in names.items() if name}
 
+    @property
+    def title(self) -> str:
+        """Who this is, in words that stay meaningful after the credentials are gone."""
+        session = self.session
+        if session is not None and self.role is not None:
+            return f"role {self.role.name}/{session.subject or session.name}"
+        if self.user is not None:
+            return f"user {self.user.name}"
+        if session is not None and session.subject:
+            return f"person {session.subject}"
+        return "root" if self.key.root else f"key {self.key.access_key}"
+
     def check_expiry(self, now_ms: int) -> None:
         """Raises: ExpiredToken, InvalidAccessKeyId."""
         if not self.expires_ms or now_ms < self.expires_ms:

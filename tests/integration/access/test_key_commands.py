@@ -73,7 +73,8 @@ def test_rotation_keeps_limits_and_expiry(node):
     old = run_json(node, "key", "create", "--expires", "30d", "--bucket", "app")["access_key"]
     run_json(node, "key", "limit", old, "--access", "read")
     new = run_json(node, "key", "rotate", old)["access_key"]
-    assert key_row(node, new) == key_row(node, old) | {"access_key": new}
+    row = key_row(node, new)
+    assert row == key_row(node, old) | {"access_key": new, "created": row["created"]}
 
 
 @pytest.mark.parametrize(

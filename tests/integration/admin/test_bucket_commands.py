@@ -65,6 +65,7 @@ def test_info_and_list_show_usage(node, s3):
 
     fields = ("objects", "bytes", "versions", "uploads", "upload_bytes", "versioning")
     assert [row[field] for field in fields] == [1, 8, 1, 1, 2, "enabled"]
+    del row["settings"], row["access"]
     assert row in run_json(node, "bucket", "list")
     assert "8 B," in run(node, "bucket", "info", "usage").stdout
     assert "usage" in run(node, "bucket", "list").stdout

@@ -89,6 +89,8 @@ def test_access_keys_are_replicated(cluster: Cluster) -> None:
 
     rows = {row["access_key"]: row for row in json.loads(listed.stdout)}
     assert rows[access].pop("rights")
+    assert rows[access].pop("created")
+    assert rows[access].pop("creator") == "root"
     assert rows[access] == {
         "access": "admin",
         "access_key": access,

@@ -223,7 +223,7 @@ def test_deploy_key_switches_to_the_present_and_back(released):
     assert "no index page" in key.pin("empty").err
     assert key.pin("absent").code == 1
     users = succeed(f"user list --admin 127.0.0.1:{released.node.admin_port}")
-    assert f"list, read, write, delete, deploy in {released.name}" in users
+    assert f"list, read, write, delete, take snapshots, deploy in {released.name}" in users
     assert "destroy history" not in users
 
 

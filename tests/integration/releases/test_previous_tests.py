@@ -31,6 +31,15 @@ EXCEPTIONS = {
         "It expects 501 for a website redirect, which SOS now stores."
     ),
     "compat/test_recipes.py": "It tests the manual, with other projects' programs.",
+    "integration/access/test_key_commands.py::test_rotation_keeps_limits_and_expiry": (
+        "It compares all fields of two keys, which differ in the added field `created`."
+    ),
+    "integration/admin/test_bucket_commands.py::test_info_and_list_show_usage": (
+        "It allows no added field, and `bucket show` has gained `settings` and `access`."
+    ),
+    "integration/admin/test_cli.py::test_access_keys_are_replicated": (
+        "It allows no added field, and keys have gained `created` and `creator`."
+    ),
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
 }

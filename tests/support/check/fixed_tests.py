@@ -197,6 +197,10 @@ FEATURES: Final = {
         quick="integration/tools/test_testing_cluster.py::test_paused_node_*",
         fault="integration/tools/test_testing_cluster.py::test_killed_leader_is_replaced_*",
     ),
+    "bucket overview": Feature(
+        quick="integration/identity/test_bucket_overview.py::test_every_declared_*",
+        fault="integration/identity/test_bucket_overview.py::test_administrator_sees_*",
+    ),
     "leading slashes": Feature(
         quick="unit/catalog/test_leading_slash.py",
         fault="integration/s3/test_leading_slash.py",

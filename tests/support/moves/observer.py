@@ -76,10 +76,11 @@ def observe(store, account_names):
 
 
 def _stored_fields(value):
-    """Leave out what 0.6.0 cannot report: the summary of rights, and options that are not set."""
+    """Leave out what 0.6.0 cannot report: rights, the origin of keys, and unset options."""
     if not isinstance(value, dict):
         return value
-    fields = {key: _stored_fields(item) for key, item in value.items() if key.lower() != "rights"}
+    newer = ("rights", "created", "creator")
+    fields = {key: _stored_fields(item) for key, item in value.items() if key.lower() not in newer}
     return {key: item for key, item in fields.items() if item}
 
 

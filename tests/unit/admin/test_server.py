@@ -20,6 +20,7 @@ from click.testing import CliRunner, Result
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json, send_request
 from sos.admin.http_server import HttpServer
 from sos.admin.messages import Request, RequestHandler, Response
+from sos.admin.operations.identities import RightsByName
 from sos.admin.routing import AdminBackend
 from sos.admin.server import AdminServer
 from sos.admin.signing import CHALLENGE_PATH
@@ -64,13 +65,13 @@ class Core:
 
     async def rights(self, account, kind, names):
         rights = {"lines": [f"read in {_HOSTILE}"], "can_destroy_history": False, "policies": []}
-        return dict.fromkeys(names, rights)
+        return RightsByName(dict.fromkeys(names, rights))
 
-    async def create(self, limits: KeyLimits) -> KeyPair:
+    async def create(self, limits: KeyLimits, creator: str) -> KeyPair:
         self.made.append(limits)
         return KeyPair("SOSNEW", _NEW)
 
-    async def rotate(self, access_key: str) -> KeyPair:
+    async def rotate(self, access_key: str, creator: str) -> KeyPair:
         return KeyPair("SOSNEW", _NEW)
 
     async def revoke(self, access_key: str) -> bool:
@@ -275,8 +276,8 @@ def test_key_list_ignores_the_terminal_width(monkeypatch: pytest.MonkeyPatch) ->
 
     head, first, _ = _command(Node().serve, "key list").stdout.splitlines()
 
-    assert head == "access key  name  account  user  state    may"
-    assert first.startswith("SOSNEW            root     -     enabled  read in x")
+    assert head == "access key  name  account  user  state    age  creator  may"
+    assert first.startswith("SOSNEW            root     -     enabled  -    -        read in x")
 
 
 @pytest.mark.parametrize("words", ["key list", "scrub"])

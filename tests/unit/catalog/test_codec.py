@@ -117,6 +117,8 @@ ALL_COMMANDS |= {
     "set_lifecycle_progress": SetLifecycleProgress(
         bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
     ),
+    "key_with_creator": replace(ALL_COMMANDS["create_sealed_key"], creator="user ann"),
+    "user_key_with_creator": replace(_CHANGE, keys=(replace(_CHANGE.keys[0], creator="root"),)),
     "narrow_hold": RenewHold(hold=b"h" * 16, snapshot_index=7),
     "raise_level_5": RaiseLevel(level=5),
     "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),

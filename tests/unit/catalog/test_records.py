@@ -212,6 +212,12 @@ CASES: dict[str, Case] = {
         records.decode_access_key,
         replace(KEY_OF_TWO, expires_ms=9, revision=2),
     ),
+    "access_key_7": (
+        keys.access_key_key(AccessKeyId("KEY")),
+        records.encode_access_key(replace(KEY_OF_TWO, creator="user ann")),
+        records.decode_access_key,
+        replace(KEY_OF_TWO, creator="user ann"),
+    ),
     "setting": (
         keys.setting_key(4 << 16, BucketSetting.CORS),
         records.encode_setting(b"rules"),

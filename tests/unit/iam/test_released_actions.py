@@ -18,6 +18,7 @@ BY_HANDLER = "(the handler decides)"
 # What released actions have gained since. Each entry needs a line in the upgrade notes.
 GAINED = {
     "sos:adminidentities": [
+        "GET /buckets/access",
         *("IAM AddUserAccess", "IAM AddGroupAccess", "IAM AddRoleAccess"),
         *("IAM RemoveUserAccess", "IAM RemoveGroupAccess", "IAM RemoveRoleAccess"),
     ],
@@ -26,6 +27,7 @@ GAINED = {
         "DeleteBucketSetting ?sos-leading-slash",
         "PutBucketSetting ?sos-leading-slash",
     ],
+    "sos:adminbuckets": ["GET /buckets/settings"],
 }
 
 

@@ -227,7 +227,7 @@ def _key_id(item: object) -> str:
 _KEY_LAYOUT: Final = Layout(
     AccessKeyRecord,
     """access_key secret_key sealed_secret enabled created_ms name account read_only buckets
-    prefixes objects_only expires_ms user active policy description""",
+    prefixes objects_only expires_ms user active policy description v2: creator""",
     {
         "access_key": Computed(_key_id, lambda _, key: key.access_key),
         "account": Computed(_account, lambda _, key: key.account),
@@ -236,7 +236,7 @@ _KEY_LAYOUT: Final = Layout(
 )
 _KEY_CODEC: Final = Codec(
     lambda item: AccessKeyRecord(root=False, **_KEY_LAYOUT.decode(items(item))),
-    _KEY_LAYOUT.encoder(1),
+    lambda key: _KEY_LAYOUT.encoder(2 if key.creator else 1)(key),
 )
 
 
@@ -286,6 +286,8 @@ class ChangeIdentities:
 
     def needs_level_20(self) -> bool:
         if any(provider.needs_level_20() for provider in self.providers):
+            return True
+        if any(key.creator for key in self.keys):
             return True
         return self._policy_level() >= LEVEL_TEAMS
 

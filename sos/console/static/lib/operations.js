@@ -12,16 +12,21 @@
 /** @typedef {{is_enabled: boolean, has_notifications: boolean, has_listeners: boolean, keep_s: number | null, oldest_event: string | null, newest_event: string | null}} FeedRow */
 /** @typedef {{name: string, account: string, created: string, objects: number, bytes: number, versions: number, uploads: number, upload_bytes: number, is_counting: boolean, quota: QuotaRow, versioning: string, has_object_lock: boolean, is_public: boolean, public_grants: Array<string>, public_prefixes: Array<string>, allows_public_acls: boolean, lifecycle_paused: "bucket" | "cluster" | null, default_encryption: "bucket" | "cluster" | null, changes: FeedRow, snapshots: number, retained_bytes: number, history_keep_s: number | null, allows_erasure: boolean, drops_leading_slash: boolean, is_mirror: boolean, mirrored_by: Array<Record<string, any>>}} BucketRow */
 /** @typedef {{name?: string, account?: string, access?: string, read_only?: boolean, buckets?: Array<string>, prefixes?: Array<string>, expires_s?: number | null, access_key?: string | null, sealed_secret_key?: string | null}} NewKey */
-/** @typedef {{access?: string, access_key?: string, account?: string, active?: boolean, buckets?: Array<string>, enabled?: boolean, expires?: string, has_policy?: boolean, is_expired?: boolean, name?: string, prefixes?: Array<string>, read_only?: boolean, rights?: Record<string, any>, root?: boolean, secret_key?: string, user?: string}} KeyReply */
+/** @typedef {{access?: string, access_key?: string, account?: string, active?: boolean, buckets?: Array<string>, created?: string, creator?: string, enabled?: boolean, expires?: string, has_policy?: boolean, is_expired?: boolean, name?: string, prefixes?: Array<string>, read_only?: boolean, rights?: Record<string, any>, root?: boolean, secret_key?: string, user?: string}} KeyReply */
 /** @typedef {{bucket_id: string, checked?: number, deleted?: number, is_checked?: boolean, key?: string, version?: string, order?: string}} DeletionPosition */
 /** @typedef {{name: string, force?: boolean, position?: DeletionPosition | null}} Deletion */
 /** @typedef {{state: "checking" | "deleted" | "deleting", position: DeletionPosition, left: number, name: string}} DeletionProgress */
 /** @typedef {{name: string}} ExistingBucket */
+/** @typedef {{name: string, label: string, lines: Array<string>}} SettingRow */
+/** @typedef {{settings: Array<SettingRow>}} Settings */
 /** @typedef {{name: string, is_enabled: boolean, has_notifications: boolean, has_listeners: boolean, keep_s: number | null, oldest_event: string | null, newest_event: string | null}} NamedFeed */
 /** @typedef {{name: string, keep_s?: number | null}} NewFeed */
 /** @typedef {{name: string, action: string, resource?: string, is_role?: boolean, context?: Array<string>, account?: string}} Question */
 /** @typedef {{is_allowed: boolean, reason: string, statement: string, notes: Array<string>}} AccessDecision */
 /** @typedef {{access_key: string, name?: string, access?: string, buckets?: Array<string>, prefixes?: Array<string>}} NewLimits */
+/** @typedef {{name: string, after?: string}} AccessQuestion */
+/** @typedef {{kind: string, may: string, name: string, account: string, label: string}} AccessRow */
+/** @typedef {{access: Array<AccessRow>, next: string}} AccessPage */
 /** @typedef {{after?: string}} Page */
 /** @typedef {{name: string, canonical_id: string, number: string}} AccountRow */
 /** @typedef {{accounts: Array<AccountRow>}} AccountPage */
@@ -48,7 +53,7 @@
 /** @typedef {{name: string, failure: string | null}} TestedWebhook */
 /** @typedef {{name: string, bytes?: number | null, objects?: number | null}} NewQuota */
 /** @typedef {{kind: "group" | "key" | "role" | "user", names: Array<string>, account?: string}} Subjects */
-/** @typedef {{rights: Record<string, Rights>}} RightsByName */
+/** @typedef {{rights: Record<string, Rights>, note: string}} RightsByName */
 /** @typedef {{request?: string | null}} StartScrub */
 /** @typedef {{request: string}} Started */
 
@@ -60,6 +65,8 @@ export const CREATE_BUCKET = { method: "POST", path: "/buckets" };
 export const CREATE_KEY = { method: "POST", path: "/keys" };
 /** @type {Operation<Deletion, DeletionProgress>} */
 export const DELETE_BUCKET = { method: "POST", path: "/buckets/delete" };
+/** @type {Operation<ExistingBucket, Settings>} */
+export const DESCRIBE_SETTINGS = { method: "GET", path: "/buckets/settings" };
 /** @type {Operation<ExistingBucket, NamedFeed>} */
 export const DISABLE_FEED = { method: "POST", path: "/buckets/changes/disable" };
 /** @type {Operation<NewFeed, NamedFeed>} */
@@ -68,6 +75,8 @@ export const ENABLE_FEED = { method: "POST", path: "/buckets/changes/enable" };
 export const EXPLAIN_ACCESS = { method: "POST", path: "/iam/explain" };
 /** @type {Operation<NewLimits, KeyReply>} */
 export const LIMIT_KEY = { method: "POST", path: "/keys/limit" };
+/** @type {Operation<AccessQuestion, AccessPage>} */
+export const LIST_ACCESS = { method: "GET", path: "/buckets/access" };
 /** @type {Operation<Page, AccountPage>} */
 export const LIST_ACCOUNTS = { method: "GET", path: "/accounts" };
 /** @type {Operation<Page, KeyPage>} */

@@ -18,6 +18,7 @@ import { cardGroups } from "./settings/groups.js";
 import { LIFECYCLE } from "./settings/lifecycle.js";
 import { lifecyclePauseNotice } from "./settings/lifecycle-pause.js";
 import { objectLockCard } from "./settings/object-lock.js";
+import { summaryCard, whoCard } from "./settings/overview.js";
 import { POLICY, policyCard } from "./settings/policy.js";
 import { publicAccessCard } from "./settings/public-access.js";
 import { quotaCard } from "./settings/quota.js";
@@ -85,6 +86,7 @@ function cards(page, bucket) {
   const feed = bucket.changes ? changeFeedCard(page, bucket.changes) : null;
   const mayDelete = administers(ADMIN.buckets) || allows("DeleteBucket");
   const groups = {
+    Overview: [[summaryCard(page), whoCard(page)]],
     Storage: [
       [hasUsage(bucket) && quotaCard(bucket, page.describe)],
       [rules(LIFECYCLE), rules(TAGS)],

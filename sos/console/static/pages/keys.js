@@ -2,7 +2,7 @@
 
 import { ADMIN, administers } from "../lib/administration.js";
 import { fill, h } from "../lib/dom.js";
-import { formatTime, visible } from "../lib/format.js";
+import { formatTime, plural, visible } from "../lib/format.js";
 import { badge, button, iconButton, load, notice, pageHeader } from "../lib/ui.js";
 import { Directory, USER } from "./identities/directory.js";
 import { createKey, limitKey, revokeKey, rotateKey } from "./keys/dialogs.js";
@@ -13,6 +13,7 @@ import { listKeys } from "./shared/listing.js";
 import { rightsCells } from "./shared/rights.js";
 import { notAllowed, withCode } from "./shared/widgets.js";
 
+const DAY_MS = 86_400_000;
 const ONLY_ROOT =
   "There is only the root key so far. Give each application a key of its own, with only the " +
   "access that it needs. `sos key rotate-root` replaces the root key.";
@@ -32,9 +33,11 @@ export async function render(container, _params, signal) {
     const rows = await listKeys(signal);
     rows.sort((a, b) => rank(a) - rank(b) || title(a).localeCompare(title(b)));
     const searchText = (key) =>
-      [key.name, key.user, key.access_key, key.account, ...key.buckets].join(" ");
+      [key.name, key.user, key.access_key, key.account, key.creator, ...key.buckets].join(" ");
+    const note = h("p", { class: "hint" });
     return [
-      filteredTable({ noun: "keys", columns: columns(run), rows, searchText }),
+      filteredTable({ noun: "keys", columns: columns(run, note), rows, searchText }),
+      note,
       rows.every((key) => key.root) && notice("info", withCode(ONLY_ROOT)),
     ];
   }
@@ -49,8 +52,8 @@ function isActive(key) {
   return key.enabled && !key.is_expired;
 }
 
-function columns(run) {
-  const rightsOf = rightsCells("key");
+function columns(run, note) {
+  const rightsOf = rightsCells("key", undefined, (text) => fill(note, text));
   const action = (key, iconName, verb, dialog) =>
     iconButton(iconName, `${verb} ${key.access_key}`, { title: verb, onclick: run(dialog, key) });
   const actions = (key) =>
@@ -59,11 +62,13 @@ function columns(run) {
       isActive(key) && isReplaceable(key) && action(key, "refresh", "Rotate", rotateKey),
       key.enabled && action(key, "trash", "Revoke", revokeKey),
     ];
-  const expires = (key) => formatTime(key.expires) || h("span", { class: "muted" }, "Never");
+  const expires = (key) =>
+    key.enabled && (formatTime(key.expires) || h("span", { class: "muted" }, "Never"));
   return [
     { label: "Key", cell: (key) => nameCell(key, rightsOf) },
     { label: "May", class: "optional wraps", cell: (key) => accessCell(key, rightsOf) },
     { label: "Account", class: "optional secondary", cell: (key) => key.account ?? "root" },
+    { label: "Created", class: "optional", cell: originCell },
     { label: "Expires", class: "optional", cell: expires },
     { label: "Actions", class: "actions", cell: actions },
   ];
@@ -80,7 +85,19 @@ function nameCell(key, rightsOf) {
     h("div", { class: "row" }, h("b", {}, name || owner || "Unnamed key"), name && owner, state || inactive),
     h("span", { class: "mono muted" }, key.access_key),
     h("div", { class: "phone-only" }, accessCell(key, rightsOf)),
-    key.expires && h("div", { class: "phone-only hint" }, `Until ${formatTime(key.expires)}`),
+    h("div", { class: "phone-only hint" }, originCell(key)),
+    key.enabled && key.expires && h("div", { class: "phone-only hint" }, `Until ${formatTime(key.expires)}`),
+  );
+}
+
+function originCell({ created, creator }) {
+  const days = Math.floor((Date.now() - Date.parse(created)) / DAY_MS);
+  const age = days < 1 ? "Under a day ago" : `${plural(days, "day")} ago`;
+  return h(
+    "div",
+    { class: "two-lines" },
+    created && h("span", { title: formatTime(created) }, age),
+    creator && h("span", { class: "hint" }, `by ${visible(creator)}`),
   );
 }
 
@@ -89,7 +106,7 @@ function userLink({ user, account = "root" }) {
 }
 
 function accessCell(key, rightsOf) {
-  if (key.root) return "everything";
+  if (key.root && key.enabled) return "everything";
   const limits = [
     `Limit: ${ACCESS_LEVELS[key.access].label}`,
     key.buckets.length > 0 ? `in ${key.buckets.join(", ")}` : "in all buckets",

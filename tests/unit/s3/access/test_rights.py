@@ -69,3 +69,10 @@ def test_policies_for_other_users_do_not_make_the_rights_unknown():
     others = [bucket(f"b-{number}", ann="id-bob", Principal={"AWS": ANN}) for number in range(250)]
     principal = user(allow(GET, [f"{S3}own/{number}/*" for number in range(250)]))
     assert summarize(principal, map(index_entry, others)) == ("read (partly) in own",)
+
+
+def test_only_reads_that_everyone_has_count_as_public():
+    public = {row.name for row in BUCKETS[:-1] if index_entry(row).private}
+    assert public == {"ann", "logs", "logs-a", "logs-b", "web", "folder", "foreign"}
+    web = bucket("web")
+    assert not index_entry(web._replace(block=web.block._replace(restrict=True))).private

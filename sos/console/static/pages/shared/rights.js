@@ -20,9 +20,9 @@ export function rightsView({ lines, policies, can_destroy_history: canDestroy })
 
 /**
  * Returns a function that gives an element for a name, which fills itself. The rows that are drawn
- * together share requests, and each name is asked for once.
+ * together share requests, and each name is asked for once. `onNote` gets the sentence on public buckets.
  */
-export function rightsCells(kind, account) {
+export function rightsCells(kind, account, onNote) {
   const answers = new Map();
   let unsent = [];
   /** @type {Promise<any>} */
@@ -36,7 +36,10 @@ export function rightsCells(kind, account) {
       latest = latest.then(send, send);
     }
     unsent.push(name);
-    return latest.then(({ rights }) => Object.hasOwn(rights, name) && rights[name]);
+    return latest.then(({ rights, note }) => {
+      onNote?.(note);
+      return Object.hasOwn(rights, name) && rights[name];
+    });
   }
 
   return (name) => {

@@ -1,0 +1,163 @@
+"""`sos bucket show` has every setting and who has access, and `sos key list` is true."""
+
+import pytest
+
+from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
+from tests.integration.identity.test_commands import credentials
+from tests.integration.identity.test_rights import GET, as_user, node, statement  # noqa: F401
+from tests.support.cluster.identity import policy
+from tests.support.console_client import ConsoleClient
+
+# These aspects are contents or identities. Every other one is a setting.
+NOT_SETTINGS = {
+    "versions",
+    "uploads",
+    "object_acls",
+    "object_locks",
+    "object_encryption",
+    "identities",
+}
+
+
+@pytest.fixture
+def root(node):  # noqa: F811
+    return ConsoleClient(node).sign_in()
+
+
+def who(sos, bucket):
+    rows = sos(f"bucket show {bucket} --json")["access"]
+    return {row["name"] or row["kind"]: row["may"] for row in rows}
+
+
+def test_every_declared_setting_is_shown(sos, root, s3, name):
+    s3.create_bucket(Bucket=name, ObjectLockEnabledForBucket=True)
+    s3.put_object(Bucket=name, Key="index.html")
+    retention = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 3}}
+    lock = {"ObjectLockEnabled": "Enabled", "Rule": retention}
+    s3.put_object_lock_configuration(Bucket=name, ObjectLockConfiguration=lock)
+    s3.put_bucket_tagging(Bucket=name, Tagging={"TagSet": [{"Key": "team", "Value": "web"}]})
+    cors = {"AllowedMethods": ["GET"], "AllowedOrigins": ["https://a.example"]}
+    s3.put_bucket_cors(Bucket=name, CORSConfiguration={"CORSRules": [cors]})
+    s3.put_bucket_website(
+        Bucket=name, WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}}
+    )
+    sos(f"bucket expiry set {name} --prefix tmp/ --objects 9d --yes")
+    sos(f"bucket public {name}")
+    sos(f"snapshot create {name} v1")
+    sos(f"bucket website {name} --snapshot v1")
+    sos(f"snapshot schedule {name} --every 1d --keep 4")
+
+    settings = root.admin("GET", "/buckets/settings", {"name": name}).json["settings"]
+    shown = sos(f"bucket show {name}")
+
+    assert {setting["name"] for setting in settings} == ASPECTS.keys() - NOT_SETTINGS
+    for setting in settings:
+        assert f"{setting['label']:12} {setting['lines'][0]}\n" in shown
+    for text in (
+        "pinned to the snapshot v1",
+        "keys that start with 'tmp/', deletes objects after 9d",
+        "for 3d in governance mode",
+        "GET from https://a.example",
+        "team=web",
+        "every 1d, and keeps 4",
+        "everyone: read\n",
+    ):
+        assert text in shown
+
+
+def test_similar_users_are_told_apart(sos, s3, name):
+    s3.create_bucket(Bucket=name)
+    home = policy(statement(GET, name + "/${aws:username}/*"))
+    sos(f"group create {name} --policy-file -", stdin=home)
+    for user in ("ann", "bob"):
+        sos(f"user create {user} --group {name} --no-key")
+    for user in ("reader", "denied", "disabled"):
+        sos(f"user create {user} --bucket {name} --access read")
+    sos("user disable disabled")
+    sos("user create elsewhere --bucket other --access write")
+    denied = {"AWS": sos("user show denied --json")["User"]["Arn"]}
+    deny = statement("s3:*", name, f"{name}/*", effect="Deny", Principal=denied)
+    s3.put_bucket_policy(Bucket=name, Policy=policy(deny))
+    key = sos(f"key create --bucket {name} --prefix a/ --access read --json")["access_key"]
+
+    found = who(sos, name)
+
+    assert (found["ann"], found["bob"]) == ("read in ann/*", "read in bob/*")
+    assert (found["reader"], found[key]) == ("list, read", "list, read in a/*")
+    assert not found.keys() & {"denied", "disabled", "elsewhere", "everyone"}
+
+
+def test_access_spans_several_pages(sos, root, name):
+    sos(f"bucket create {name}")
+    users = [f"{name}-{number}" for number in range(250)]
+    grant = {"Access": "read", "Buckets": [name]}
+    for start in range(0, len(users), 50):
+        actions = [
+            {"action": action, "arguments": {"UserName": user, **arguments}}
+            for user in users[start : start + 50]
+            for action, arguments in (("CreateUser", {}), ("PutUserAccess", grant))
+        ]
+        assert root.admin("POST", "/iam", {"actions": actions}).status == 200
+    assert who(sos, name).keys() >= set(users)
+    assert "and 240 more (see --json): list, read\n" in sos(f"bucket show {name}")
+
+
+def test_administrator_sees_only_what_they_may_know(sos, as_user, name):  # noqa: F811
+    sos(f"bucket create {name}")
+    sos(f"bucket expiry set {name} --prefix private/ --objects 9d --yes")
+    deny = statement("s3:GetLifecycleConfiguration", name, effect="Deny")
+    document = policy(statement("sos:AdminBuckets"), deny)
+    pair = sos(f"user create {name} --policy-file - --json", stdin=document)
+    shown = as_user(pair, f"bucket show {name}")
+    assert "expiry       not shown" in shown
+    assert "who may      not shown" in shown
+    assert as_user(pair, f"bucket show {name} --json")["access"] is None
+    assert who(sos, name)[name] == "administer buckets"
+
+
+def test_key_list_is_true_beside_a_public_bucket(sos, name):
+    sos(f"bucket create {name}-site")
+    sos(f"bucket public {name}-site")
+    sos("account create team")
+    tenant = sos("key create --account team --json")
+    limited = sos("user create limited --bucket abc --access read --json")
+    revoked = sos("key create --expires 30d --json")
+    sos(f"key delete {revoked['access_key']} --yes")
+
+    listing = sos("key list")
+
+    lines = {line.split()[0]: line for line in listing.splitlines()}
+    assert "  everything in all buckets of account team [" in lines[tenant["access_key"]]
+    assert lines[limited["access_key"]].endswith("  list, read in abc")
+    assert lines[revoked["access_key"]].endswith("nothing: the key is revoked")
+    assert listing.count(f"{name}-site") == 1
+    assert tenant["access_key"] not in who(sos, f"{name}-site")
+
+
+def test_keys_name_their_creator_after_the_creator_has_left(sos, as_user, connect, name):  # noqa: F811
+    leaver = sos(f"user create {name} --policy SOSAdministrator --json")
+    first = sos("key create --expires 1d --json")["access_key"]
+    commands = (
+        "key create",
+        f"key rotate {first}",
+        f"user create {name}-b --policy SOSOwnKeysAccess",
+    )
+    pairs = [as_user(leaver, f"{command} --json") for command in commands]
+    own = connect("iam", credentials(pairs[-1])).create_access_key()["AccessKey"]["AccessKeyId"]
+    sos(f"user key disable {name}-b {pairs[-1]['access_key']}")
+    sos(f"key limit {pairs[0]['access_key']} --access read")
+    sos(f"user delete {name} --force --yes")
+
+    creators = {row["access_key"]: row.get("creator") for row in sos("key list --json")}
+
+    assert [creators[pair["access_key"]] for pair in pairs] == [f"user {name}"] * 3
+    assert (creators[first], creators[own]) == ("root", f"user {name}-b")
+    assert f"0d   user {name} " in sos("key list")
+
+
+def test_deploy_level_is_listed(sos, name):
+    sos(f"bucket create {name}")
+    sos(f"user create {name} --bucket {name} --access deploy")
+    words = "list, read, write, delete, take snapshots, deploy"
+    assert sos(f"user list --prefix {name}").endswith(f"  {words} in {name}\n")
+    assert who(sos, name)[name] == words
