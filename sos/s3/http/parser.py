@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from http import HTTPStatus
 from typing import Final
 
 from sos.base.limits import HEADER_BYTES_MAX, KIB, REQUEST_LINE_BYTES_MAX
@@ -43,8 +42,30 @@ _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}")
 _NAMES_MAX: Final = 512  # bounds the cache below, because clients choose the names
 _names: dict[str, str] = {}  # caches the lower-case form of valid header names
 
-_REASONS: Final = {status.value: status.phrase for status in HTTPStatus}
-_REASONS[416] = "Requested Range Not Satisfiable"  # As in S3. Python's phrase varies by version.
+_REASONS: Final = {
+    100: "Continue",
+    200: "OK",
+    204: "No Content",
+    206: "Partial Content",
+    301: "Moved Permanently",
+    302: "Found",
+    303: "See Other",
+    304: "Not Modified",
+    307: "Temporary Redirect",
+    308: "Permanent Redirect",
+    400: "Bad Request",
+    403: "Forbidden",
+    404: "Not Found",
+    405: "Method Not Allowed",
+    409: "Conflict",
+    410: "Gone",
+    411: "Length Required",
+    412: "Precondition Failed",
+    416: "Requested Range Not Satisfiable",
+    500: "Internal Server Error",
+    501: "Not Implemented",
+    503: "Service Unavailable",
+}
 _STATUS_LINES: Final = {code: f"HTTP/1.1 {code} {text}\r\n" for code, text in _REASONS.items()}
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 
