@@ -48,9 +48,8 @@ LEVEL_ENCODED_BODIES: Final = 16
 LEVEL_LEADING_SLASH: Final = 17  # Buckets that drop the leading slash of keys.
 LEVEL_CHECKPOINTS: Final = 18  # On a slow disk, the catalog becomes durable at checkpoints.
 LEVEL_LARGE_STORES: Final = 19  # Background work whose cost follows change, not the store's size.
-LEVEL_TEAMS: Final = (
-    20  # Records for the daily work of a team: website releases, issuers and redirects.
-)
+# Website releases and redirects, options of issuers, creators of keys, and a mirror's rights.
+LEVEL_TEAMS: Final = 20
 LEVEL: Final = LEVEL_TEAMS  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
