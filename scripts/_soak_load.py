@@ -14,13 +14,14 @@ from hashlib import sha256
 from statistics import median
 from typing import Final
 
-from sos.base.limits import KIB, MIB
+from sos.base.limits import INLINE_BYTES_MAX, KIB, MIB
 from tests.support.s3.load_client import Connection, Credentials, HttpResponse
 
 BUCKET: Final = "soak"
 EXPIRING: Final = "expiring/"
 MARKER: Final = b"plaintext of the soak"  # Starts each body, and must never be found on a drive.
 _SESSION_S: Final = 20
+_CATCH_UP_S: Final = 30  # A client makes up for a delay, because many series follow the rate.
 # Each client's name, object size, number of objects, and share of the requests.
 _CLIENTS: Final = (
     ("inline", 8 * KIB, 200, 0.65),
@@ -48,6 +49,10 @@ class Load:
 
         asyncio.run(run_clients())
 
+    def totals(self) -> dict[str, float]:
+        kinds = "requests", "sessions", "expiring", "inline_bytes", "replicated", "encoded"
+        return {f"load {kind} count": self.counts[kind] for kind in kinds}
+
     def take_latencies(self) -> dict[str, float]:
         """Return the latencies since the last call."""
         series = defaultdict(list)
@@ -64,6 +69,7 @@ class Load:
     ) -> None:
         keys = deque(f"{name}/first-{number}" for number in range(count))
         steps = enumerate(itertools.cycle(_STEPS))
+        due_s = time.monotonic()
         while not stop.is_set():
             session = await asyncio.to_thread(self._new_session)
             self.counts["sessions"] += 1
@@ -83,10 +89,15 @@ class Load:
                         await self._delete(connection, keys.popleft())
                     else:
                         await self._read(connection, random.choice(keys))
-                    await asyncio.sleep(start + 1 / rate - time.monotonic())
+                    due_s = max(due_s, start - _CATCH_UP_S) + 1 / rate
+                    await asyncio.sleep(due_s - time.monotonic())
 
     async def _put(self, connection: Connection, key: str, size: int) -> None:
         body = MARKER + random.randbytes(size - len(MARKER))
+        if size <= INLINE_BYTES_MAX:
+            self.counts["inline_bytes"] += size
+        else:
+            self.counts[key.partition("/")[0]] += 1
         if not await self._send(connection, "PUT", key, 200, body):
             return
         if key.startswith(EXPIRING):

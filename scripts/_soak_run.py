@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import multiprocessing
+import os
 import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
-from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from collections.abc import Callable
+from concurrent.futures import FIRST_COMPLETED, ProcessPoolExecutor, ThreadPoolExecutor, wait
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -17,16 +19,17 @@ from pathlib import Path
 from typing import Final
 
 from _environment import say
+from _soak_bounds import BACKUPS_KEPT, DRIVES, Sample, emptied_bounds
 from _soak_load import BUCKET, EXPIRING, MARKER, Load
 from _soak_site import Site, directory_mib
-from _soak_trends import JUDGED_S_MIN, judge
+from _soak_trends import FEED_S, JUDGED_S_MIN, judge, peaks
 from benchmarks.usage import cpu_s
 
 from sos.client import Client, Snapshot
 from tests.support.cluster.drives import WAIT_S
 from tests.support.cluster.mirrors import listing
 from tests.support.cluster.objects import until
-from tests.support.cluster.webhooks import Receiver, notify
+from tests.support.cluster.webhooks import Received, Receiver, notify
 from tests.support.s3.load_client import Credentials
 
 _SAMPLE_S: Final = 13  # Shares no factor with the other periods, so samples meet all their phases.
@@ -35,8 +38,6 @@ _SNAPSHOT_S: Final = 60
 _SNAPSHOTS_KEPT: Final = 2
 _BACKUP_S: Final = 90
 _PROBLEMS_SHOWN: Final = 10
-# What each drive of an emptied store may keep. A catalog in use preallocates about 7 MiB.
-_LEFT_MIB: Final = {"blobs": 0.1, "catalog": 9, "journal": 16, "other": 1}
 
 
 def run(seconds: float, rate: float, output: Path) -> int:
@@ -44,17 +45,24 @@ def run(seconds: float, rate: float, output: Path) -> int:
     with (
         tempfile.TemporaryDirectory(prefix="sos-soak-") as directory,
         Receiver() as receiver,
-        Site(Path(directory, "store"), 4).running(output) as store,
-        Site(Path(directory, "mirror"), 1).running(output) as mirror,
+        # Counting rows in this process would add to the latencies of the load.
+        ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as scanner,
+        Site(Path(directory, "store"), output, scanner) as store,
+        Site(Path(directory, "mirror"), output, scanner) as mirror,
     ):
         soak = _Soak(store, mirror, receiver, Path(directory, "backups"))
         soak.set_up()
-        trends = judge(soak.apply_load(seconds, rate, output / "samples.json"))
+        samples = soak.apply_load(seconds, rate, output / "samples.json")
+        for peak in peaks(samples):
+            soak.check(peak.share <= 1, f"within its bound: {peak}")
+        trends = judge(samples)
         for trend in trends or ():
-            soak.check(not trend.is_growth, f"levels off: {trend}")
+            if trend.before or trend.after:  # Most tables stay empty.
+                soak.check(not trend.is_growth, f"levels off: {trend}")
         soak.check_snapshots()
         soak.check_objects()
         soak.check_copies()
+        store.restart()  # A new leader applies the lifecycle rules at once.
         soak.check_events()
         soak.delete_everything()
     if trends is None:
@@ -64,7 +72,7 @@ def run(seconds: float, rate: float, output: Path) -> int:
         return 1
     if trends is None:
         return 3
-    say("PASSED: every feature worked, every series levelled off, and the space returned")
+    say("PASSED: every feature worked, nothing grew beyond its limit, and the space returned")
     return 0
 
 
@@ -96,7 +104,7 @@ class _Soak:
         store.s3.put_bucket_lifecycle_configuration(
             Bucket=BUCKET, LifecycleConfiguration={"Rules": [rule]}
         )
-        store.sos("bucket", "changes", "enable", BUCKET, "--keep", "2m", "--yes")
+        store.sos("bucket", "changes", "enable", BUCKET, "--keep", f"{FEED_S}s", "--yes")
         store.sos("webhook", "create", "soak", self._receiver.url)
         events = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:LifecycleExpiration:*"]
         notify(store.s3, BUCKET, "soak", Events=events)
@@ -107,6 +115,7 @@ class _Soak:
     def apply_load(self, seconds: float, rate: float, file: Path) -> list[dict[str, float]]:
         """Return the samples. ``file`` is rewritten after each, so it survives an interruption."""
         samples: list[dict[str, float]] = []
+        lines: list[str] = []
         processes, stop = self._processes(), threading.Event()
         start, start_cpu_s, elapsed_s = time.monotonic(), cpu_s(processes.values()), 0.0
         with ThreadPoolExecutor() as pool:
@@ -117,7 +126,10 @@ class _Soak:
                         break
                     elapsed_s = time.monotonic() - start
                     samples.append({"seconds": elapsed_s, **self._sample()})
-                    file.write_text(json.dumps(samples, indent=1))
+                    if len(samples) > 1:
+                        samples[-1] |= _cpu_per_request(*samples[-2:])
+                    lines.append(json.dumps(samples[-1]))
+                    file.write_text("[" + ",\n".join(lines) + "]\n")
                     if len(samples) % 4 == 1:
                         say(f"{_progress(samples[-1])}, {len(self._load.problems)} errors")
             finally:
@@ -182,8 +194,8 @@ class _Soak:
             "ObjectRemoved:Delete": counts["deletes"],
             "LifecycleExpiration:Delete": counts["expiring"],
         }
-        _eventually(lambda: self._events().total() >= sum(expected.values()))
-        events = self._events()
+        _eventually(lambda: len(self._deliveries()) >= sum(expected.values()), FEED_S)
+        events = Counter(request.record["eventName"] for request in self._deliveries())
         for name, count in expected.items():
             self.check(events[name] == count, f"the webhook got {events[name]} of {count} {name}")
 
@@ -197,11 +209,20 @@ class _Soak:
         is_empty = _eventually(lambda: not any(site.files("blobs/??/*") for site in sites))
         self.check(is_empty, "no blob is left after deleting everything")
         for site in sites:
-            site.sos("compact")  # These catalogs are too small for an automatic compaction.
-            _eventually(partial(_has_returned_space, site))
-            for name, mib in site.measure_disks().items():
-                limit = _left_mib_max(site, name)
-                self.check(mib <= limit, f"{name}: {before[name]:.1f} -> {mib:.1f} (limit {limit})")
+            _eventually(partial(self._compact, site))
+            for name, mib, limit in self._space_left(site):
+                sizes = f"{before[name]:.1f} -> {mib:.1f} (limit {limit:.1f})"
+                self.check(mib <= limit, f"{name}: {sizes}")
+
+    def _compact(self, site: Site) -> bool:
+        """Return whether the space is back. A deleted bucket's history goes in the background."""
+        site.sos("compact")
+        return all(mib <= limit for _, mib, limit in self._space_left(site))
+
+    def _space_left(self, site: Site) -> list[tuple[str, float, float]]:
+        sample = site.measure_disks() | self._load.totals()
+        limits = emptied_bounds(site.name, sample)
+        return [(name, sample[name], limit) for name, limit in limits.items()]
 
     def _new_session(self) -> Credentials:
         keys = self._sts.get_session_token(DurationSeconds=900)["Credentials"]
@@ -214,7 +235,9 @@ class _Soak:
     def _back_up(self, stop: threading.Event) -> None:
         while not stop.wait(_BACKUP_S):
             self._store.sos("backup", "create", self._backups)
-            self._store.sos("backup", "prune", self._backups, "--keep-last", "2", "--yes")
+            self._store.sos(
+                "backup", "prune", self._backups, f"--keep-last={BACKUPS_KEPT}", "--yes"
+            )
             self._load.counts["backups"] += 1
 
     def _list_scheduled(self) -> list[Snapshot]:
@@ -230,21 +253,26 @@ class _Soak:
             **self._store.measure(),
             **self._mirror.measure(),
             **self._load.take_latencies(),
+            **self._load.totals(),
+            "machine runnable count": os.getloadavg()[0],
             "backups disk_mib": directory_mib(self._backups),
         }
 
-    def _events(self) -> Counter[str]:
-        """Count the webhook's events by type, without repeated deliveries."""
-        distinct = {one.headers["webhook-id"]: one for one in list(self._receiver.requests)}
-        return Counter(one.record["eventName"] for one in distinct.values())
+    def _deliveries(self) -> list[Received]:
+        """Return the webhook's requests, without repeated deliveries."""
+        requests = list(self._receiver.requests)
+        return list({request.headers["webhook-id"]: request for request in requests}.values())
 
 
-def _left_mib_max(site: Site, series: str) -> float:
-    return _LEFT_MIB[series.split()[1]] * len(site.machine.drives)
-
-
-def _has_returned_space(site: Site) -> bool:
-    return all(mib <= _left_mib_max(site, name) for name, mib in site.measure_disks().items())
+def _cpu_per_request(previous: Sample, sample: Sample) -> dict[str, float]:
+    """Other work on the machine changes this much less than it changes the latencies."""
+    requests = max(1, sample["load requests count"] - previous["load requests count"])
+    found = {}
+    for site in DRIVES:
+        names = [name for name in sample if name.startswith(site) and name.endswith("cpu_s")]
+        used_s = sum(sample[name] - previous.get(name, 0) for name in names)
+        found[f"{site} request cpu_ms"] = 1000 * used_s / requests
+    return found
 
 
 def _digests(site: Site, bucket: str) -> dict[str, bytes]:
@@ -255,14 +283,14 @@ def _digests(site: Site, bucket: str) -> dict[str, bytes]:
     }
 
 
-def _eventually(condition: Callable[[], bool]) -> bool:
-    end = time.monotonic() + WAIT_S
+def _eventually(condition: Callable[[], bool], wait_s: float = WAIT_S) -> bool:
+    end = time.monotonic() + wait_s
     while not (holds := condition()) and time.monotonic() < end:
         time.sleep(2)
     return holds
 
 
-def _progress(sample: Mapping[str, float]) -> str:
+def _progress(sample: Sample) -> str:
     def total(unit: str) -> int:
         return round(sum(value for name, value in sample.items() if name.endswith(unit)))
 

@@ -4,48 +4,43 @@ from __future__ import annotations
 
 import os
 import secrets
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
-from math import prod
+from concurrent.futures import Executor
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import boto3
 from _environment import ROOT
-from benchmarks.usage import anonymous_mib
+from _soak_bounds import DRIVES
+from _soak_catalog import measure_catalogs
+from benchmarks.usage import anonymous_mib, cpu_s
 from botocore.client import BaseClient
 
 from sos.admin.client import request_json
 from sos.base.limits import MIB
-from sos.catalog.integrity.free_pages import highest_page
+from sos.catalog.store.environment import DATA_FILE, generation_directory, read_pointer
 from sos.net.address import parse_address
 from tests.support.cluster.drives import WAIT_S, Machine, children
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 
-# With the defaults, this load would take many hours to fill the journal and the tables of request
-# results and deleted blobs, tombstones would stay for seven hours, and lifecycle rules run hourly.
-_SHORT_LIMITS: Final = {
-    "SOS_TEST_JOURNAL_SEGMENT_BYTES": str(2 * MIB),
-    "SOS_TEST_JOURNAL_KEPT_BYTES": str(8 * MIB),
-    "SOS_TEST_DEDUPE_ENTRIES": "3000",
-    "SOS_TEST_ORPHAN_AGE_S": "300",
-    "SOS_TEST_SWEEP_PERIOD_S": "1",
-}
-
 
 class Site:
-    """A store with its own master key."""
+    """A store with its own master key, and without test settings. Its log goes to ``output``."""
 
-    def __init__(self, directory: Path, drive_count: int) -> None:
+    def __init__(self, directory: Path, output: Path, scanner: Executor) -> None:
         directory.mkdir()
         self.name = directory.name
-        self.machine = Machine(directory, drive_count)
+        self.machine = Machine(directory, DRIVES[self.name])
+        self.machine.log = output / f"{self.name}.log"
+        self._scanner = scanner
+        self._stack = ExitStack()
         self.url = f"http://127.0.0.1:{self.machine.s3_port}"
-        self.machine.variables |= {
-            **_SHORT_LIMITS,
+        inherited = self.machine.variables.items()
+        self.machine.variables = {
+            **{name: value for name, value in inherited if not name.startswith("SOS_TEST_")},
             "PYTHONPATH": str(ROOT),
             "TMPDIR": str(directory),
             "SOS_ROOT_ACCESS_KEY": ROOT_ACCESS_KEY,
@@ -54,20 +49,28 @@ class Site:
         }
         self.s3 = self.client("s3")
 
+    def __enter__(self) -> Site:
+        self._stack.enter_context(self._running())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def restart(self) -> None:
+        self._stack.close()
+        self.machine.log = self.machine.log.with_stem(f"{self.name}-restarted")
+        self._stack.enter_context(self._running())
+
     @contextmanager
-    def running(self, output: Path) -> Iterator[Site]:
-        """Run the store, and then copy its log to ``output``."""
-        try:
-            with self.machine.running():
-                try:
-                    self.machine.wait_ready(len(self.machine.drives))
-                    yield self
-                finally:
-                    # After Ctrl-C, Popen does not wait, and the drives would be removed in use.
-                    self.machine.process.terminate()
-                    self.machine.process.wait()
-        finally:
-            shutil.copy(self.machine.log, output / f"{self.name}.log")
+    def _running(self) -> Iterator[None]:
+        with self.machine.running():
+            try:
+                self.machine.wait_ready(len(self.machine.drives))
+                yield
+            finally:
+                # After Ctrl-C, Popen does not wait, and the drives would be removed in use.
+                self.machine.process.terminate()
+                self.machine.process.wait()
 
     def client(
         self, service: str, key: tuple[str, str] = (ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
@@ -105,22 +108,24 @@ class Site:
         return [path for drive in self.machine.drives for path in _files(drive, pattern)]
 
     def measure_disks(self) -> dict[str, float]:
-        parts: dict[str, list[Path]] = {"blobs": [], "catalog": [], "journal": [], "other": []}
+        catalogs = [drive / "catalog" for drive in self.machine.drives]
+        found = self._scanner.submit(measure_catalogs, catalogs).result()
+        parts: dict[str, list[Path]] = {"blobs": [], "journal": [], "other": []}
         for drive in self.machine.drives:
+            current = generation_directory(drive / "catalog", read_pointer(drive / "catalog"))
             for path in _files(drive):
-                parts.get(path.relative_to(drive).parts[0], parts["other"]).append(path)
-        return {f"{self.name} {part} disk_mib": _size_mib(paths) for part, paths in parts.items()}
+                if path != current / DATA_FILE:
+                    parts.get(path.relative_to(drive).parts[0], parts["other"]).append(path)
+        found |= {f"{part} disk_mib": _size_mib(paths) for part, paths in parts.items()}
+        return {f"{self.name} {name}": value for name, value in found.items()}
 
     def measure(self) -> dict[str, float]:
         found = self.measure_disks()
-        used_mib = sum(prod(highest_page(file)) for file in self.files("catalog/*/data.mdb")) / MIB
-        found[f"{self.name} catalog reserve_mib"] = (
-            found[f"{self.name} catalog disk_mib"] - used_mib
-        )
-        found[f"{self.name} catalog disk_mib"] = used_mib
         for name, pid in self.processes().items():
             found[f"{name} memory_mib"] = anonymous_mib([pid])
             found[f"{name} descriptors"] = len(os.listdir(f"/proc/{pid}/fd"))
+            found[f"{name} threads count"] = len(os.listdir(f"/proc/{pid}/task"))
+            found[f"{name} cpu_s"] = cpu_s([pid])
         return found
 
 

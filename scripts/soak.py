@@ -1,11 +1,12 @@
 """Run a store on four drives under a steady load, and check that its use of resources levels off.
 
-    python3 scripts/soak.py                 an hour, on about half a core
+    python3 scripts/soak.py                 two hours, on about half a core
     python3 scripts/soak.py --minutes 2     checks the features, but is too short to judge growth
 
 The store uses encryption, sessions, history, scheduled snapshots, lifecycle rules, a webhook,
 backups and a mirror, and each must be seen to work. At the end everything is deleted, and the space
-must return. The script needs Linux and about 3 GiB in TMPDIR.
+must return. The stores keep their default retention, so what grows by design must stay within a
+calculated bound. The script needs Linux and about 5 GiB in TMPDIR.
 
 The exit code is 0 if every check passed, 1 if one failed, and 3 if the run was too short to judge.
 """
@@ -24,7 +25,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--minutes", type=float, default=60, help="length of the load (default 60)")
+    parser.add_argument(
+        "--minutes", type=float, default=120, help="length of the load (default 120)"
+    )
     parser.add_argument("--rate", type=float, default=20, help="requests per second (default 20)")
     parser.add_argument(
         "--output",
