@@ -7,7 +7,7 @@ of the code that converts records for a round.
 from __future__ import annotations
 
 import hashlib
-from dataclasses import astuple
+from dataclasses import asdict
 from typing import Final
 
 from sos.base.packing import pack
@@ -49,6 +49,14 @@ def digest(*values: object) -> bytes:
     return hashlib.blake2b(pack(values), digest_size=8).digest()
 
 
+def _headers_digest(record: ObjectRecord) -> bytes:
+    """Without a redirect, the digest equals that of a site whose release lacks the field."""
+    fields = asdict(record.headers)
+    if record.headers.redirect_location is None:
+        del fields["redirect_location"]
+    return digest(tuple(fields.values()))
+
+
 def _facts(view: View, key: str, record: ObjectRecord, keys: DataKeys) -> Facts:
     lock, parts = record.lock or ObjectLock(), parts_of(view, record)
     encryption = b""
@@ -65,7 +73,7 @@ def _facts(view: View, key: str, record: ObjectRecord, keys: DataKeys) -> Facts:
         time=record.modified_ms,
         checksum=digest(record.checksum.algorithm.value, record.checksum.digest, record.composite),
         parts=digest([(part.number, part.size_bytes) for part in parts]),
-        metadata=digest(astuple(record.headers)),
+        metadata=_headers_digest(record),
         tags=digest(sorted(record.tags)),
         lock=digest(lock.mode and lock.mode.value, lock.until_ms, lock.legal_hold),
         encryption=encryption,

@@ -12,9 +12,9 @@ from tests.integration.mirror.test_rights import (
     deny_agent,
     named,
     sids,
+    succeed,
 )
 from tests.integration.releases.test_mirror_with_0_6_0 import site
-from tests.support.cluster.identity import aws_client
 from tests.support.cluster.mirrors import Sites
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
@@ -43,7 +43,7 @@ def test_failing_over_from_0_7_0_and_back_and_upgrading(tmp_path):
         sites.add(BUCKET, "--adopt")
         rows(sites, "wait", BUCKET)
 
-        aws_client(node, "iam").delete_access_key(UserName="app", AccessKeyId="KEYOFAPP")
+        succeed(node, "user", "key", "delete", "app", "KEYOFAPP", "--yes")
         put_policy(sites.source_s3, BUCKET, deny_agent("New"))
         assert "cannot tell" in differences(sites, "verify", BUCKET, "--strict")[NOTE]
 

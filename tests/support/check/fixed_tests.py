@@ -225,6 +225,7 @@ _RELEASES_QUICK: Final = """
     integration/releases/test_released_interface.py::TestWithoutNodes
 """
 _RELEASES_FULL: Final = """
+    integration/releases/test_mirror_with_0_7_0.py
     integration/releases/test_released_interface.py
     integration/releases/test_replay.py
     integration/releases/test_upgrade_from_0_2_0.py
