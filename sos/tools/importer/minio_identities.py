@@ -37,6 +37,8 @@ from sos.tools.importer.report import (
 _Entry = tuple[str, str]  # A noun, such as "user", and a name.
 
 _ENABLED: Final = ("enabled", "on")
+# `mc admin cluster iam import` stores this for a service account that has its user's rights.
+_BLANK_POLICY: Final = {"Version": "", "Statement": None}
 _REPLACE: Final = "change or remove it in MinIO, or create a replacement once SOS serves"
 
 
@@ -130,7 +132,8 @@ class IdentityImport:
             self._leave_out(entry, reason)
             return
         policy = account.session_policy or {}
-        if account.claims.get("sa-policy") != "inherited-policy" and not policy.get("Statement"):
+        inherits = account.claims.get("sa-policy") == "inherited-policy" or policy == _BLANK_POLICY
+        if not inherits and not policy.get("Statement"):
             self._leave_out(entry, f"its own policy is empty or unknown: {_REPLACE}")
             return
         arguments = {

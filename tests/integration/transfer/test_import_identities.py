@@ -34,6 +34,9 @@ mc mb --with-versioning old/shop
 mc quota set old/shop --size 1MiB
 mc admin cluster iam import old seed.zip
 key() { mc admin user svcacct add old $1 --access-key $2 --secret-key secret-of-$2 $3; }
+key app restored
+mc admin cluster iam export old
+mc admin cluster iam import old old-iam-info.zip
 key app reader "--policy read-only.json --expiry $(date -d '+30 days' +%F)"
 key app off
 key barred of-barred
@@ -132,9 +135,18 @@ def test_dry_run_predicts_the_import_and_creates_nothing(reports):
 
 def test_each_key_has_the_rights_that_it_had_in_minio(node, minio, reports):
     expected = {"app": "list get put", "reader": "list get", "of-root": "list get put delete"}
+    expected["restored"] = expected["app"]
     expected |= dict.fromkeys(("gone", "idle", "off", "barred", "of-barred"), "")
     for root, port in ((minio.client(), minio.port), (s3_client(node), node.s3_port)):
         assert {name: rights(root, port, name) for name in expected} == expected
+
+
+def test_key_whose_policy_allows_nothing_does_not_inherit(rerun):
+    def add_key(files):
+        nothing = {"Version": "2012-10-17", "Statement": []}
+        files["svcaccts"]["nothing"] = files["svcaccts"]["restored"] | {"sessionPolicy": nothing}
+
+    assert "its own policy is empty" in left_out(rerun(add_key))["service account 'nothing'"]
 
 
 def test_mistyped_deny_is_imported_and_reported(rerun):
