@@ -1,7 +1,9 @@
 """Changes of rights, which an operator makes at the present site between two moves."""
 
+from tests.support.cluster.backups import admin
 from tests.support.cluster.identity import allow, policy
 from tests.support.moves.callers import boto_client, key_of
+from tests.support.moves.sites import run_command
 
 
 def key_narrowing(store):
@@ -9,7 +11,7 @@ def key_narrowing(store):
 
 
 def key_revocation(store):
-    store.site.run("key", "delete", key_of("limited").access_key, "--yes")
+    run_command("key", "delete", key_of("limited").access_key, "--yes", *admin(store.site.node))
 
 
 def user_narrowing(store):
@@ -20,7 +22,7 @@ def user_narrowing(store):
 
 def deny_edit(store):
     bucket = store.names["shared"]
-    denial = allow("s3:*", f"arn:aws:s3:::{bucket}/edited/*", Effect="Deny", Principal="*")
+    denial = allow("s3:PutObject", f"arn:aws:s3:::{bucket}/edited/*", Effect="Deny", Principal="*")
     boto_client(store.site).put_bucket_policy(Bucket=bucket, Policy=policy(denial))
 
 
