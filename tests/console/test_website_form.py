@@ -56,3 +56,9 @@ def test_form_keeps_the_pin_and_checks_a_switch(page, node, s3, bucket):
         expect(card).to_contain_text(text)
     click(card, "Configure")
     submit(page, {"Content": ["empty"]}, refusal="take a new snapshot")
+    submit(page, {"Content": ["v1"], "Index document": "absent", "Fallback page": "/index.html"})
+    site = {"IndexDocument": {"Suffix": "a"}, "RoutingRules": [{"Redirect": {"HostName": "b"}}]}
+    s3.put_bucket_website(Bucket=bucket, WebsiteConfiguration=site)
+    click(card, "Configure")
+    submit(page, {"Content": ["empty"]})
+    expect(card).to_contain_text("Pinned to the snapshot empty")

@@ -88,11 +88,18 @@ def _check_front_page(api: SnapshotApi, site: JsonObject) -> None:
 
     index = site.get("IndexDocument", {}).get("Suffix", "index.html")
     fallback = (site.get("FallbackDocument") or {}).get("Key", index)
-    if not site.get(_REDIRECT) and not any(map(is_listed, {index, fallback})) and is_listed():
+    pages = {index, fallback, fallback.lstrip("/")} - {""}
+    if not _redirects_everything(site) and not any(map(is_listed, pages)) and is_listed():
         fail(
             f"the snapshot {name} has no {index!r}, so the website was not switched: "
             "upload the page and take a new snapshot, or add --force"
         )
+
+
+def _redirects_everything(site: JsonObject) -> bool:
+    rules = (rule for rule in site.get("RoutingRules", ()) if isinstance(rule, dict))
+    is_general = (rule.get("Condition") in (None, {"KeyPrefixEquals": ""}) for rule in rules)
+    return bool(site.get(_REDIRECT)) or any(is_general)
 
 
 def _status(api: SnapshotApi) -> JsonObject:

@@ -276,6 +276,23 @@ def test_pin_is_shown_and_checked(released):
     assert released.visit() == (200, b"one")
 
 
+def test_fallback_with_a_leading_slash_counts_as_a_front_page(released):
+    released.set("--index absent.html --fallback /index.html")
+    assert "no index page" in Deployer(released).pin("empty").err
+    released.upload(b"two")
+    succeed(f"snapshot create {released.target} v2")
+    released.set("--snapshot v2")
+    assert released.visit() == (200, b"two")
+
+
+def test_site_whose_rule_redirects_everything_needs_no_front_page(released, tmp_path):
+    rules = tmp_path / "rules.json"
+    rules.write_text(json.dumps([{"Redirect": {"HostName": "a.test"}}]))
+    released.set(f"--rules {rules}")
+    released.set("--snapshot empty")
+    assert released.visit()[0] == 301
+
+
 def test_publishing_a_prefix_does_not_reopen_a_blocked_site(released):
     block = {"RestrictPublicBuckets": True}
     released.s3.put_public_access_block(Bucket=released.name, PublicAccessBlockConfiguration=block)

@@ -114,7 +114,7 @@ def _shows_present(view: CatalogView, bucket: BucketRecord, snapshot: BucketSnap
 
 def _has_front_page(view: CatalogView, bucket: BucketRecord, site: Website) -> bool:
     shown = bucket_at(bucket, site.pin.number) if site.pin else bucket
-    keys = filter(None, (site.index_suffix, bucket.stored_key(site.fallback_key)))
+    keys = filter(None, (site.index_suffix, document_key(view, shown, site.fallback_key)))
     pages = (view.visible_object(shown, key) for key in keys)
     return site.redirects_everything or any(page and not page.is_marker for page in pages)
 

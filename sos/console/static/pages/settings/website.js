@@ -95,9 +95,12 @@ export function websiteCard(page) {
 /** Refuses a switch to a snapshot that would take a working website down. */
 async function checkFrontPage(bucket, site, signal) {
   const pin = textAt(site, "Snapshot");
-  if (!pin) return;
+  const rules = [...site.querySelectorAll("RoutingRule")];
+  const redirectsEverything = rules.some((rule) => !textAt(rule, "Condition").trim());
+  if (!pin || redirectsEverything) return;
   const index = textAt(site, "Suffix");
-  for (const key of [index, textAt(site, "FallbackDocument > Key")].filter(Boolean)) {
+  const fallback = textAt(site, "FallbackDocument > Key");
+  for (const key of new Set([index, fallback, fallback.replace(/^\/+/, "")].filter(Boolean))) {
     const listing = await listSnapshots(bucket, signal, key).catch((error) => {
       if (error.status !== 403) throw error;
     });
