@@ -207,8 +207,8 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             )
         case Rejection.SNAPSHOT_OUTDATED:
             return AccessDenied(
-                message="Access Denied: this snapshot was never a release, and objects were deleted"
-                " or changed since. Take a new snapshot, and pin that."
+                message="Access Denied: this snapshot is not a recorded release, and objects were "
+                "deleted or changed since. Take a new snapshot, and pin that."
             )
         case Rejection.NO_FRONT_PAGE:
             return InvalidRequest(

@@ -38,9 +38,8 @@ _OPTIONAL: Final = {
 @click.option("--snapshot", type=SNAPSHOT, help="Serve this snapshot, on all nodes at once.")
 @click.option("--live", is_flag=True, help="Serve the live objects instead of a snapshot.")
 @click.option("--disable", is_flag=True, help="Delete the settings, but keep the pin.")
-@click.option("--force", is_flag=True, help="Pin a snapshot even if it has no front page.")
 @yes_option
-def website(api: SnapshotApi, disable: bool, force: bool, **flags: Any) -> Output:  # noqa: ANN401
+def website(api: SnapshotApi, disable: bool, **flags: Any) -> Output:  # noqa: ANN401
     """Set or show the website of BUCKET, and say why it is not public.
 
     A setting that is not given stays as it is.
@@ -48,11 +47,9 @@ def website(api: SnapshotApi, disable: bool, force: bool, **flags: Any) -> Outpu
     changes = _changes(flags)
     if disable and changes:
         raise click.UsageError("--disable contradicts the other settings: give it alone")
-    if force and not flags["snapshot"]:
-        raise click.UsageError("--force needs --snapshot")
     old = _read(api)
     before = _status(api) if old and flags["snapshot"] else {}
-    is_deployment = before.get("may_only_deploy") and changes.keys() == {"Snapshot"} and not force
+    is_deployment = before.get("may_only_deploy") and changes.keys() == {"Snapshot"}
     if not old and any(changes.values()) and "Snapshot" not in changes and (pin := _kept_pin(api)):
         changes["Snapshot"] = pin
     if disable and old:
@@ -61,8 +58,8 @@ def website(api: SnapshotApi, disable: bool, force: bool, **flags: Any) -> Outpu
     elif is_deployment:
         api.change("POST", "deploy", {"snapshot": flags["snapshot"]})
     elif changes:
-        if before.get("is_public") and not force:
-            _check_front_page(api, old | changes)
+        if before.get("is_public"):
+            confirm(lambda: _front_page_question(api, old | changes))
         _write(api, old, changes)
     undo = None
     served = old.get("Snapshot", "")
@@ -78,8 +75,8 @@ def _kept_pin(api: SnapshotApi) -> str:
     return next(iter(releases(readable_listing(api), "kept")), "")
 
 
-def _check_front_page(api: SnapshotApi, site: JsonObject) -> None:
-    """Refuse a switch that would take a working website down."""
+def _front_page_question(api: SnapshotApi, site: JsonObject) -> str | None:
+    """Return a question if the switch would take a working website down."""
     name = site["Snapshot"]
 
     def is_listed(key: str | None = None) -> bool:
@@ -90,10 +87,8 @@ def _check_front_page(api: SnapshotApi, site: JsonObject) -> None:
     fallback = (site.get("FallbackDocument") or {}).get("Key", index)
     pages = {index, fallback, fallback.lstrip("/")} - {""}
     if not _redirects_everything(site) and not any(map(is_listed, pages)) and is_listed():
-        fail(
-            f"the snapshot {name} has no {index!r}, so the website was not switched: "
-            "upload the page and take a new snapshot, or add --force"
-        )
+        return f"The snapshot {name} has no {index!r}. Switch, and take the front page offline?"
+    return None
 
 
 def _redirects_everything(site: JsonObject) -> bool:

@@ -16,13 +16,14 @@ from tests.support.s3 import minio
 RULES = [{"Condition": {"KeyPrefixEquals": "a&b/"}, "Redirect": {"ReplaceKeyPrefixWith": ""}}]
 
 
-def run(line):
+def run(line, **options):
     return shell.run(
         line.removeprefix("sos "),
         default_port=0,
         SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY,
         AWS_ACCESS_KEY_ID=ROOT_ACCESS_KEY,
         AWS_SECRET_ACCESS_KEY=ROOT_SECRET_KEY,
+        **options,
     )
 
 
@@ -81,7 +82,7 @@ def test_advice_publishes_a_site_and_undoes_a_switch(site):
     succeed(f"snapshot create {site.target} v1")
     site.upload(b"two")
     unpin = site.set("--snapshot v1")["undo"]
-    undo = site.set("--snapshot empty --force")["undo"]
+    undo = site.set("--snapshot empty")["undo"]
     assert site.problems() == {"missing_page": None}
     succeed(undo)
     assert site.problems("--error 404.html") == {"missing_page": None}
@@ -234,19 +235,19 @@ def test_deploy_key_cannot_publish_a_deleted_file(released):
     alias = json.loads(succeed(f"snapshot create {released.target} nightly --json"))["alias"]
     released.s3.delete_object(**bucket, Key="draft")
     key = Deployer(released)
-    assert "never a release" in key.pin("nightly").err
+    assert "not a recorded release" in key.pin("nightly").err
     assert "Denied" in key.run("snapshot rollback", "nightly --yes").err
     for source in (f"{alias}/draft", f"{released.name}/draft?versionId={version}"):
         with pytest.raises(ClientError, match="AccessDenied"):
             key.s3.copy_object(**bucket, Key="draft", CopySource=source)
     assert released.visit("/draft")[0] == 404
     released.upload(b"redacted", "draft")
-    assert "never a release" in key.pin("nightly").err
+    assert "not a recorded release" in key.pin("nightly").err
 
 
 def test_deploy_key_changes_neither_access_nor_history(released):
     key = Deployer(released)
-    for flags in ("--live", "--disable", "--index other", "--snapshot empty --force"):
+    for flags in ("--live", "--disable", "--index other"):
         assert "Denied" in key.run("bucket website", flags).err
     assert "Denied" in key.run("snapshot delete", "empty").err
     assert "Denied" in key.run("bucket history", "--disable").err
@@ -270,7 +271,10 @@ def test_disabled_site_keeps_its_pin(released):
 
 
 def test_pin_is_shown_and_checked(released):
-    assert "add --force" in run(f"bucket website {released.target} --snapshot empty").err
+    switch = f"bucket website {released.target} --snapshot empty"
+    declined = run(switch, terminals=("stdin", "stdout"), typed="n\n")
+    assert declined.code == 1
+    assert "has no 'index.html'" in declined.out
     assert "pinned to v1" in succeed(f"snapshot list {released.target}")
     assert "website is unchanged" in succeed(f"snapshot rollback {released.target} empty --yes")
     assert released.visit() == (200, b"one")

@@ -22,9 +22,6 @@ pytestmark = pytest.mark.timeout(1800)  # Each of the release's tests has its ow
 FOLDERS = ("s3", "identity", "access", "admin", "feed", "tools")
 # Files and cases below tests/ that do not run. A change of behaviour must be in the changelog.
 EXCEPTIONS = {
-    "integration/admin/test_website_command.py::test_advice_publishes_a_site_and_undoes_a_switch": (
-        "It pins a snapshot without an index page, which takes a site down and now needs --force."
-    ),
     "compat/test_guide_examples.py": "It tests the manual, with other projects' programs.",
     "compat/test_other_stores.py": "It needs MinIO, and tests the commands against that.",
     "compat/test_post_form.py::test_fields_that_are_invalid_as_headers_are_rejected": (
