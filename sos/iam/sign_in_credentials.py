@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from sos.catalog.schema.security.condition_keys import policy_level
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.iam.access_levels import Access, Names
-from sos.iam.actions.keys import expiry_ms, narrowing_policy
+from sos.iam.actions.keys import expiry_ms, narrowing_policy, require_deployer
 from sos.iam.actors import SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded
 from sos.iam.results import AccessKey
@@ -77,6 +77,9 @@ def issue_credentials(
                 message=f"These limits need feature level {level}. An administrator can run "
                 "`sos cluster raise-level`."
             )
+    if access == "deploy":
+        remedy = "map your group to a policy with that action"
+        require_deployer(scope.actor.caller.principal, buckets, remedy)
     expires_ms = min(session.expires_ms, expiry_ms(scope, expiration) or session.expires_ms)
     claims = replace(session, policy=policy, expires_ms=expires_ms)
     seal = plain_secret(scope.draft.seals()[-1].secret, scope.master_keys)

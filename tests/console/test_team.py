@@ -50,6 +50,7 @@ def test_administrator_manages_a_bucket_and_opens_every_page(administrator, s3):
     )
     submit(page, "Create bucket", "Create", {"Name": "team"})
     page.get_by_role("link", name="Settings of team").click()
+    expect(card(page, "History")).to_contain_text("undone for 7 days")
     s3.put_object(Bucket="team", Key="a", Body=b"a")
     submit(page, "Edit quota", "Save", {"Object limit": "5"})
     expect(page.get_by_text("1 of 5 objects")).to_be_visible()
@@ -86,7 +87,7 @@ def test_navigation_follows_a_single_action(page, open_console, admin):
 
 
 def test_settings_leave_out_what_a_user_cannot_use(page, open_console, bucket):
-    page = open_console(create_user(page, "frank", "Read and write", Buckets=bucket))
+    page = open_console(create_user(page, "fiona", "Read and write", Buckets=bucket))
     visit(page, f"/buckets/{bucket}/settings")
     expect(card(page, "Usage and quota")).to_be_visible()
     expect(page.get_by_text("Loading…")).to_have_count(0)
@@ -170,7 +171,8 @@ def test_default_key_and_its_replacement_cannot_destroy_history(administrator, n
     first = take_shown_pair(page)
     expect(row(page, first[0])).to_contain_text(f"write, delete, read snapshots in {bucket}")
     expect(row(page, first[0])).not_to_contain_text("Can destroy history")
-    expect(row(page, "User ops-").first).to_contain_text("Can destroy history")
+    of_administrators = page.get_by_role("row").filter(has=page.get_by_role("link", name="ops-"))
+    expect(of_administrators.first).to_contain_text("Can destroy history")
     submit(page, f"Rotate {first[0]}", "Rotate")
     for access_key, secret_key in (first, take_shown_pair(page)):
         session = boto3.Session(access_key, secret_key, region_name="us-east-1")

@@ -21,8 +21,7 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.policy.model import S3_SCOPE, Policy, Statement
-from sos.s3.access.prediction import WILDCARD
+from sos.s3.access.policy.model import Policy
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rights import RightsSummary
 from sos.s3.access.rules_index import without_public_reads
@@ -51,7 +50,7 @@ class _Evaluator:
                 statement
                 for policy in principal.policies
                 for statement in policy.statements
-                if _may_concern(statement, bucket)
+                if statement.may_concern(bucket)
             )
             principal = replace(principal, policies=(Policy(name="", statements=relevant),))
         likeness = self._likeness(principal, key)
@@ -83,14 +82,6 @@ class _Evaluator:
                 key.policy,
             ),
         )
-
-
-def _may_concern(statement: Statement, bucket: str) -> bool:
-    for scope, path in statement.resources:
-        start, *rest = WILDCARD.split(path.text.partition("/")[0])
-        if scope.matches(S3_SCOPE) and (bucket.startswith(start) if rest else bucket == start):
-            return True
-    return statement.is_not_resources
 
 
 async def access_page(

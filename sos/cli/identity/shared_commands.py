@@ -30,7 +30,7 @@ from sos.cli.identity.client import (
     read_policy,
 )
 from sos.cli.options import TRIMMED, fail, warn
-from sos.cli.rights import fetch_rights, rights_text
+from sos.cli.rights import fetch_rights_and_note, rights_text
 from sos.cli.security.key import warn_of_likely_mistakes
 from sos.cli.text import TEXT_FILE, columns
 from sos.iam.results import AccessChange, Description, Identity
@@ -130,7 +130,7 @@ def access_options(function: Callable[..., None]) -> Callable[..., None]:
         **flags: object,
     ) -> None:
         if (buckets or prefixes) and not access:
-            raise click.UsageError("--bucket and --prefix need --access read or --access write")
+            raise click.UsageError("--bucket and --prefix need --access read, write or deploy")
         granted = {"Access": access, "Buckets": buckets, "Prefixes": prefixes} if access else {}
         function(client, access=granted, **flags)
         warn_of_likely_mistakes(client.admin, client.data, buckets, prefixes)
@@ -150,13 +150,13 @@ def list_identities(client: Client, kind: Kind, prefix: str | None) -> None:
     rows = client.rows(f"List{kind.title}s", f"{kind.title}s", NamePrefix=prefix)
     identities = [decode(row, named(Identity, kind.title)) for row in rows]
     listed = [identity.name or "" for identity in identities]
-    rights = _rights(client, kind, listed)
+    rights, note = _rights(client, kind, listed)
     cells = [("name", "state", "policies", "may")]
     for row, identity, name in zip(rows, identities, listed, strict=True):
         found = row["Rights"] = rights.get(name)
         policies = names(decode(found, Rights).policies) if found else "unknown"
         cells.append((name, _state(identity), policies, rights_text(found)))
-    client.report(rows, *columns(cells))
+    client.report(rows, *columns(cells), *filter(None, [note]))
 
 
 @_templates.command()
@@ -169,8 +169,11 @@ def show(client: Client, kind: Kind, name: str) -> None:
     if kind is GROUP:
         details["Users"] = client.rows("GetGroup", "Users", GroupName=name)
     members = [decode(row, named(Identity, "User")) for row in details.get("Users", ())]
-    rights = details["Rights"] = _rights(client, kind, [name]).get(name)
-    lines = columns(_facts(kind, found, members, rights_text(rights)))
+    rights, note = _rights(client, kind, [name])
+    details["Rights"] = rights.get(name)
+    lines = columns(_facts(kind, found, members, rights_text(rights.get(name))))
+    if note:
+        lines.append(note)
     if trust := found.content.assume_role_policy_document:
         lines += ["", "trust policy", *policy_lines(trust)]
     for policy in found.inline_policies:
@@ -265,7 +268,7 @@ def set_access(
     Example: `sos {kind} set-access reports --bucket photos --access read`
     """
     if not access:
-        raise click.UsageError("give --access read or --access write")
+        raise click.UsageError("give --access read, write or deploy")
     if all_buckets == bool(access["Buckets"]):  # A forgotten --bucket must not widen the access.
         raise click.UsageError("give either --bucket or --all-buckets")
     [result] = client.run_all([kind.action("Put{}Access", name, **access)])
@@ -314,7 +317,7 @@ def remove_access(client: Client, kind: Kind, buckets: tuple[str, ...], name: st
     try:
         [result] = client.run_all([kind.action("Remove{}Access", name, Buckets=buckets)])
     except AdminRefused as error:
-        if error.code == Code.NO_SUCH_ENTITY and (rights := _rights(client, kind, [name])):
+        if error.code == Code.NO_SUCH_ENTITY and (rights := _rights(client, kind, [name])[0]):
             fail(f"{error.cause} The {kind} may now: {remaining_text(rights[name])}")
         raise
     message = f"removed grants from {kind} {name}"
@@ -324,8 +327,11 @@ def remove_access(client: Client, kind: Kind, buckets: tuple[str, ...], name: st
 
 
 def _report_access(client: Client, kind: Kind, name: str, result: JsonObject, message: str) -> None:
-    rights = _rights(client, kind, [name]).get(name)
+    rights_by_name, note = _rights(client, kind, [name])
+    rights = rights_by_name.get(name)
     lines = change_lines(decode(result, AccessChange), rights)
+    if note:
+        lines.append(note)
     client.report({"message": message, **result, "Rights": rights}, message, *lines)
 
 
@@ -358,6 +364,7 @@ def delete_policy(client: Client, kind: Kind, name: str, policy: str) -> None:
     client.report_change(f"deleted inline policy {policy} of {kind} {name}")
 
 
-def _rights(client: Client, kind: Kind, names: list[str]) -> JsonObject:
+def _rights(client: Client, kind: Kind, names: list[str]) -> tuple[JsonObject, str]:
+    """Return the rights by name, and the note on the public buckets that they omit."""
     subjects = Subjects(cast(SubjectKind, str(kind)), tuple(names), client.account)
-    return fetch_rights(client.post, subjects)
+    return fetch_rights_and_note(client.post, subjects)

@@ -8,6 +8,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
+from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.base.text.validation import text_form
 from sos.catalog.rules.access_keys import recorded_creator
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
@@ -18,6 +19,9 @@ from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoS
 from sos.iam.results import AccessKey
 from sos.iam.scope import Scope
 from sos.iam.shapes import Name, Page, Paging, Single, Text, date_of, single
+from sos.s3.access.policy.model import Effect
+from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.stored_principals import as_user
 
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000
@@ -106,6 +110,11 @@ def issue_key(
     """Create a key, which a policy can narrow. Without a user, the key acts for the account."""
     policy_document = narrowing_policy(policy_document, access, buckets, prefixes)
     owner = _owner(scope, name)
+    if access == "deploy" and owner:
+        user = scope.identity(USER, name)
+        account = principal_of(scope.account, scope.view.formation().owner_id)
+        remedy = f"run `sos user add-access {user.name} --bucket BUCKET --access deploy`"
+        require_deployer(as_user(account, scope.draft, user), buckets, remedy)
     if len(scope.draft.keys_of(scope.account, owner)) >= KEYS_PER_USER_MAX:
         raise LimitExceeded(message=f"A user has at most {KEYS_PER_USER_MAX} access keys.")
     key = AccessKeyRecord(
@@ -162,6 +171,22 @@ def narrowing_policy(document: str, access: Access | None, buckets: Names, prefi
     if access or buckets or prefixes:
         raise InvalidInput(message="Give either a policy, or Access with its buckets and prefixes.")
     return document
+
+
+def require_deployer(owner: Principal, buckets: Names, remedy: str) -> None:
+    """Refuse a deploy key whose owner has no Allow of the action. SOSAdministrator has none."""
+    grants = [
+        statement
+        for policy in owner.policies or ()
+        for statement in policy.covering(DEPLOY_WEBSITE)
+        if statement.effect is Effect.ALLOW
+    ]
+    for bucket in buckets or ("",):
+        if not any(not bucket or grant.may_concern(bucket) for grant in grants):
+            raise InvalidInput(
+                message="A key has no more rights than its owner, who lacks sos:DeployWebsite in "
+                f"{bucket or 'every bucket'}. An administrator can {remedy}."
+            )
 
 
 def _with_secret(scope: Scope, key: AccessKeyRecord, secret: str) -> AccessKeyRecord:

@@ -7,7 +7,6 @@ caller's favour, so a predicted denial is certain. A prediction never grants any
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -18,7 +17,7 @@ from sos.s3.access.limited_keys import check_target, needs_admin
 from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, may
 from sos.s3.access.policy.context import context_of_object
 from sos.s3.access.policy.model import ARN_PREFIX, Effect, Policy, Resource, Statement
-from sos.s3.access.policy.patterns import Pattern
+from sos.s3.access.policy.patterns import WILDCARD, Pattern
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied
 from sos.s3.routing.declaration import Declaration, KeyScope
@@ -33,7 +32,6 @@ if TYPE_CHECKING:
     from sos.s3.access.rules_cache import RulesCache
     from sos.s3.auth.caller import Caller
 
-WILDCARD: Final = re.compile(r"[*?$\ud800\ud801]")  # or an escaped one
 _ANYTHING: Final = Pattern("*")
 # One class serves several operations of the S3 API. Their names are the method and this noun.
 _NOUNS: Final = {

@@ -17,10 +17,9 @@ from sos.s3.access.decisions import decide
 from sos.s3.access.limited_keys import allows_key, is_limited
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy
-from sos.s3.access.policy.patterns import Pattern, Template
+from sos.s3.access.policy.patterns import WILDCARD, Pattern, Template
 from sos.s3.access.prediction import (
     OPERATIONS,
-    WILDCARD,
     Target,
     exceeded_limit,
     predict,
@@ -175,6 +174,10 @@ class RightsSummary:
                 abilities[ability] = extents.pop() if len(extents) == 1 else None
         if abilities.get("configure") == _WHOLE_BUCKET:  # It includes the website.
             abilities.pop("deploy", None)
+        if "deploy" in abilities and (
+            "read snapshots" in abilities or self.extent("GetObjectVersion", bucket, rules) != ()
+        ):  # The principal can copy a deleted file into the next release.
+            abilities["deploy (also deleted files)"] = abilities.pop("deploy")
         return abilities
 
     def _add(self, bucket: str, rules: BucketRules | None, abilities: dict[str, _Extent]) -> None:

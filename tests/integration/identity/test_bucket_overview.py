@@ -6,6 +6,7 @@ from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
 from tests.integration.identity.test_commands import credentials
 from tests.integration.identity.test_rights import GET, as_user, node, statement  # noqa: F401
 from tests.support.cluster.identity import policy
+from tests.support.cluster.objects import until
 from tests.support.console_client import ConsoleClient
 
 # These aspects are contents or identities. Every other one is a setting.
@@ -46,6 +47,7 @@ def test_every_declared_setting_is_shown(sos, root, s3, name):
     sos(f"snapshot create {name} v1")
     sos(f"bucket website {name} --snapshot v1")
     sos(f"snapshot schedule {name} --every 1d --keep 4")
+    until(lambda: sos(f"bucket show {name} --json")["snapshots"] == 2, "the scheduled snapshot", 60)
 
     settings = root.admin("GET", "/buckets/settings", {"name": name}).json["settings"]
     shown = sos(f"bucket show {name}")
@@ -131,6 +133,8 @@ def test_key_list_is_true_beside_a_public_bucket(sos, name):
     assert lines[limited["access_key"]].endswith("  list, read in abc")
     assert lines[revoked["access_key"]].endswith("nothing: the key is revoked")
     assert listing.count(f"{name}-site") == 1
+    for command in ("user list --prefix limited", "user show limited"):
+        assert sos(command).count(f"{name}-site") == 1
     assert tenant["access_key"] not in who(sos, f"{name}-site")
 
 
@@ -159,5 +163,23 @@ def test_deploy_level_is_listed(sos, name):
     sos(f"bucket create {name}")
     sos(f"user create {name} --bucket {name} --access deploy")
     words = "list, read, write, delete, take snapshots, deploy"
-    assert sos(f"user list --prefix {name}").endswith(f"  {words} in {name}\n")
+    assert f"  {words} in {name}\n" in sos(f"user list --prefix {name}")
     assert who(sos, name)[name] == words
+
+
+@pytest.mark.parametrize("level", ["read", "write"])
+def test_deployer_who_reads_the_past_is_marked(sos, name, level):
+    sos(f"bucket create {name}")
+    sos(f"group create {name} --bucket {name} --access {level}")
+    sos(f"user create {name} --group {name}")
+    words = "deploy (also deleted files)"
+    assert words in sos(f"user add-access {name} --bucket {name} --access deploy")
+    assert words in who(sos, name)[name]
+
+
+def test_removal_names_public_access(sos, name):
+    sos(f"bucket create {name}")
+    sos(f"bucket public {name}")
+    sos(f"user create {name} --bucket {name} --access read")
+    report = sos(f"user remove-access {name} --bucket {name}")
+    assert name in report.partition("Everyone may also read")[2]

@@ -18,6 +18,10 @@ def test_concurrent_grants_through_two_nodes_extend_what_the_old_node_wrote(tmp_
         grant = ("app", "--bucket", "photos", "--access", "write")
         assert "older release" in run(old, "user", "set-access", *grant).stderr
         assert "ask an upgraded node" in refusal(old, "user", "add-access", *grant)
+        deploy = ("app", "--bucket", "site", "--access", "deploy")
+        assert "nothing was changed" in refusal(first, "user", "add-access", *deploy)
+        run_json(first, "key", "create")  # Recording the creator would need level 20.
+        run_json(first, "user", "key", "create", "app")
 
         def add(node, bucket):
             arguments = {"UserName": "app", "Access": "write", "Buckets": [bucket]}

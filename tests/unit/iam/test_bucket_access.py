@@ -110,3 +110,14 @@ def test_refused_edit_changes_nothing(iam):
         assert iam.error("AddUserAccess", **ANN, Access="read", Buckets=buckets) == "InvalidInput"
     assert iam.error("RemoveUserAccess", **ANN, Buckets=["abc", "typo"]) == "NoSuchEntity"
     assert granted(iam) == before
+
+
+def test_deploy_key_needs_a_user_who_may_deploy(iam):
+    site = {"Access": "deploy", "Buckets": ["site"]}
+    iam("AttachUserPolicy", **ANN, PolicyArn="SOSAdministrator")
+    assert iam.error("IssueAccessKey", **ANN, **site) == "InvalidInput"
+    assert iam.error("IssueAccessKey", **ANN, Access="deploy") == "InvalidInput"
+    iam("AddUserAccess", **ANN, **site)
+    assert iam("IssueAccessKey", **ANN, **site)["AccessKey"]
+    assert iam("IssueAccessKey", **ANN, Access="deploy")["AccessKey"]
+    assert iam.error("IssueAccessKey", **ANN, Access="deploy", Buckets=["other"]) == "InvalidInput"

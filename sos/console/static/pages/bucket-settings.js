@@ -3,8 +3,9 @@
 import { ADMIN, administers } from "../lib/administration.js";
 import { api, encodeQuery } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
+import { formatPeriod } from "../lib/format.js";
 import { disable, MIRROR_DELETION, permissions } from "../lib/permissions.js";
-import { navigate } from "../lib/router.js";
+import { bucketHref, navigate } from "../lib/router.js";
 import { s3 } from "../lib/s3.js";
 import { bucketHeader, button, card, emptyState, load, notice } from "../lib/ui.js";
 import { forgetEdits } from "../lib/unsaved.js";
@@ -92,6 +93,7 @@ function cards(page, bucket) {
       [rules(LIFECYCLE), rules(TAGS)],
     ],
     Protection: [
+      ["history_keep_s" in bucket && historyCard(bucket)],
       [versioning?.element, lock, allows("GetBucketEncryption") && encryptionCard(page)],
     ],
     Access: [[access?.element], [policy?.element]],
@@ -118,6 +120,16 @@ function isMissing(bucket, signal) {
     () => false,
     (error) => error.status === 404 || error.status === 400,
   );
+}
+
+function historyCard({ name, history_keep_s: keepS }) {
+  return card({
+    title: "History",
+    description: keepS
+      ? `Any delete or overwrite can be undone for ${formatPeriod(keepS)}.`
+      : "Off. A history window lets you undo any delete or overwrite.",
+    actions: button("Open history", { href: bucketHref(name, "snapshots") }),
+  });
 }
 
 function deleteCard({ name, describe }, isMirror) {

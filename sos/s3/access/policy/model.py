@@ -21,7 +21,7 @@ from sos.catalog.schema.security.condition_keys import (
     TAG_KEYS,
 )
 from sos.s3.access.policy.conditions import Condition
-from sos.s3.access.policy.patterns import Pattern, Template
+from sos.s3.access.policy.patterns import WILDCARD, Pattern, Template
 from sos.s3.routing.operations import MIRROR_BUCKET
 
 S3_SCOPE: Final = "arn:aws:s3::"
@@ -143,6 +143,14 @@ class Statement:
             elif not condition.holds(request.context):
                 return False
         return True
+
+    def may_concern(self, bucket: str) -> bool:
+        """False only if no resource can match the bucket or one of its objects."""
+        for scope, path in self.resources:
+            start, *rest = WILDCARD.split(path.text.partition("/")[0])
+            if scope.matches(S3_SCOPE) and (bucket.startswith(start) if rest else bucket == start):
+                return True
+        return self.is_not_resources
 
     def is_for(self, request: PolicyRequest) -> bool:
         """Whether the principal matches."""

@@ -20,7 +20,7 @@ from sos.s3.errors import MalformedPolicy
 ESCAPE: Final = re.compile(r"\$\{([*?$])\}")
 # Escaped wildcards are held as lone surrogates, which neither a policy nor a key can contain.
 _HIDDEN: Final = {"*": "\ud800", "?": "\ud801", "$": "$"}
-# ${key} or ${key, 'default'}
+WILDCARD: Final = re.compile(r"[*?$\ud800\ud801]")  # or an escaped one
 
 
 def escape_pattern(text: str) -> str:

@@ -6,7 +6,7 @@ import { visible } from "../../lib/format.js";
 import { toast } from "../../lib/toast.js";
 import { button, card, facts, iconButton, notice, table } from "../../lib/ui.js";
 import { grantForm, POLICY_LEVELS } from "../keys/limits-form.js";
-import { rightsCells } from "../shared/rights.js";
+import { rightsWithNote } from "../shared/rights.js";
 import { confirm } from "./dialogs.js";
 import { GROUP } from "./directory.js";
 import { muted, policyView } from "./widgets.js";
@@ -51,7 +51,7 @@ function levelText({ Access, Prefix }) {
 }
 
 function currentRights({ directory, kind, name }) {
-  return ["May now", rightsCells(kind.noun, directory.account)(name)];
+  return ["May now", rightsWithNote(kind.noun, directory.account, name)];
 }
 
 function grantDialog(entry, { title, effect, submitLabel, action }) {

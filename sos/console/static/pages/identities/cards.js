@@ -74,7 +74,8 @@ export function membersCard(entry) {
   });
 }
 
-export function inlineCard(entry, policies) {
+/** The policy bucket-access is folded if `grants` describes it. */
+export function inlineCard(entry, policies, grants) {
   async function read(name) {
     const { InlinePolicies } = await entry.run("Describe{}");
     const isNamed = (policy) => policy.PolicyName.toLowerCase() === name.toLowerCase();
@@ -95,7 +96,11 @@ export function inlineCard(entry, policies) {
       removeButton(entry, "Delete", PolicyName, () => entry.run("Delete{}Policy", { PolicyName })),
     ];
     const heading = [h("h3", {}, PolicyName), h("div", {}, controls)];
-    return h("div", {}, h("div", { class: "row spread" }, heading), policyView(text));
+    const view =
+      grants && PolicyName === "bucket-access"
+        ? h("details", { class: "raw" }, h("summary", {}, "Show as JSON"), policyView(text))
+        : policyView(text);
+    return h("div", {}, h("div", { class: "row spread" }, heading), view);
   }
 
   const actions = addButton(entry, "Add inline policy", () => newPolicy("Add inline policy", add));

@@ -9,7 +9,7 @@ import { icon } from "../../lib/icons.js";
 import { navigate } from "../../lib/router.js";
 import { toast } from "../../lib/toast.js";
 import { badge, button, card, facts, load, pageHeader } from "../../lib/ui.js";
-import { rightsCells } from "../shared/rights.js";
+import { rightsWithNote } from "../shared/rights.js";
 import { duration } from "../shared/widgets.js";
 import { bucketAccessCard } from "./bucket-access.js";
 import * as cards from "./cards.js";
@@ -85,7 +85,7 @@ async function identityPage(entry) {
       cards.attachedCard(entry, details.AttachedPolicies),
       kind === USER && cards.groupsCard(entry, details.Groups),
     ),
-    cards.inlineCard(entry, details.InlinePolicies),
+    cards.inlineCard(entry, details.InlinePolicies, details.Grants),
     kind === GROUP ? cards.membersCard(entry) : explainCard(entry),
   ];
 }
@@ -111,7 +111,7 @@ async function policyPage(entry) {
 function summary({ directory, kind }, row, actions) {
   const pairs = [
     ["State", stateBadge(kind, row)],
-    ["May", kind !== POLICY && rightsCells(kind.noun, directory.account)(row[kind.nameField])],
+    ["May", kind !== POLICY && rightsWithNote(kind.noun, directory.account, row[kind.nameField])],
     ["ARN", h("span", { class: "mono" }, row.Arn)],
     ["Account", directory.account],
     ["Description", visible(row.Description ?? "")],

@@ -52,3 +52,9 @@ export function rightsCells(kind, account, onNote) {
     return element;
   };
 }
+
+/** The rights of one identity, followed by the sentence on public buckets. */
+export function rightsWithNote(kind, account, name) {
+  const note = h("div", { class: "hint" });
+  return h("div", {}, rightsCells(kind, account, (text) => fill(note, text))(name), note);
+}
