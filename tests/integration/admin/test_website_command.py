@@ -43,6 +43,11 @@ class Site:
     def set(self, flags=""):
         return json.loads(succeed(f"bucket website {self.target} {flags} --json"))
 
+    def pin_on_terminal(self, name):
+        """Answer no if the command asks."""
+        line = f"bucket website {self.target} --snapshot {name}"
+        return run(line, terminals=("stdin", "stdout"), typed="n\n")
+
     def upload(self, body, key="index.html"):
         self.s3.put_object(Bucket=self.name, Key=key, Body=body)
 
@@ -271,8 +276,7 @@ def test_disabled_site_keeps_its_pin(released):
 
 
 def test_pin_is_shown_and_checked(released):
-    switch = f"bucket website {released.target} --snapshot empty"
-    declined = run(switch, terminals=("stdin", "stdout"), typed="n\n")
+    declined = released.pin_on_terminal("empty")
     assert declined.code == 1
     assert "has no 'index.html'" in declined.out
     assert "pinned to v1" in succeed(f"snapshot list {released.target}")
@@ -285,7 +289,7 @@ def test_fallback_with_a_leading_slash_counts_as_a_front_page(released):
     assert "no index page" in Deployer(released).pin("empty").err
     released.upload(b"two")
     succeed(f"snapshot create {released.target} v2")
-    released.set("--snapshot v2")
+    assert released.pin_on_terminal("v2").code == 0
     assert released.visit() == (200, b"two")
 
 
@@ -293,7 +297,7 @@ def test_site_whose_rule_redirects_everything_needs_no_front_page(released, tmp_
     rules = tmp_path / "rules.json"
     rules.write_text(json.dumps([{"Redirect": {"HostName": "a.test"}}]))
     released.set(f"--rules {rules}")
-    released.set("--snapshot empty")
+    assert released.pin_on_terminal("empty").code == 0
     assert released.visit()[0] == 301
 
 
