@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from sos.admin.messages import ROOT_ACCOUNT
@@ -19,7 +19,9 @@ from sos.catalog.schema.security.identity_tables import IDENTITIES
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
+from sos.iam.oidc.mappings import EVERYONE, policies_for
 from sos.s3.access.permissions import BucketRules
+from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.policy.model import Policy
 from sos.s3.access.principal import Principal, principal_of
@@ -93,7 +95,7 @@ async def access_page(
     if not after:
         anonymous = (principal_of(NOBODY, ""), unlimited_key(NO_KEY, NOBODY))
         rows.append(AccessRow("everyone", await _Evaluator(rules, now_ms).words(*anonymous)))
-        rows += await _mapped_groups(store, evaluator)
+        rows += await _sign_on_groups(store, evaluator)
     with store.view() as view:
         records, position = _records(view, after)
     for record in records:
@@ -119,21 +121,43 @@ async def access_page(
     return AccessPage([row for row in rows if row.may], position)
 
 
-async def _mapped_groups(store: CatalogStore, evaluator: _Evaluator) -> list[AccessRow]:
-    """Evaluate the groups of `sos issuer map`. Their members sign in to the root account."""
+async def _sign_on_groups(store: CatalogStore, evaluator: _Evaluator) -> list[AccessRow]:
+    """Evaluate the groups that get policies at a sign-in, by a mapping or by their names."""
     with store.view() as view:
         providers = IdentityReader(view).providers()
         root = principal_of(AccountId(""), view.formation().owner_id)
     rows = []
     for provider in providers:
-        for group, policy_ids in provider.grants:
+        mapped = dict(provider.grants)
+        matches_names = provider.sign_in and provider.matches_policy_names
+        rights: dict[str, str] = {}
+        for group in chain(mapped, _policy_names(store) if matches_names else ()):
             with store.view() as view:
-                policies = list(managed_policies(IdentityReader(view), policy_ids))
-            person = as_person(root, provider.unique_id, "PERSON", policies)
-            may = await evaluator.words(person, unlimited_key(NO_KEY, root.account))
-            rows.append(AccessRow("sign-on group", may, group, ROOT_ACCOUNT, provider.name))
+                reader = IdentityReader(view)
+                policy_ids = tuple(policies_for(reader, provider, [group]))
+                policies = list(managed_policies(reader, policy_ids))
+            if policies:  # Nobody signs in without a policy.
+                person = as_person(root, provider.unique_id, "PERSON", policies)
+                rights[group] = await evaluator.words(person, unlimited_key(NO_KEY, root.account))
             await asyncio.sleep(0)
+        for group, may in rights.items():
+            if group in mapped or may != rights.get(EVERYONE):
+                label = provider.name if group in mapped else f"{provider.name}, by its name"
+                rows.append(AccessRow("sign-on group", may, group, ROOT_ACCOUNT, label))
     return rows
+
+
+def _policy_names(store: CatalogStore) -> Iterator[str]:
+    """Yield the names of the root account's policies. No view stays open in between."""
+    yield from BUILTIN_POLICIES
+    after = ""
+    while True:
+        with store.view() as view:
+            page = IdentityReader(view).policies(AccountId(""), after=after, limit=_PAGE_RECORDS)
+        if not page:
+            return
+        yield from (policy.name for policy in page)
+        after = page[-1].name
 
 
 def _records(view: View, after: str) -> tuple[Sequence[IdentityRecord | AccessKeyRecord], str]:

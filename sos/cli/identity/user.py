@@ -87,7 +87,11 @@ def create(
 
 def _pair(result: JsonObject) -> JsonObject:
     created = decode(result.get("AccessKey"), AccessKey)
-    return {"access_key": created.access_key_id, "secret_key": created.secret_access_key}
+    pair = {"access_key": created.access_key_id, "secret_key": created.secret_access_key}
+    if created.session_token:  # A person who has signed on gets temporary credentials.
+        pair["session_token"] = created.session_token
+        pair["expires"] = f"{created.expiration:%Y-%m-%dT%H:%M:%SZ}"
+    return pair
 
 
 @user.group()
@@ -95,7 +99,7 @@ def key() -> None:
     """Manage the access keys of a user.
 
     Without NAME, a command manages your own keys. It then needs --admin or SOS_ADMIN, and your
-    key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    key in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE.
     """
 
 

@@ -399,6 +399,9 @@ def print_pair(body: JsonObject, as_json: bool) -> None:
     click.echo(f"access key {pair['access_key']}")
     if "secret_key" in pair:  # An import does not return the secret.
         click.echo(f"secret key {pair['secret_key']}")
+    if "session_token" in body:
+        click.echo(f"session token {body['session_token']}")
+        click.echo(f"expires {format_iso_time(body['expires'])}")
 
 
 @key.command()

@@ -34,7 +34,7 @@ def describe_rights(reader: IdentityReader, provider: ProviderRecord, group: str
     if len(granted) > POLICIES_MAX:
         return f"{who} has more than {POLICIES_MAX} policies, and cannot sign in"
     text = f"at the next sign-in, {who} gets {', '.join(granted.values()) or 'no policy'}"
-    text += f", apart from the policies of their {'other ' if group else ''}groups"
+    text += f", and their {'other ' if group else ''}groups can add policies"
     if provider.matches_policy_names and (group == EVERYONE or _named_by_claim(reader, group)):
         text += (
             "; a group also gets the policy of its own name, until you run "

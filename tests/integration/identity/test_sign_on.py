@@ -83,6 +83,23 @@ def test_key_has_at_most_the_rights_and_lifetime_of_its_sign_in(root, issuer, so
     connect("s3", key_of(again)).get_object(**OBJECT)
 
 
+def test_command_prints_the_token_of_a_temporary_key(root, issuer, sos, connect, monkeypatch):
+    key = key_of(sign_in(root, issuer, groups=["staff"]))
+    with monkeypatch.context() as patch:
+        patch.delenv("SOS_ROOT_SECRET_KEY")
+        patch.setenv("AWS_ACCESS_KEY_ID", key["AccessKeyId"])
+        patch.setenv("AWS_SECRET_ACCESS_KEY", key["SecretAccessKey"])
+        patch.setenv("AWS_SESSION_TOKEN", key["SessionToken"])
+        printed = sos(f"user key create --access read --bucket {BUCKET}")
+        document = sos("user key create --expires 30d --json")
+    values = re.findall(r"^(?:access key|secret key|session token) (\S+)$", printed, re.MULTILINE)
+    fields = ("AccessKeyId", "SecretAccessKey", "SessionToken")
+    connect("s3", dict(zip(fields, values, strict=True))).get_object(**OBJECT)
+    assert "\nexpires " in printed
+    assert document["session_token"]
+    assert document["expires"] == key["Expiration"]
+
+
 def test_key_needs_a_mapped_permission_and_valid_arguments(root, issuer, sos, name):
     claimant = sign_in(root, issuer, groups=["read-write", "SOSOwnKeysAccess"])
     assert "add SOSOwnKeysAccess" in ask_for_key(claimant).json["error"]
@@ -116,6 +133,20 @@ def test_messages_name_the_policy_of_a_groups_name_until_that_is_off(root, issue
     assert f"gets read-only (for {name})," in sos(mapping)
     assert f"group {name} of {url}" in sos("policy show read-only")
     assert sign_in(root, issuer, groups=[name]).s3("PUT", BUCKET, "b").status == 403
+
+
+def test_bucket_lists_the_groups_that_have_access_by_name(root, issuer, sos, name):
+    def groups():
+        rows = sos(f"bucket show {BUCKET} --json")["access"]
+        return {row["name"]: row["may"] for row in rows if row["kind"] == "sign-on group"}
+
+    sos(f"policy create {name} -", stdin=policy(allow("s3:PutObject")))
+    assert groups().keys() >= {name, "read-write", "staff"}
+    sos(f"issuer map {issuer.url} --group {name} --policy read-only")
+    assert groups()[name] == "list, read, write"
+    sos(f"issuer set {issuer.url} --no-match-policy-names")
+    assert groups().keys() == {name, "staff"}
+    assert groups()[name] == "list, read"
 
 
 def test_roles_can_be_the_keys_of_an_object(root, issuer):
