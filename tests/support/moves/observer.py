@@ -81,6 +81,7 @@ def _stored_fields(value):
         return value
     newer = ("rights", "created", "creator")
     fields = {key: _stored_fields(item) for key, item in value.items() if key.lower() not in newer}
+    fields["IgnoresPolicyNames"] = not fields.pop("MatchPolicyNames", True)  # It is on by default.
     return {key: item for key, item in fields.items() if item}
 
 

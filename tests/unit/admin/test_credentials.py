@@ -175,7 +175,7 @@ def test_lost_answer_says_where_the_new_pair_is():
 def test_commands_on_the_root_key_point_to_rotate_root(words, code):
     node = Node(core=Follower())
 
-    async def no_key(access_key):
+    async def no_key(access_key, creator):
         return None
 
     node.core.rotate = no_key

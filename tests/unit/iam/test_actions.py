@@ -31,7 +31,7 @@ def test_parameters_are_those_of_aws():
         *("PermissionsBoundary", "ServiceName", "AllUsers", "ContextProvider"),
         *("IdentityCenterInstanceArn", "MaxSigninSessionDuration", "ResetMaxSigninSessionDuration"),
     }
-    assert added == {"NamePrefix", "AllowHttp"}
+    assert added == {"NamePrefix", "AllowHttp", "MatchPolicyNames"}
 
 
 @pytest.mark.parametrize(
