@@ -73,5 +73,7 @@ PARTS = (
     Part("prove", "`sos prove` against correct and faulty stores"),
     Part("chaos", "real nodes under faults and load, with a check of the history", Load.REAL_TIME),
     Part("mutants", "deliberate bugs still fit the code, and tests catch them"),
+    Part("applications", "real applications, with the settings of the manual"),
+    Part("deployed", "the images and Compose files under Docker, and the units under systemd"),
     Part("emulated", "the wheel on Windows' Python under Wine, and on arm64 under QEMU"),
 )

@@ -15,8 +15,8 @@ from tests.support.check.selection import ROOT, Selection, select
 from tests.support.faults import points
 
 SHARES: Final = 12
-# These tests install Wine and QEMU, so they are in no share.
-ONLY_IN_ALL: Final = "tests/emulated/"
+# These layers install large programs, such as Wine, Docker and PostgreSQL, so they are in no share.
+ONLY_IN_ALL: Final = ("tests/applications/", "tests/deployed/", "tests/emulated/")
 # A cheaper file stays in one piece, so that its cases share their nodes.
 _WHOLE_FILE_S_MAX: Final = 90.0
 # A pytest process spends up to 10 CPU seconds on imports, with its fork servers.

@@ -51,8 +51,8 @@ def test_shares_run_each_fixed_test_always_and_every_other_once(collected, times
 
     runs = runs_of([each for share in SHARES for each in plan.full_check(share, times)], collected)
 
-    emulated = runs_of(select(["tests/emulated"]), collected)
-    expected = dict.fromkeys(fixed, len(SHARES)) | dict.fromkeys(emulated, 0)
+    only_in_all = [case for case in every_case(collected) if case[0].startswith(plan.ONLY_IN_ALL)]
+    expected = dict.fromkeys(fixed, len(SHARES)) | dict.fromkeys(only_in_all, 0)
     assert [case for case in every_case(collected) if runs[case] != expected.get(case, 1)] == []
 
 
