@@ -47,9 +47,17 @@ def test_only_the_drive_that_lost_a_file_while_stopped_is_compared(tmp_path):
 
 def test_single_node_is_healthy_after_a_restart_without_a_comparison(tmp_path):
     machine = Machine(tmp_path, 1)
-    for comparison_count in (1, 0):
-        with machine.running():
-            wait_healthy(machine)
+    compared = "files compared with the catalog"
+    with machine.running():
+        wait_healthy(machine)  # Without blobs, this does not wait for the comparison.
+        until(lambda: compared in machine.sos("status").stdout, "a comparison", WAIT_S)
+        assert len(compared_drives(machine)) == 1
+        client = machine.client(attempts=5)
+        client.create_bucket(Bucket="photos")
+        client.put_object(Bucket="photos", Key="a", Body=os.urandom(20_000))
 
-            assert len(compared_drives(machine)) == comparison_count
-            assert "files compared with the catalog" in machine.sos("status").stdout
+    with machine.running():
+        wait_healthy(machine)
+
+        assert not compared_drives(machine)
+        assert compared in machine.sos("status").stdout
