@@ -34,9 +34,6 @@ EXCEPTIONS = {
     "integration/admin/test_bucket_commands.py::test_info_and_list_show_usage": (
         "It allows no added field, and `bucket show` has gained `settings` and `access`."
     ),
-    "integration/admin/test_cli.py::test_access_keys_are_replicated": (
-        "It allows no added field, and keys have gained `created` and `creator`."
-    ),
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
 }
