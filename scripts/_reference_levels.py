@@ -74,8 +74,15 @@ _ACTIONS = {
         (30, 9),
         (15, 3),
     ],
-    "An object with a website redirect, also from a move": [(98, 1), (37, 7), (18, 2)],
-    "Dropping leading slashes, also after a conversion or a move": [(30, 10), (15, 4)],
+    "An object with a website redirect, also a restored, imported or mirrored one": [
+        (98, 1),
+        (37, 7),
+        (18, 2),
+    ],
+    "Dropping leading slashes, also after a conversion, restore, import or promotion": [
+        (30, 10),
+        (15, 4),
+    ],
     "`--access deploy`, `sos:DeployWebsite`": [(49, 3), (125, 1)],
     "`sos cluster raise-level`": [(12, 12), (12, 15), (12, 16), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [

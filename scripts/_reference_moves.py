@@ -1,28 +1,34 @@
-"""Builds the table of what each move carries, from the declarations of aspects and tables."""
+"""Builds the tables of what each move carries, from the declarations of aspects and tables."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
 
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS, CARRIED, Treatment
 
-MOVE_COLUMNS = (
-    *("Aspect", "Cluster restore", "Bucket restore", "Import", "Fork", "Promoted mirror"),
-    "When the bucket is deleted",
-)
+MOVES = ("Cluster restore", "Bucket restore", "Import", "Fork", "Promoted mirror")
 
 
-def move_rows() -> tuple[list[tuple[str, ...]], list[str]]:
-    """Return the rows, and the notes that their cells refer to by number."""
-    notes: dict[str, int] = {}
+def move_rows() -> list[tuple[str, ...]]:
+    """Return whether each move carries an aspect, and what the bucket's deletion does to it."""
+    return _merged(
+        (label, *map(_answer, treatments.values()), deletion)
+        for label, treatments, deletion in _aspects()
+    )
 
-    def cell(treatment: Treatment) -> str:
-        answer = "yes" if treatment.is_carried else "**no**"
-        if not treatment.reason:
-            return answer
-        return f"{answer}<sup>{notes.setdefault(treatment.reason, len(notes) + 1)}</sup>"
 
+def move_notes(move: str) -> list[tuple[str, ...]]:
+    """Return the reasons and conditions of one move."""
+    return _merged(
+        (label, _answer(treatments[move]), treatments[move].reason)
+        for label, treatments, _ in _aspects()
+        if treatments[move].reason
+    )
+
+
+def _aspects() -> Iterator[tuple[str, dict[str, Treatment], str]]:
     lives = {table.life.aspect: table.life for table in ALL_TABLES if table.life.aspect}
-    labels: dict[tuple[str, ...], list[str]] = {}  # Aspects with equal cells share a row.
     for name in dict.fromkeys(["objects", *ASPECTS, *lives]):
         declared = ASPECTS.get(name) or lives[name]
         title = ASPECTS[name].title if name in ASPECTS else name.replace("_", " ")
@@ -30,6 +36,16 @@ def move_rows() -> tuple[list[tuple[str, ...]], list[str]]:
         restore = lives[name].restore if name in lives else CARRIED
         moves = restore, declared.bucket_restore, declared.imports, declared.fork, declared.mirror
         label = f"`{name}`" if name.replace("_", " ") in title.lower() else f"`{name}` ({title})"
-        labels.setdefault((*map(cell, moves), declared.deletion.value), []).append(label)
-    rows = [(", ".join(aspects), *cells) for cells, aspects in labels.items()]
-    return rows, list(notes)
+        yield label, dict(zip(MOVES, moves, strict=True)), declared.deletion.value
+
+
+def _answer(treatment: Treatment) -> str:
+    return "yes" if treatment.is_carried else "**no**"
+
+
+def _merged(rows: Iterable[tuple[str, ...]]) -> list[tuple[str, ...]]:
+    """Merge the rows that differ only in their label."""
+    labels: dict[tuple[str, ...], list[str]] = {}
+    for label, *cells in rows:
+        labels.setdefault(tuple(cells), []).append(label)
+    return [(", ".join(aspects), *cells) for cells, aspects in labels.items()]

@@ -16,14 +16,17 @@ import click
 import msgspec
 from _environment import fail
 from _reference_levels import actions_by_level
-from _reference_moves import MOVE_COLUMNS, move_rows
+from _reference_moves import MOVES, move_notes, move_rows
 from _reference_source import declared_exit_codes, declared_metrics
+from _reference_variables import OTHER_VARIABLES
 
 from sos.admin.operations.codes import COMMON_CODES
 from sos.admin.operations.declaration import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.cli.commands import _TASKS, sos
+from sos.cli.minio import other_flags
+from sos.cli.options import NodeCommand
 from sos.config.model import SETTINGS
 from sos.config.rendering import literal_default
 from sos.config.settings import Setting
@@ -42,7 +45,8 @@ def _table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 def _prose(text: str) -> str:
     """Format the flags, variables and paths of a plain help text as code."""
-    literal = r"(?<![\w-])--[a-z][a-z0-9-]*|\b(?:SOS|AWS)_[A-Z_*]+|\b\w+/[\w*/-]+(?:\.\w+)?"
+    flag = r"(?<![\w-])--[a-z][a-z0-9-]*"
+    literal = rf"{flag}|\b(?:SOS|AWS|MINIO)_[A-Z0-9_*]+|(?<![\w/:.-])\w+/[\w*/-]+(?:\.\w+)?"
     return re.sub(rf"`[^`]*`|({literal})", lambda m: f"`{m[1]}`" if m[1] else m[0], text)
 
 
@@ -52,24 +56,24 @@ def _required(text: str | None, owner: str) -> str:
     return inspect.cleandoc(text)
 
 
-def _summary(text: str | None, owner: str) -> str:
-    """The first paragraph of a description, on one line."""
-    return " ".join(_required(text, owner).partition("\n\n")[0].split())
+def _code_list(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
 
 
 # --- Configuration --------------------------------------------------------------------------------
 def _settings() -> str:
-    header = ("Flag or variable", "TOML key", "Default", "Meaning")
-    return _table(header, (_setting(setting) for setting in SETTINGS if setting.is_documented))
+    header = ("Flag and variable", "TOML key", "Default", "Meaning")
+    settings = _table(header, (_setting(setting) for setting in SETTINGS if setting.is_documented))
+    others = ((_code_list(names.split()), text) for names, text in OTHER_VARIABLES.items())
+    return f"{settings}\n\n## Other variables\n\n{_table(('Variable', 'Meaning'), others)}"
 
 
 def _setting(setting: Setting) -> tuple[str, ...]:
-    option, literal = setting.option, literal_default(setting)
-    derived = "SOS_" + option.flag.removeprefix("--").replace("-", "_").upper()
-    if setting.is_on_command_line and setting.variable != derived:
-        fail(f"the manual says that the variable of {option.flag} is {derived}")
+    option = setting.option
+    literal = literal_default(setting)
+    flags = [option.flag] if setting.is_on_command_line else []
     return (
-        f"`{option.flag if setting.is_on_command_line else setting.variable}`",
+        _code_list([*flags, setting.variable]),
         f"`{setting.key}`",
         _prose(option.default_text) or (f"`{literal}`" if literal else "none"),
         _prose(option.help),
@@ -89,14 +93,14 @@ def _commands() -> str:
         if isinstance(option, click.Option) and not option.hidden
     )
     shared = sorted(row for row, count in uses.items() if count >= _SHARED_OPTION_USES_MIN)
-    lines = defaultdict(list)
+    entries = defaultdict(list)
     for context in contexts:
-        lines[context.command_path.split()[1]].append(_command(context))
+        entries[context.command_path.split()[1]].append(_command(context, shared))
     blocks = ["## Shared options", _table(("Option", "Meaning"), shared)]
     for task, names in _TASKS.items():
-        blocks += [f"## {task}", "\n".join(line for name in names for line in lines.pop(name))]
-    if lines:
-        fail(f"sos/cli/commands.py needs a task for {sorted(lines)}")
+        blocks += [f"## {task}", *(entry for name in names for entry in entries.pop(name))]
+    if entries:
+        fail(f"sos/cli/commands.py needs a task for {sorted(entries)}")
     return "\n\n".join(blocks)
 
 
@@ -110,14 +114,34 @@ def _leaf_commands(context: click.Context) -> Iterator[click.Context]:
         yield from _leaf_commands(child)
 
 
-def _command(context: click.Context) -> str:
-    command, path = context.command, context.command_path
-    arguments = [piece for piece in command.collect_usage_pieces(context) if piece != "[OPTIONS]"]
-    return f"- `{' '.join([path, *arguments])}`: {_prose(_summary(command.help, path))}"
+def _command(context: click.Context, shared: Sequence[tuple[str, str]]) -> str:
+    command = context.command
+    path = context.command_path
+    usage = " ".join([path, *command.collect_usage_pieces(context)])
+    blocks = [f"### {path}", f"`{usage}`"]
+    for paragraph in _required(command.help, path).split("\n\n"):
+        if paragraph.startswith("\b"):  # Click's mark for lines that must not be wrapped.
+            blocks.append(f"```text{paragraph[1:]}\n```")
+        else:
+            blocks.append(_prose(" ".join(paragraph.split())))
+    options = [option for option in command.params if isinstance(option, click.Option)]
+    setting_flags = {setting.option.flag for setting in SETTINGS if setting.is_on_command_line}
+    if isinstance(command, NodeCommand):
+        blocks.append("It takes the flag of every [setting](configuration.md#settings).")
+        options = [option for option in options if option.opts[0] not in setting_flags]
+    rows = {option.opts[0]: _option(option, context) for option in options if not option.hidden}
+    if own := [row for row in rows.values() if row not in shared]:
+        blocks.append(_table(("Option", "Meaning"), own))
+    if flags := [flag for flag, row in rows.items() if row in shared]:
+        blocks.append(f"[Shared options](#shared-options): {_code_list(flags)}.")
+    if path == "sos minio server":
+        flags = [option.opts[0] for option in other_flags.options()]
+        blocks.append(f"These flags of MinIO cause a warning or an error: {_code_list(flags)}.")
+    return "\n\n".join(blocks)
 
 
 def _option(option: click.Option, context: click.Context) -> tuple[str, str]:
-    usage = ", ".join(option.opts)
+    usage = ", ".join([*option.opts, *option.secondary_opts])
     text = _required(option.help, f"{context.command_path} {usage}")
     text, _, default = text.removesuffix("]").partition(" [default: ")
     text = text[0].upper() + text[1:].rstrip().removesuffix(".") + "."
@@ -136,6 +160,9 @@ def _option(option: click.Option, context: click.Context) -> tuple[str, str]:
 _JSON_TYPES = {
     msgspec.inspect.DataclassType: "object",
     msgspec.inspect.StructType: "object",
+    msgspec.inspect.DictType: "object",
+    msgspec.inspect.TypedDictType: "object",
+    msgspec.inspect.AnyType: "JSON value",
     msgspec.inspect.BoolType: "boolean",
     msgspec.inspect.IntType: "integer",
     msgspec.inspect.FloatType: "number",
@@ -145,43 +172,28 @@ _JSON_TYPES = {
 
 
 def _routes() -> str:
-    public, by_signer = [], defaultdict(list)
+    public = []
+    signed = [f"Every route can give these error codes: {_code_list(COMMON_CODES)}."]
     for method, path, route in ROUTES.declared():
-        name = f"`{method} {path}`"
-        if not isinstance(route, Route):
-            public.append(f"- {name}: {' '.join(_required(route.handler.__doc__, name).split())}")
-            continue
-        fields = ", ".join(f"`{field.encode_name}`" for field in _body_fields(route))
-        usage = f"{name} ({fields})" if fields else name
-        line = f"- {usage}: {_summary(route.handler.__doc__, name)}{_denies(route)}"
-        by_signer[_credentials(route.operation.auth, route.operation.needs)].append(line)
-    blocks = ["## Public routes", "\n".join(public), "## Signed routes"]
-    for signer, lines in by_signer.items():
-        blocks += [f"**Signed with {signer}:**", "\n".join(lines)]
-    return "\n\n".join(blocks)
+        name = f"{method} {path}"
+        text = _required(route.handler.__doc__, name)
+        if isinstance(route, Route):
+            signed += [f"### {name}", text, *_route_details(route)]
+        else:
+            public.append(f"- `{name}`: {' '.join(text.split())}")
+    return "\n\n".join(["## Public routes", "\n".join(public), "## Signed routes", *signed])
 
 
-def api_details() -> str:
-    """Describe every signed route with its fields, and every IAM action with its parameters."""
-    blocks = [f"Every route can give these error codes: {', '.join(COMMON_CODES)}."]
-    for method, path, route in ROUTES.declared():
-        if not isinstance(route, Route):
-            continue
-        blocks += [
-            f"## {method} {path}",
-            _required(route.handler.__doc__, f"{method} {path}"),
-            f"Signed with {_credentials(route.operation.auth, route.operation.needs)}."
-            + _denies(route),
-        ]
-        if fields := _body_fields(route):
-            blocks.append(_table(("Field", "Type", "Default", "Meaning"), map(_field, fields)))
-        if fields := getattr(msgspec.inspect.type_info(route.operation.reply), "fields", ()):
-            blocks.append(f"Reply: {', '.join(f'`{field.name}`' for field in fields)}.")
-        if route.operation.errors:
-            blocks.append(f"Error codes: {', '.join(route.operation.errors)}.")
-    rows = (_iam_action(ACTIONS[name]) for name in sorted(ACTIONS))
-    header = ("Action", "Parameters (required ones are bold)", "Permission on", "Effect")
-    return "\n\n".join([*blocks, "## IAM actions", _table(header, rows)])
+def _route_details(route: Route) -> Iterator[str]:
+    operation = route.operation
+    yield f"Signed with {_credentials(operation.auth, operation.needs)}.{_denies(route)}"
+    if fields := _fields(operation.body):
+        yield _table(("Field", "Type", "Default", "Meaning"), map(_field, fields))
+    if fields := _fields(operation.reply):
+        typed = (f"`{field.encode_name}` ({_json_type(field.type)})" for field in fields)
+        yield f"Reply: {', '.join(typed)}."
+    if operation.errors:
+        yield f"Error codes: {_code_list(operation.errors)}."
 
 
 def _denies(route: Route) -> str:
@@ -194,8 +206,8 @@ def _denies(route: Route) -> str:
     return f"{text}."
 
 
-def _body_fields(route: Route) -> Sequence[msgspec.inspect.Field]:
-    return getattr(msgspec.inspect.type_info(route.operation.body), "fields", ())
+def _fields(record: object) -> Sequence[msgspec.inspect.Field]:
+    return getattr(msgspec.inspect.type_info(record), "fields", ())
 
 
 def _credentials(policy: AuthPolicy, needs: str | None) -> str:
@@ -232,22 +244,17 @@ def _json_type(info: Any) -> str:  # noqa: ANN401 - any class of msgspec.inspect
             return " or ".join(map(_json_type, info.types))
         case msgspec.inspect.LiteralType():
             return " or ".join(f"`{json.dumps(value)}`" for value in info.values)
-        case msgspec.inspect.VarTupleType():
+        case msgspec.inspect.EnumType():
+            return " or ".join(f"`{json.dumps(member.value)}`" for member in info.cls)
+        case msgspec.inspect.VarTupleType() | msgspec.inspect.ListType():
             return f"array of {_json_type(info.item_type)}s"
     return _JSON_TYPES[type(info)]
 
 
 # --- IAM API --------------------------------------------------------------------------------------
 def _iam_actions() -> str:
-    names = defaultdict(list)
-    for action in sorted(ACTIONS.values(), key=lambda one: (one.is_operator_only, one.name)):
-        names[_iam_resource(action)].append(f"`{action.name}`")
-    rows = ((resource, ", ".join(actions)) for resource, actions in names.items())
-    return (
-        f"{_table(('Permission on', 'Actions'), rows)}\n\n"
-        "In a checkout, `python3 scripts/reference.py --api` prints each action's parameters and "
-        "effect."
-    )
+    header = ("Action", "Parameters (required ones are bold)", "Permission on", "Effect")
+    return _table(header, (_iam_action(ACTIONS[name]) for name in sorted(ACTIONS)))
 
 
 def _iam_resource(action: Action) -> str:
@@ -277,14 +284,18 @@ def _exit_codes() -> str:
 
 
 def _feature_levels() -> str:
-    rows = ((str(level), action) for level, action in actions_by_level())
+    actions = defaultdict(list)
+    for level, action in actions_by_level():
+        actions[str(level)].append(f"{action}.")
+    rows = ((level, " ".join(texts)) for level, texts in actions.items())
     return _table(("Level", "Raised by"), rows)
 
 
 def _moves() -> str:
-    rows, notes = move_rows()
-    listed = "\n".join(f"{number}. {note}" for number, note in enumerate(notes, 1))
-    return f"{_table(MOVE_COLUMNS, rows)}\n\n{listed}"
+    blocks = [_table(("Aspect", *MOVES, "When the bucket is deleted"), move_rows())]
+    for move in MOVES:
+        blocks += [f"## {move}", _table(("Aspect", "Carried", "Note"), move_notes(move))]
+    return "\n\n".join(blocks)
 
 
 SECTIONS = {

@@ -2,7 +2,6 @@
 
     python3 scripts/reference.py           rewrite the pages
     python3 scripts/reference.py --check   change nothing, and exit with 1 if a page is stale
-    python3 scripts/reference.py --api     print every admin route and IAM action in full
 
 Only the text between the two markers of a page is generated. Edit the rest of the page by hand.
 The script also derives the console's admin operations, and its runbooks from
@@ -44,14 +43,8 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--check", action="store_true", help="only report stale pages")
-    parser.add_argument("--api", action="store_true", help="only print the details of the APIs")
     arguments = parser.parse_args()
     run_inside("dev")
-    if arguments.api:
-        from _reference_sections import api_details
-
-        say(api_details())
-        return 0
     is_stale = False
     for page, current in _current_texts():
         if current == (ROOT / page).read_text(encoding="utf-8"):

@@ -3,8 +3,7 @@
 A handler ``serves`` one of ``sos.admin.operations``, unless it is declared with ``public_get``.
 Public routes must not reveal the name of a key or an object.
 
-scripts/reference.py copies the first paragraph of each handler's docstring to
-docs/reference/admin-api.md. With ``--api``, it also prints the rest and describes the fields.
+scripts/reference.py copies each handler's docstring to docs/reference/admin-api.md.
 """
 
 # Importing a module declares its routes.

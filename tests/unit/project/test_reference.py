@@ -6,10 +6,14 @@ import shutil
 import sys
 from pathlib import Path
 
+import click
 import pytest
 
 from sos.base.features import LEVEL
 from sos.catalog.schema.commands import COMMAND_REGISTRY
+from sos.cli.commands import sos
+from sos.config.drive_paths import INSIDE_RESTORE
+from sos.config.model import SETTINGS
 from tests.support.release.interface.facts import pinned
 
 REPOSITORY = Path(__file__).parents[3]
@@ -50,13 +54,65 @@ def test_stale_page_is_named_and_then_rewritten(reference, tmp_path, capsys):
     assert page.read_text() == current
 
 
-def test_every_field_and_action_has_a_description(reference, capsys):
-    """The generator exits if a declaration has no description."""
-    assert reference("--api") == 0
+def test_pages_give_the_types_of_fields_and_the_parameters_of_actions():
+    routes = (REPOSITORY / "docs/reference/admin-api.md").read_text()
 
-    output = capsys.readouterr().out
-    assert "| `lease_s` | integer | `300` |" in output
-    assert "| `CreateUser` | **UserName**" in output
+    assert "| `lease_s` | integer | `300` |" in routes
+    assert "Reply: `hold` (string), `index` (integer)" in routes
+    assert (
+        "| `CreateUser` | **UserName**" in (REPOSITORY / "docs/reference/policies.md").read_text()
+    )
+
+
+def words_of(text):
+    return set(re.findall(r"[\w-]+", text))
+
+
+def test_every_flag_is_listed_with_its_command():
+    page = (REPOSITORY / "docs/reference/command-line.md").read_text()
+    settings = (REPOSITORY / "docs/reference/configuration.md").read_text()
+    sections = {section.partition("\n")[0]: section for section in page.split("\n### ")}
+    test_flags = {setting.option.flag for setting in SETTINGS if not setting.is_documented}
+    commands = [("sos", sos)]
+    for path, command in commands:
+        if isinstance(command, click.Group):
+            context = click.Context(command)
+            names = command.list_commands(context)
+            commands += [(f"{path} {name}", command.get_command(context, name)) for name in names]
+            text = page
+        else:
+            text = sections[path].replace("configuration.md#settings", settings)
+        options = [option for option in command.params if isinstance(option, click.Option)]
+        flags = {flag for option in options for flag in (*option.opts, *option.secondary_opts)}
+        assert flags - test_flags - words_of(text) == set(), path
+    assert len(commands) > 100
+
+
+def variables_in(source):
+    """Find variables by their prefix, or by the way in which the source reads them."""
+    name = r'"([A-Z][A-Z0-9_]*[A-Z0-9])"'
+    found = set(re.findall(r'"((?:SOS|AWS|MINIO)_[A-Z0-9_]*[A-Z0-9])"', source))
+    found.update(re.findall(rf"(?:environ\w*(?:\.\w+\(|\[)|getenv\(|envvar=){name}", source))
+    found.update(re.findall(rf"{name} (?:not )?in (?:os\.)?environ", source))
+    for arguments in re.findall(r"(?:\.(?:take|switch|secret)\(|\(variables, )([^()]*)\)", source):
+        found.update(f"MINIO_{short}" for short in re.findall(name, arguments))
+    if "IDENTITY_OPENID_{name}" in source:
+        shorts = re.findall(rf"(?<!\.)take\({name}", source)
+        found.update(f"MINIO_IDENTITY_OPENID_{short}" for short in shorts)
+    return found
+
+
+def test_every_variable_can_be_found_in_the_pages_for_users():
+    variables = {setting.variable for setting in SETTINGS}
+    for file in (REPOSITORY / "sos").rglob("*.py"):
+        variables |= variables_in(file.read_text())
+    internal = {setting.variable for setting in SETTINGS if not setting.is_documented}
+    internal |= {INSIDE_RESTORE, "SOS_PORT"}  # Kubernetes sets the latter, and SOS ignores it.
+    folders = ("guides", "operating", "reference")
+    pages = [page for folder in folders for page in REPOSITORY.glob(f"docs/{folder}/*.md")]
+
+    assert {"SOS_CONFIRM", "TERM", "MINIO_BROWSER", "MINIO_IDENTITY_OPENID_SCOPES"} <= variables
+    assert variables - internal - words_of(" ".join(map(Path.read_text, pages))) == set()
 
 
 def test_new_command_must_say_what_raises_the_feature_level(reference, monkeypatch, capsys):
