@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from functools import partial
 from importlib import import_module
 from typing import Final, NamedTuple
@@ -12,6 +11,7 @@ from click.shell_completion import CompletionItem
 
 from sos import __version__
 from sos.base.errors import ConfigProblems, CredentialMissing, SosError, StartRefused
+from sos.base.reporting.priorities import write_error
 from sos.cli.options import NodeCommand, given_flags, node_options
 from sos.cli.verbs import Verbs
 from sos.config.drive_paths import expand_paths
@@ -248,25 +248,25 @@ def run() -> None:
         raise SystemExit(code if isinstance(code, int) else 0)
     except ConfigProblems as error:
         for problem in error.problems:
-            sys.stderr.write(f"sos: {problem}\n")
+            write_error(f"sos: {problem}\n")
         raise SystemExit(error.exit_code) from None
     except click.exceptions.NoArgsIsHelpError as error:
-        sys.stderr.write(f"{error.format_message()}\n")
+        write_error(f"{error.format_message()}\n")
         raise SystemExit(error.exit_code) from None
     except click.ClickException as error:
-        sys.stderr.write(f"sos: {_describe_error(error)}\n")
+        write_error(f"sos: {_describe_error(error)}\n")
         raise SystemExit(error.exit_code) from None
     except (StartRefused, CredentialMissing) as error:
-        sys.stderr.write(f"sos: {error}\n")
+        write_error(f"sos: {error}\n")
         raise SystemExit(error.exit_code) from None
     except BrokenPipeError:
         raise SystemExit(1) from None  # The reader closed the pipe, as `head` does.
     except SosError as error:
-        sys.stderr.write(f"sos: {error}\n")
+        write_error(f"sos: {error}\n")
         raise SystemExit(1) from None
     except OSError as error:
         what = "the output cannot be written: " if error.filename is None else ""
-        sys.stderr.write(f"sos: {what}{error.strerror if what else error}\n")
+        write_error(f"sos: {what}{error.strerror if what else error}\n")
         raise SystemExit(1) from None
     except (click.Abort, KeyboardInterrupt):
         raise SystemExit(130) from None

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Mapping
 from importlib import import_module
 from typing import Any, NoReturn, TypeVar, cast
 
 import click
 
+from sos.base.reporting.priorities import with_priority
 from sos.base.text.text_input import trim
 from sos.config.model import SETTINGS
 from sos.config.parsers import BOOLEAN
@@ -133,7 +135,8 @@ def fail(message: str, exit_code: int = 1) -> NoReturn:
 
 
 def warn(message: str) -> None:
-    click.echo(f"sos: warning: {message}", err=True)
+    line = with_priority(f"sos: warning: {message}\n", "warning", sys.stderr)
+    click.echo(line, err=True, nl=False)
 
 
 def admins_option(function: Function) -> Function:

@@ -21,6 +21,7 @@ from sos.base.errors import (
     StartRefused,
     is_shortage,
 )
+from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
 from sos.base.text.advice import LOST_DIRECTORY_ADVICE, has_advice, without_advice
 from sos.base.timing.clock import SystemIds, node_clock
@@ -39,6 +40,7 @@ from sos.host.cpu import event_loop
 from sos.host.cpu.cpu_wait import track_slowdown
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import misplaced_path_refusal, start_refusal
+from sos.node import systemd
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
 from sos.node.core.watchdogs import watch_directory
@@ -74,7 +76,7 @@ def open_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
         refused = refused or misplaced_path_refusal(error)
         if refused is None:
             raise
-        sys.stderr.write(f"sos: {refused}\n")
+        write_error(f"sos: {refused}\n")
         return refused.exit_code
 
 
@@ -109,11 +111,11 @@ def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
                 return error.exit_code
             if error.exit_code == EXIT_DAMAGE and not has_advice(str(error)):
                 advice = f": {LOST_DIRECTORY_ADVICE}"
-        sys.stderr.write(f"sos: {error}{advice}\n")
+        write_error(f"sos: {error}{advice}\n")
         return error.exit_code
     except FatalStop as error:
         if (refused := misplaced_path_refusal(error)) is not None:
-            sys.stderr.write(f"sos: {refused}\n")
+            write_error(f"sos: {refused}\n")
             return refused.exit_code
         code = EXIT_SHORT if is_shortage(error) else error.exit_code
         log.error("core.fatal", why=str(error), exit_code=code)
@@ -143,7 +145,11 @@ async def serve(inheritance: Inheritance, opened: OpenDirectory, stop: asyncio.E
     watch_directory(inheritance.config.node.data, core.stop_now)
     track_slowdown()
     slowdown.disk_wait_s = disk.times.waits.assumed_s
-    return await core.run(stop)
+    waiting = asyncio.create_task(systemd.report_started_after_wait(inheritance.config))
+    try:
+        return await core.run(stop)
+    finally:
+        waiting.cancel()
 
 
 if __name__ == "__main__":

@@ -30,6 +30,7 @@ from sos.base.errors import (
 )
 from sos.base.limits import BLOB_DURABLE_S_MAX, DRAIN_S_MAX, MIB
 from sos.base.reporting.metrics import Metrics
+from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import SystemIds, node_clock
 from sos.base.timing.slowdown import slowdown
@@ -97,7 +98,7 @@ def report_failure(error: BaseException) -> int:
         return error.exit_code
     refused = error if isinstance(error, StartRefused) else misplaced_path_refusal(error)
     if refused is not None:
-        sys.stderr.write(f"sos: {refused}\n")
+        write_error(f"sos: {refused}\n")
         return refused.exit_code
     if is_shortage(error):  # The supervisor keeps restarting the gateway.
         log.error("gateway.short", reason=str(error) or repr(error))
@@ -108,7 +109,7 @@ def report_failure(error: BaseException) -> int:
     if is_no_space(error):  # Unlike EXIT_DISK, this code does not stop the node.
         log.error("gateway.disk.full", reason=str(error))
         return EXIT_FULL
-    traceback.print_exception(error)
+    write_error("".join(traceback.format_exception(error)))
     return EXIT_BUG
 
 

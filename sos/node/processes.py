@@ -15,6 +15,7 @@ from sos.base.errors import (
     EXIT_USAGE,
 )
 from sos.base.limits import DRAIN_S_MAX
+from sos.base.reporting.priorities import write_error
 from sos.base.timing.clock import Clock
 from sos.base.timing.progress_deadline import ProgressDeadline
 from sos.catalog.integrity.check_markers import suspect
@@ -151,7 +152,7 @@ class NodeProcesses:
         if left_s > 0:
             self._deadline = now + min(left_s, STOP_POLL_S)
         else:
-            sys.stderr.write(unclosed_message(self.config.node.name))
+            write_error(unclosed_message(self.config.node.name))
             core.kill()
             self._deadline = None
 
@@ -170,7 +171,7 @@ class NodeProcesses:
             self._start_child(number)
         except OSError as error:
             who = "the admin process" if number == _ADMIN else "a gateway"
-            sys.stderr.write(f"sos: cannot start {who}: {error.strerror}; trying again\n")
+            write_error(f"sos: cannot start {who}: {error.strerror}; trying again\n")
             self._restarts[number] = now + _BACKOFF_S[-1]
         else:
             del self._restarts[number]
@@ -218,7 +219,7 @@ class NodeProcesses:
     def _note_crash(self, who: str, code: int) -> None:
         if is_crash(code):
             name = signal.Signals(-code).name
-            sys.stderr.write(
+            write_error(
                 f"sos: {who} of {self.config.node.name} died of {name}: "
                 "the whole catalog will be checked, because corruption can cause this\n"
             )
@@ -227,7 +228,7 @@ class NodeProcesses:
 
     def _note_kill(self, who: str, code: int) -> None:
         if code == -signal.SIGKILL and self.phase is NodePhase.RUNNING and not self._is_killed:
-            sys.stderr.write(
+            write_error(
                 f"sos: {who} of {self.config.node.name} was killed: unless an earlier line "
                 "gives the reason, a user or the out-of-memory killer did this (see `dmesg`)\n"
             )

@@ -13,7 +13,6 @@ import asyncio
 import json
 import os
 import signal
-import sys
 import time
 from collections.abc import Mapping
 from functools import partial
@@ -24,6 +23,7 @@ import msgspec
 
 from sos.base.errors import EXIT_DISK, EXIT_FULL, EXIT_SHORT, EXIT_USAGE, StartRefused
 from sos.base.limits import DRAIN_S_MAX
+from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log, make_lossy
 from sos.base.timing.clock import SystemClock
 from sos.cluster.recovery.directory_checks import OpenDirectory
@@ -98,7 +98,7 @@ def _serve(start: _Start) -> NoReturn:
             elif code in (EXIT_FULL, EXIT_SHORT) and not stop.is_set():
                 restart.attempt(str(code))
                 lacking = "disk space" if code == EXIT_FULL else "memory or descriptors"
-                sys.stderr.write(f"sos: the node lacks {lacking}: free some, and start it again\n")
+                write_error(f"sos: the node lacks {lacking}: free some, and start it again\n")
         finally:
             os._exit(code)
 
@@ -139,7 +139,7 @@ async def _run(shared: Inheritance, stop: asyncio.Event, opened: OpenDirectory) 
     stop_core.set()
     while not (await asyncio.wait([core], timeout=STOP_POLL_S))[0]:
         if deadline.left_s(time.monotonic(), written_bytes(os.getpid())) <= _ADMIN_STOP_S:
-            sys.stderr.write(unclosed_message(shared.config.node.name))
+            write_error(unclosed_message(shared.config.node.name))
             break
     if core.done():
         core.result()  # ``open_and_run`` reports a refused start.
@@ -185,7 +185,7 @@ def main() -> int:
     try:
         _serve(start)
     except StartRefused as error:
-        sys.stderr.write(f"sos: {error}\n")
+        write_error(f"sos: {error}\n")
         return error.exit_code
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-import sys
 from typing import Final
 
 from sos.admin.fallback_server import FallbackServer, waiting_for_space
 from sos.base.errors import EXIT_DAMAGE, StartRefused
+from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log, make_lossy
 from sos.base.timing.clock import SystemClock
 from sos.config.drive_paths import UNFINISHED_CONVERSION
@@ -18,6 +18,7 @@ from sos.host.running_nodes import record_running_node
 from sos.host.terminal import enable_log_colors
 from sos.net.address import local_address
 from sos.net.binding import open_listener
+from sos.node import systemd
 from sos.node.disk_errors import check_disk_errors
 
 # A second failure within this time of a restart is persistent: repeated damage points to the disk,
@@ -74,15 +75,14 @@ def open_fallback(config: Config) -> FallbackServer | None:
 
 
 def report_full_disk(config: Config) -> None:
-    sys.stderr.write(
+    write_error(
         f"sos: no space is left on the disk of {config.node.data}: "
         "free some, and the node starts again by itself; nothing is lost\n"
     )
+    systemd.report_started(config)
 
 
 def report_repeated_failure(code: int) -> None:
     short = "give it more memory, address space or descriptors, as its last error says"
     do = "check its disk" if code == EXIT_DAMAGE else short
-    sys.stderr.write(
-        f"sos: the node ended with {code} twice within a minute, and stays down: {do}\n"
-    )
+    write_error(f"sos: the node ended with {code} twice within a minute, and stays down: {do}\n")

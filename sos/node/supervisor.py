@@ -22,6 +22,7 @@ from sos.base.errors import (
     EXIT_SHORT,
     StartRefused,
 )
+from sos.base.reporting.priorities import write_error
 from sos.base.timing.clock import SystemClock
 from sos.config.drive_paths import is_drive
 from sos.config.model import Config
@@ -125,10 +126,10 @@ class RestartPolicy:
         try:
             node.start()
         except StartRefused as error:
-            sys.stderr.write(f"sos: {error}\n")
+            write_error(f"sos: {error}\n")
             self._supervision.finish(error.exit_code)
         except OSError as error:
-            sys.stderr.write(f"sos: cannot restart the node: {error.strerror}\n")
+            write_error(f"sos: cannot restart the node: {error.strerror}\n")
             self._supervision.finish(EXIT_SHORT)
 
 

@@ -352,6 +352,8 @@ class Cluster:
     def _replace_single_node(self) -> None:
         """Replace the only node by an empty one with the same addresses and keys."""
         (node,) = self._nodes
+        if isinstance(self._keeper, LocalKeeper):
+            self._keeper.release_catalog()
         self.kill(0)
         shutil.rmtree(node.data)
         self.start(0)

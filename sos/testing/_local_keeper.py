@@ -10,8 +10,9 @@ import tempfile
 from contextlib import ExitStack, suppress
 from typing import Any, Final
 
+from sos.base.limits import DRAIN_S_MAX
 from sos.host.process.child import child_command
-from sos.host.process.detached import start_detached
+from sos.host.process.detached import start_detached, stop_detached
 from sos.testing._keeper import inherited_variables
 from sos.testing._node import HOST, ClusterError
 from sos.tools.prove.processes import free_ports
@@ -46,7 +47,7 @@ class LocalKeeper:
             raise ClusterError(f"cannot {operation.replace('_', ' ')}: {error}") from error
 
     def close(self) -> None:
-        """Kill the node and remove its files, unless this process is a fork of the tests."""
+        """End the node and remove its files, unless this process is a fork of the tests."""
         if os.getpid() == self._owner:
             self._resources.close()
 
@@ -86,8 +87,15 @@ class LocalKeeper:
             )
         self._resources.callback(node.wait)
         self._resources.callback(node.kill)
+        self._resources.callback(self.release_catalog)
         self._nodes[node.pid] = node
         return node.pid
+
+    def release_catalog(self) -> None:
+        """On macOS, stop the node cleanly: LMDB's named semaphores outlive a killed process."""
+        if sys.platform == "darwin":
+            for node in self._nodes.values():
+                stop_detached(node, DRAIN_S_MAX)
 
     def poll_node(self, pid: int) -> int | None:
         return self._nodes[pid].poll()

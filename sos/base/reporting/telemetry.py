@@ -27,6 +27,7 @@ from typing import Any, Final, TextIO
 import msgspec
 
 from sos.base.reporting.log_text import plain_value, text_line
+from sos.base.reporting.priorities import with_priority
 from sos.base.timing.clock import Clock
 
 _LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
@@ -128,7 +129,8 @@ class Log:
         if request_id := REQUEST_ID.get():
             fields = {"request_id": request_id, **fields}
         earlier = self._take_buffered() if self._soon else ""
-        self._emit(earlier + self._line(time.time(), level, event, fields, self._encode))
+        line = self._line(time.time(), level, event, fields, self._encode)
+        self._emit(earlier + with_priority(line, level, self._stream or sys.stderr))
 
     def _take_buffered(self) -> str:
         pending, self._soon = self._soon, []

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Final, Protocol
 
+from sos.base.reporting.priorities import write_error
 from sos.host.memory.allocator import fill_heap_gaps
 from sos.host.process.child import die_with_parent
 from sos.host.process.progress import ProgressSender, receive_answer
@@ -245,10 +246,10 @@ def _run(main: Any) -> int:  # noqa: ANN401 - () -> int | None
     except SystemExit as end:
         code = end.code
     except BaseException:  # noqa: BLE001 - nothing may rise into the parent's frames
-        traceback.print_exc()
+        write_error(traceback.format_exc())
         code = _EXIT_BUG
     if isinstance(code, str):
-        sys.stderr.write(f"{code}\n")
+        write_error(f"{code}\n")
         code = _EXIT_BUG
     atexit._run_exitfuncs()  # noqa: SLF001 - the log's last lines
     sys.stdout.flush()

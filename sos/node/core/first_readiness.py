@@ -13,6 +13,7 @@ from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
+from sos.node import systemd
 from sos.node.banner import console_url, print_banner, s3_url
 from sos.node.core.drive_defaults import apply_drive_defaults
 from sos.node.core.gateway_state import GatewayState
@@ -69,6 +70,7 @@ class FirstReadiness:
         if self._config.provisioning and not self._config.is_converting:
             # Test libraries wait for this text, which MinIO prints once it serves.
             log.info("core.minio.ready", text=f"API: {s3_url(self._config)}")
+        systemd.report_started(self._config)
         print_banner(self._config, root, self._member.drives())
         await asyncio.gather(self._apply_drive_defaults(), self._provisioner.complete())
 

@@ -16,6 +16,7 @@ from typing import Final
 
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.names.node_id import name_of
+from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log, make_lossy
 from sos.base.timing.backoff import Backoff
 from sos.cluster.bootstrap.formation_rules import Phase
@@ -440,5 +441,5 @@ def _run_node(
             https.install_authority(config, authority)
         return serve(config, dict.fromkeys(PORT_FLAGS, "--listen (SOS_LISTEN)"), ports)
     except (StartRefused, FatalStop, OSError) as error:
-        sys.stderr.write(f"sos: {path}: {error}\n")
+        write_error(f"sos: {path}: {error}\n")
         return EXIT_DISK if isinstance(error, OSError) else error.exit_code

@@ -37,9 +37,9 @@ def start_child(work: Callable[[], int | None], name: str) -> Forked:
         try:
             return work()
         except (SosError, OSError) as error:
-            say(str(error))
+            say(str(error), "error")
             if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-                say("add space, and start again to continue. Do not delete MinIO's files")
+                say("add space, and start again to continue. Do not delete MinIO's files", "error")
             return getattr(error, "exit_code", 1)
 
     return fork_call(main, name=name, descriptors=())
@@ -75,7 +75,7 @@ def run_behind_probes(work: Callable[[], None], config: Config, flags: Mapping[s
     if not has_ended:  # A signal has asked for the stop.
         raise SystemExit(0)
     if code < 0:
-        say(f"signal {-code} ended the conversion: the next start continues it")
+        say(f"signal {-code} ended the conversion: the next start continues it", "error")
         raise SystemExit(128 - code)
     if code:
         raise SystemExit(code)

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 
 from sos.base.reporting.log_text import printable
+from sos.base.reporting.priorities import with_priority
 from sos.config.drive_paths import STORE_NAME
 from sos.tools.transfer.meter import Meter
 
@@ -47,5 +48,5 @@ class Request:
         return f"`sos minio {name} {shlex.join(self.volumes)}{flags}`"
 
 
-def say(text: str) -> None:
-    sys.stderr.write(f"sos: {printable(text)}\n")
+def say(text: str, level: str = "info") -> None:
+    sys.stderr.write(with_priority(f"sos: {printable(text)}\n", level, sys.stderr))

@@ -35,6 +35,16 @@ def test_cluster(sos_cluster):
     pass
 """
 
+PRINTS_FINAL_LOG = """
+import glob
+from sos.testing import Cluster
+
+with Cluster(1) as cluster:
+    cluster._replace_single_node()
+    log = open(*glob.glob("sos-testing-*/*.log"))
+print(log.read())
+"""
+
 HANGS = """
 import pathlib, threading
 
@@ -56,6 +66,13 @@ def test_one_node_runs_and_clusters_are_skipped(macos, tmp_path, arguments):
     assert re.search(r"^2 passed, 1 skipped in", output, re.MULTILINE), output
     assert "sos_cluster needs Linux" in output
     assert not project.leftovers()
+
+
+def test_node_closes_its_catalog_before_its_files_are_removed(macos, tmp_path):
+    """On macOS, only that releases LMDB's named semaphores."""
+    macos.variables["TMPDIR"] = str(tmp_path)
+    done = macos.python("-c", PRINTS_FINAL_LOG)
+    assert done.stdout.count('"core.stopped"') == 2, done.stderr
 
 
 def test_killed_pytest_leaves_no_process_or_file(macos, tmp_path):

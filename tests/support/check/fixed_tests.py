@@ -213,6 +213,13 @@ FEATURES: Final = {
         quick="unit/project/test_platform_code.py unit/host/test_file_calls.py",
         fault="crash/test_single_process_kill.py",
     ),
+    "systemd": Feature(
+        quick="integration/node/test_systemd.py::*when_the_node_serves*false*",
+        fault="""
+            integration/node/test_systemd.py::*never_ready
+            integration/node/test_systemd.py::*backup_unit*
+        """,
+    ),
     "sos prove": Feature(
         quick="prove/test_verdict.py",
         fault="prove/test_command.py::test_partitioned_nodes_stay_consistent",
