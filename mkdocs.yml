@@ -43,6 +43,7 @@ nav:
       - operating/migration.md
   - Use:
       - guides/clients.md
+      - guides/console.md
       - guides/buckets.md
       - guides/snapshots.md
       - guides/users.md
@@ -50,7 +51,6 @@ nav:
       - guides/transactions.md
       - guides/notifications.md
       - guides/websites.md
-      - guides/console.md
       - guides/testing.md
       - guides/prove.md
   - Operate:

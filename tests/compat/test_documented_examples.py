@@ -204,7 +204,10 @@ def test_quick_start_prints_what_the_page_shows(machine, serve):
         output = machine.run(f"{commands}aws s3 cp s3://my-bucket/hello.txt -")
     shown = "".join(each.code for each in SECOND_TERMINAL if not each.is_shell)
     varying = re.compile(r"as of .+|undo-\S+|-\w+ at log index \d+|written: [^,]+")
-    assert varying.sub("", output).split() == [*varying.sub("", shown).split(), "hello"]
+    printed = varying.sub("", output).split()
+    start, end = (part.split() for part in varying.sub("", f"{shown}hello").split("\n...\n"))
+    assert printed[: len(start)] == start
+    assert printed[-len(end) :] == end
 
 
 @runs(

@@ -1,7 +1,7 @@
-"""Runs the shell examples of every guide as printed, as a reader does after the quick start.
+"""Runs the shell and Python examples of the guides as printed, in the order of the index.
 
-Each page gets a new node on the default ports, in a network namespace that has nothing else. Its
-blocks run from top to bottom and share their variables. An HTML comment before a block can say:
+All pages share one terminal and one store, on the default ports of a network namespace that has
+nothing else. An HTML comment before a block can say:
 
 - ``not run: REASON``
 - ``until Ctrl-C``: each command must produce output, and then end cleanly when it is interrupted.
@@ -28,7 +28,7 @@ from tests.support.cluster.fork_server import ForkServer
 from tests.support.cluster.objects import until
 from tests.support.faults.capabilities import needs
 from tests.support.faults.netns import NetworkNamespace
-from tests.support.manual import FIRST_PAGES, ROOT, find_pages, parse_blocks, read_blocks
+from tests.support.manual import ROOT, find_pages, parse_blocks, read_blocks, read_recipes
 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(ROOT / "scripts")
@@ -41,20 +41,26 @@ NOTE = re.compile(
     r"|not run: \S+ .+|until Ctrl-C|with a master key|replaces the node|file: [\w.-]+"
 )
 SAMPLE_ACCOUNT = "123456789012"  # The pages tell the reader to replace this number.
-CLIENT_GROUPS = {"aws": "small", "mc": "conda"}
-GUIDES = {page: read_blocks(page) for page in find_pages("docs/guides") if page not in FIRST_PAGES}
+QUICK_START = "docs/guides/quick-start.md"
+INSTALL, SERVE, *_ = read_blocks(QUICK_START)
+# These blocks need other programs or start their own nodes, and have tests of their own.
+TESTED_ELSEWHERE = {*read_recipes(), *read_blocks("docs/guides/testing.md")}
+
+
+def guides_in_order():
+    links = re.findall(r"\]\((guides/[^)#]+)", (ROOT / "docs/index.md").read_text())
+    return [f"docs/{link}" for link in dict.fromkeys(links)]
+
+
+def blocks_in_order():
+    skipped = {INSTALL, SERVE, *TESTED_ELSEWHERE}
+    blocks = [block for page in guides_in_order() for block in read_blocks(page)]
+    return [block for block in blocks if block not in skipped]
 
 
 def is_run(block):
-    return block.is_shell and not block.note.startswith(("not run: ", "file: "))
-
-
-def quick_start():
-    """Return the lines of the quick start that set variables, and the buckets that it creates."""
-    blocks = read_blocks("docs/guides/quick-start.md")
-    code = "".join(block.code for block in blocks if "~/sos-data" in block.code)
-    variables = re.findall(r"^(?:\.|export) .*\n", code, re.MULTILINE)
-    return "".join(variables), re.findall(r"(?:mb s3://|bucket create )(\S+)", code)
+    is_code = block.is_shell or block.language == "python"
+    return is_code and not block.note.startswith(("not run: ", "file: "))
 
 
 class Reader:
@@ -65,8 +71,7 @@ class Reader:
         self._node = None
         programs = home / "bin"
         programs.mkdir()
-        for name, group in CLIENT_GROUPS.items():
-            (programs / name).symlink_to(clients.HOME / group / "bin" / name)
+        (programs / "aws").symlink_to(clients.HOME / "small/bin/aws")
         path = os.pathsep.join([str(programs), str(Path(sys.executable).parent), os.defpath])
         self._login = clients.client_environment(str(home), ("", "")) | {"PATH": path}
         self._login["SOS_GATEWAYS"] = "1"
@@ -98,10 +103,10 @@ class Reader:
                 self.stop_node()
                 self.start_node(*block.commands.removeprefix("sos serve ~/sos-data").split())
             elif block.note == "until Ctrl-C":
-                for command in block.commands.replace("\\\n", "").splitlines():
+                for command in self._commands(block).replace("\\\n", "").splitlines():
                     self._interrupt(command)
             elif is_run(block):
-                self.run(self._filled(block))
+                self.run(self._commands(block))
 
     def run(self, code):
         """Run code until its first failing command, keep its variables, and return its output."""
@@ -110,6 +115,13 @@ class Reader:
         saved = (self._home / "variables").read_text().split("\0")[:-1]
         self._variables = dict(entry.split("=", 1) for entry in saved)
         return output()
+
+    def _commands(self, block):
+        """Return what the reader types, who first saves a Python program as a file."""
+        if block.is_shell:
+            return self._filled(block)
+        (self._home / "example.py").write_text(block.code)
+        return "python3 example.py"
 
     def _filled(self, block):
         if SAMPLE_ACCOUNT not in block.code:
@@ -127,7 +139,9 @@ class Reader:
             with suppress(subprocess.TimeoutExpired):
                 shell.wait(0.5)  # The output may have been an error message.
             shell.send_signal(signal.SIGINT)
-            assert shell.wait(WAIT_S) in (0, 130), f"{command}\n{output()}"
+            # Python ends by the signal itself after an unhandled KeyboardInterrupt.
+            clean_codes = (-signal.SIGINT,) if command.startswith("python3") else (0, 130)
+            assert shell.wait(WAIT_S) in clean_codes, f"{command}\n{output()}"
         if replaces_node:
             self.start_node()
 
@@ -163,25 +177,28 @@ def network():
 
 @pytest.fixture
 def reader(tmp_path, network):
-    variables, buckets = quick_start()
     reader = Reader(tmp_path, *network)
     try:
-        reader.start_node("--buckets", ",".join(buckets))
-        reader.run(variables)
+        reader.start_node()
         yield reader
     finally:
         reader.stop_node()
 
 
 def test_every_note_is_understood_and_every_excuse_has_a_reason():
-    blocks = [block for blocks in GUIDES.values() for block in blocks]
+    blocks = blocks_in_order()
     assert sum(map(is_run, blocks)) > 20
     assert [block for block in blocks if not NOTE.fullmatch(block.note)] == []
 
 
+def test_index_begins_with_the_quick_start_and_has_every_guide():
+    assert guides_in_order()[0] == QUICK_START
+    assert sorted(guides_in_order()) == find_pages("docs/guides")
+
+
 def test_blocks_are_found_in_every_fence_style():
     text = (
-        "```\na\n```\n\n1. Step\n\n    ```bash\n    b\n    ```\n\n~~~python\nc\n~~~\n"
+        "```\na\n```\n\n1. Step\n\n    ```bash\n    b\n    ```\n\n~~~json\nc\n~~~\n"
         "<!-- not run: needs Docker -->\n```sh\nd\n```\n```console\n$ e \\\n f\noutput\n```\n"
     )
     run = [block.commands for block in parse_blocks("", text) if is_run(block)]
@@ -189,20 +206,25 @@ def test_blocks_are_found_in_every_fence_style():
 
 
 @needs("jail")
-@pytest.mark.parametrize("page", [page for page in GUIDES if any(map(is_run, GUIDES[page]))])
-def test_examples_work_after_the_quick_start(reader, page):
-    words = {word for block in GUIDES[page] if is_run(block) for word in block.code.split()}
-    for name, group in CLIENT_GROUPS.items():
-        if name in words and not clients.is_installed(group):
-            pytest.skip(f"{name} is not installed: run python3 scripts/clients.py --install")
-    if "curl" in words and not shutil.which("curl", path=os.defpath):
+@pytest.mark.timeout(1800)
+def test_guides_run_in_the_order_of_the_index_on_one_store(reader):
+    if not clients.is_installed("small"):
+        pytest.skip("the AWS CLI is not installed: run python3 scripts/clients.py --install")
+    if not shutil.which("curl", path=os.defpath):
         pytest.skip("curl is not installed")
-    reader.follow(GUIDES[page])
+
+    reader.follow(blocks_in_order())
+
+    assert reader.run("aws s3 cp s3://my-bucket/hello.txt -") == "hello\n"
 
 
 @needs("jail")
 def test_a_wrong_example_fails_and_only_loopback_exists(reader):
-    for command in ("sos bucket show absent | cat", "curl $AWS_ENDPOINT_URL/photos", "echo $KEY"):
+    reader.run("SOS_DATA=~/sos-data")
+    for command in ("sos bucket show absent | cat", "curl 127.0.0.1:9000/photos", "echo $KEY"):
         with pytest.raises(AssertionError):
             reader.follow(parse_blocks("", f"```sh\n{command}\ntrue\n```\n"))
+    for note in ("", "<!-- until Ctrl-C -->\n"):
+        with pytest.raises(AssertionError):
+            reader.follow(parse_blocks("", f"{note}```python\nimport os; os._exit(1)\n```\n"))
     assert reader.run("tail -n +2 /proc/net/route") == ""

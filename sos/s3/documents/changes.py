@@ -1,4 +1,4 @@
-"""Renders a page of the change feed as JSON. Pure. See docs/guides/notifications.md."""
+"""Renders a page of the change feed as JSON. Pure. See docs/reference/s3-compatibility.md."""
 
 from __future__ import annotations
 

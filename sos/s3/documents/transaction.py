@@ -1,7 +1,7 @@
 """The JSON request and response of a transaction. Pure.
 
-docs/guides/transactions.md describes both. An error about one operation or condition gives its
-index, in the message and in the element ``Operation`` or ``Condition``.
+docs/reference/s3-compatibility.md describes both. An error about one operation or condition gives
+its index, in the message and in the element ``Operation`` or ``Condition``.
 """
 
 from __future__ import annotations

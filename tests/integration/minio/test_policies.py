@@ -176,7 +176,9 @@ ONLY_MINIO_ALLOWS = {
 
 def is_documented(case):
     guide = (REPOSITORY / "docs/guides/minio.md").read_text()
+    reference = (REPOSITORY / "docs/reference/minio-server.md").read_text()
     table = guide.partition("# Access\n")[2].partition("\n#")[0]
+    table += reference.partition("# Differences in access\n")[2].partition("\n#")[0]
     if 403 not in (case.minio, case.sos) or {case.minio, case.sos} - {200, 204, 403, 404}:
         return False
     rules = ONLY_MINIO_ALLOWS if case.sos == 403 else ONLY_SOS_ALLOWS

@@ -283,7 +283,7 @@ def test_import_without_boto3_names_the_extra():
 
 def test_condition_and_rename_examples(node, s3):
     s3.create_bucket(Bucket="my-bucket")
-    code = CONDITION_EXAMPLE.replace("http://127.0.0.1:9000", node.endpoint) + RENAME_EXAMPLE
+    code = (CONDITION_EXAMPLE + RENAME_EXAMPLE).replace("http://127.0.0.1:9000", node.endpoint)
     with program(node, sys.executable, "-c", code) as writer:
         assert writer.communicate(timeout=90) == ("", "")
 
