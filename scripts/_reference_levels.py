@@ -1,4 +1,4 @@
-"""Lists the actions that raise a cluster's feature level, for the table on the upgrade page.
+"""Lists the actions that raise a cluster's feature level, for the table on the formats page.
 
 The levels come from the declarations in sos/catalog/schema/commands.py. Every command version that
 the oldest supported release lacks must appear here, so the table cannot miss one.
@@ -18,7 +18,7 @@ _ACTIONS = {
     "A conditional write from an AWS SDK": [(37, 1)],
     "A storage class other than `STANDARD`": [(36, 1)],
     "`sos key create --access write`, `sos key rotate-root`": [(9, 4), (42, 1)],
-    "Requiring [node TLS](#node-tls), `sos cluster rotate-key`": [(63, 1), (64, 1)],
+    "Requiring node TLS, `sos cluster rotate-key`": [(63, 1), (64, 1)],
     "A quota, `sos key limit`, a key that expires": [(38, 1), (45, 1), (46, 1)],
     "A `sos bucket` command that changes another account's bucket": [(47, 1)],
     "A master key, an encrypted object": [(71, 1), (72, 1), (73, 1), (67, 1), (68, 1), (37, 2)],

@@ -306,5 +306,5 @@ SECTIONS = {
     "reference/metrics.md": _metrics,
     "operating/recovery.md": _exit_codes,
     "reference/moves.md": _moves,
-    "operating/upgrades.md": _feature_levels,
+    "internals/formats.md": _feature_levels,
 }

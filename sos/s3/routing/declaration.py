@@ -1,7 +1,7 @@
 """What an S3 operation declares about itself. Pure.
 
 Routing, the rule for unknown parameters, permissions and the limits of access keys are all
-derived from these declarations. See "Adding an operation" in docs/internals/architecture.md.
+derived from these declarations. See "An S3 operation" in docs/contributing/changing.md.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
 """The commands of docs/operating/backup.md work as the page says."""
 
+import base64
+import hashlib
 import re
 import shutil
 import subprocess
@@ -83,6 +85,18 @@ def test_copy_of_a_stopped_node_restores_the_cluster(tmp_path, count):
         assert request(first, "GET", f"/{BUCKET}", query="versions=").body == versions
 
 
+def make_locked_bucket(node, path):
+    lock = (("x-amz-bucket-object-lock-enabled", "true"),)
+    assert request(node, "PUT", path, headers=lock).status == 200
+    rule = (
+        b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>"
+        b"<DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention>"
+        b"</Rule></ObjectLockConfiguration>"
+    )
+    digest = (("content-md5", base64.b64encode(hashlib.md5(rule).digest()).decode()),)
+    assert request(node, "PUT", path, query="object-lock=", body=rule, headers=digest).status == 200
+
+
 def test_documented_backup_and_restore(tmp_path):
     page = PAGE.read_text().partition("## Copy a stopped node")[0]
     lines = "".join(block.commands for block in parse_blocks(PAGE.name, page)).splitlines()
@@ -107,12 +121,20 @@ def test_documented_backup_and_restore(tmp_path):
             assert done.returncode == 0, done
 
         old.start()
-        for path in ("/backups", "/photos", "/photos/cat"):
-            body = content(path, 300 * KIB) if path.endswith("cat") else b""
-            assert request(source, "PUT", path, body=body).status == 200
+        make_locked_bucket(source, "/backups")
+        body = content("cat", 300 * KIB)
+        assert request(source, "PUT", "/photos").status == 200
+        assert request(source, "PUT", "/photos/cat", body=body).status == 200
+        assert request(source, "PUT", "/photos", query="name=monday&sos-snapshots=").status == 200
+        assert request(source, "PUT", "/photos/2026/dog", body=b"dog").status == 200
         for line in lines[:serve]:
             run_line(line, source)
+        run_line("sos backup verify s3://backups/sos --endpoint https://s3.example.com", source)
         assert request(source, "GET", "/photos-restored/cat").body == body
+        assert request(source, "GET", "/photos-2026/2026/dog").body == b"dog"
+        assert request(source, "GET", "/photos-2026/cat").status == 404
+        assert request(source, "GET", "/photos-monday/cat").body == body
+        assert request(source, "GET", "/photos-monday/2026/dog").status == 404
 
         new.start()
         assert read_state(restored, "photos") == read_state(source, "photos")
