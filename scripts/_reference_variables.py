@@ -36,6 +36,8 @@ OTHER_VARIABLES = {
     "SSL_CERT_FILE": "Replaces the system's file of certificate authorities.",
     "TMPDIR": "The place of temporary files, as in a backup.",
     "NO_COLOR TERM": "Any `NO_COLOR`, or `TERM=dumb`, turns off colors in the log.",
+    "NOTIFY_SOCKET": "Set by systemd. The node reports there that it is ready.",
+    "JOURNAL_STREAM": "Set by systemd. Log lines that go to the journal get their priority.",
     "PYTHONIOENCODING": "Overrides the encoding of the output on Windows.",
     "MALLOC_ARENA_MAX": "A node sets it to 1 to save memory, unless you set it.",
     " ".join(_CONFLICTING_VARIABLES): "The [pytest plugin](python-api.md#variables) unsets these.",
