@@ -79,12 +79,15 @@ async def read_copies(store: RunningStore, buckets: Iterable[str], meter: Meter)
                 async for version in ingest.list_versions(bucket):
                     if version.origin is not None and not version.is_marker:
                         await slots.acquire()
-                        tasks.create_task(_read_copy(ingest, bucket, version, slots))
-                        meter.advance(version.size_bytes, 1)
+                        tasks.create_task(_read_copy(ingest, bucket, version, slots, meter))
 
 
 async def _read_copy(
-    ingest: IngestClient, bucket: str, version: ListedVersion, slots: asyncio.Semaphore
+    ingest: IngestClient,
+    bucket: str,
+    version: ListedVersion,
+    slots: asyncio.Semaphore,
+    meter: Meter,
 ) -> None:
     try:
         await ingest.sha256(bucket, version)
@@ -98,6 +101,8 @@ async def _read_copy(
                     f"the store cannot read some objects, such as {bucket} {version.key!r} "
                     f"({error}): see `sos doctor`. {_ONLY_COPY}"
                 ) from error
+    else:
+        meter.advance(version.size_bytes, 1)
     finally:
         slots.release()
 
