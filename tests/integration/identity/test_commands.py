@@ -48,9 +48,11 @@ def test_commands_of_the_guide_work_in_their_order(sos, name):
     printed = "".join(
         sos(line if "SOSAdministrator" in line else f"{line} --account {name}") for line in lines
     )
+    # The guide uses the root account, which a list does not name.
+    printed = printed.replace(f"all buckets of account {name}", "all buckets")
     _random_key, *outputs = re.findall(r"```text\n(.*?)```", text, re.DOTALL)
     assert outputs
-    assert [output for output in outputs if output not in printed] == []
+    assert [output for output in outputs if output not in printed] == [], printed
     remaining = sos(f"user list --account {name} --json")
     assert [user["UserName"] for user in remaining] == ["alice", "bob"]
     role = sos(f"role show reader --account {name}")
