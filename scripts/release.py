@@ -33,6 +33,7 @@ DIST = ROOT / "dist"
 _CHART = "deploy/helm/sos"
 _PACKAGE_CHECKS = "tests/integration/releases/package_checks.py"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+_RELATIVE_LINK = re.compile(r"(!?)\[([^][]*)\]\((?![a-z]+:|#)([^)\s]+)\)")
 VERSION_LINES = (
     ("pyproject.toml", r'^version = "(.+)"'),
     ("sos/__init__.py", r'^__version__.* = "(.+)"'),
@@ -121,11 +122,31 @@ def _test(build: Build, *arguments: str, **variables: str) -> None:
         raise Failed("the tests did not pass; see the output above")
 
 
+def prepare_package_page(source: Path, version: str, repository_url: str | None) -> None:
+    """Make the README's relative links absolute, or else plain text. PyPI cannot resolve them."""
+
+    def resolved(link: re.Match[str]) -> str:
+        image_mark, text, path = link.groups()
+        if repository_url is None:
+            return "" if image_mark else text
+        view = "raw" if image_mark else "blob"
+        return f"{image_mark}[{text}]({repository_url}/{view}/v{version}/{path})"
+
+    readme = source / "README.md"
+    readme.write_text(_RELATIVE_LINK.sub(resolved, readme.read_text("utf-8")), "utf-8")
+    if repository_url is not None:
+        with (source / "pyproject.toml").open("a", encoding="utf-8") as project:
+            project.write(f'\n[project.urls]\nSource = "{repository_url}"\n')
+
+
 def build_python(build: Build) -> None:
     if build.options.strict and not shutil.which("micromamba"):
         raise Skipped("the newest Python needs micromamba")
     source = build.scratch / "source"
     _copy_tracked(source, "sos", "pyproject.toml", "README.md", "LICENSE")
+    prepare_package_page(source, build.version, build.options.repository_url)
+    if build.options.repository_url is None:
+        build.summary.append("the page for PyPI has no links; for a release, use --repository-url")
     # `build` makes the wheel from the source archive. Without isolation, setuptools is the lock's.
     _run(sys.executable, "-m", "build", "--no-isolation", "--outdir", build.output, source)
     _test(
@@ -211,6 +232,7 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument("--tag", help="fail unless all versions agree with this tag, as in v1.2.3")
     parser.add_argument("--strict", action="store_true", help="fail if a part lacks its tools")
     parser.add_argument("--image-repository", metavar="NAME", help="the chart's default image")
+    parser.add_argument("--repository-url", metavar="URL", help="where the page on PyPI links to")
     parser.add_argument("--base", metavar="IMAGE", help="pull this base for the images")
     options = parser.parse_args()
     for part in options.parts:
@@ -218,6 +240,11 @@ def _parse_arguments() -> argparse.Namespace:
             parser.error(f"unknown part {part!r}; choose from {', '.join(PARTS)}")
     if options.base and "images" not in options.parts:
         parser.error("--base needs the part `images`")
+    if options.repository_url is not None:
+        if "python" not in options.parts:
+            parser.error("--repository-url needs the part `python`")
+        if not re.fullmatch(r"https://[\w.:-]+/[\w.-]+/[\w.-]+(?<!\.git)", options.repository_url):
+            parser.error("--repository-url takes a page on GitHub, as https://HOST/OWNER/NAME")
     if options.image_repository is not None:
         if "chart" not in options.parts:
             parser.error("--image-repository needs the part `chart`")

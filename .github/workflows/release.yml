@@ -22,6 +22,7 @@ jobs:
           init-shell: none
       - run: >-
           python3 scripts/release.py --strict --tag "$GITHUB_REF_NAME"
+          --repository-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
           --image-repository "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/sos" python chart
       - uses: actions/upload-artifact@v4
         with:
@@ -86,6 +87,10 @@ jobs:
             done
             # The OCI format has no health check.
             podman manifest push --all --format v2s2 "$name" "docker://$registry/$name:$version"
+            # A name without a tag means `latest`, which must not be a pre-release.
+            if [[ $version =~ ^[0-9.]+$ ]]; then
+              podman manifest push --all --format v2s2 "$name" "docker://$registry/$name:latest"
+            fi
           done
           helm push "dist/chart/sos-$version.tgz" "oci://$registry/charts"
 

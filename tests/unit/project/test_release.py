@@ -1,9 +1,11 @@
 """The release script's refusals and summary, the workflow's privileges, and Windows checkouts."""
 
+import re
 import shutil
 import signal
 import subprocess
 import sys
+import tomllib
 from argparse import Namespace
 
 import pytest
@@ -114,6 +116,33 @@ def test_jobs_that_publish_follow_all_tests_and_have_no_checkout():
     assert set(jobs["publish-containers"]["needs"]) == jobs.keys() - privileged.keys()
     assert jobs["publish-python"]["needs"] == "publish-containers"
     assert not any("checkout" in str(jobs[name]) for name in privileged)
+
+
+@pytest.mark.parametrize("url", [None, "https://example.com/owner/sos"])
+def test_package_page_has_no_relative_link(tmp_path, url):
+    copy(["README.md", "pyproject.toml"], tmp_path)
+
+    release.prepare_package_page(tmp_path, "1.2.3", url)
+
+    page = (tmp_path / "README.md").read_text("utf-8")
+    project = tomllib.loads((tmp_path / "pyproject.toml").read_text("utf-8"))["project"]
+    assert re.findall(r'(?:\]\(|\]: |src="|href=")(?!https?:|#)\S+', page) == []
+    assert project.get("urls", {}).get("Source") == url
+    for link in (f"]({url}/blob/v1.2.3/docs/index.md)", f"]({url}/raw/v1.2.3/docs/images/"):
+        assert (link in page) == bool(url)
+
+
+@pytest.mark.parametrize("tags", [["1.2.3", "latest"], ["1.3.0rc1"]])
+def test_only_a_final_release_becomes_the_latest_image(tags):
+    workflow = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())
+    script = 'podman() { echo "$@"; }; helm() { :; }; GITHUB_REPOSITORY_OWNER=Owner\n'
+    script += f"GITHUB_REF_NAME=v{tags[0]}\n"
+    script += workflow["jobs"]["publish-containers"]["steps"][-1]["run"]
+
+    calls = subprocess.check_output(["bash", "-euc", script], text=True)
+
+    pushed = re.findall(r"docker://\S+/owner/(\S+)", calls)
+    assert pushed == [f"{name}:{tag}" for name in ("sos", "sos-minio") for tag in tags]
 
 
 def test_checkout_with_autocrlf_changes_no_byte(tmp_path):
