@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tests.support.cluster.control_plane import ControlPlane
-from tests.support.cluster.helm import CHART, Kubelet, find, helm
+from tests.support.cluster.helm import CHART, Kubelet, find, helm, render
 from tests.support.cluster.nodes import REPOSITORY, Cluster, free_ports
 from tests.support.cluster.operator import s3_client
 from tests.support.cluster.releases import RELEASE_0_6_0
@@ -197,6 +197,18 @@ def test_nodes_that_a_rollback_adds_are_guarded(plane):
 
     release.helm("rollback", "2", error="holds-data")
     assert release.sizes() == [3, 2]
+
+
+def test_rendered_manifests_can_add_a_storage_node(plane):
+    """`kubectl apply` stores the hooks as ordinary resources."""
+
+    def guard(count):
+        resources = render({"replicas": 3, "storageNodes": {"replicas": count}})
+        found = find(resources, "ConfigMap", "sos-node-0-holds-data")
+        return found | {"metadata": {"name": "applied"}}
+
+    plane.request("POST", "configmaps", guard(0))
+    assert plane.request("PUT", "configmaps/applied", guard(1))["data"] == {"storage-0": "member"}
 
 
 def test_restored_job_keeps_passwords_and_replicas(plane, tmp_path):

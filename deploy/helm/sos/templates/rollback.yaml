@@ -22,7 +22,8 @@ metadata:
     {{- else }}
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     {{- end }}
-immutable: true
+{{- /* `kubectl apply` also stores the next node's ConfigMap, and must be able to change it. */}}
+immutable: {{ lt $index $count }}
 data:
   storage-{{ $index }}: {{ ternary "absent" "member" (eq $index $count) }}
 {{- end }}
