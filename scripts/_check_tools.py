@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 
+from _deployed import TOOLS as DEPLOYED_TOOLS
 from _environment import (
     PYTHON,
     fail,
@@ -89,6 +90,8 @@ def install_for(selections: list[Selection], *, with_clients: bool) -> None:
     layers = {selection.layer for selection in selections}
     if any(selection.file == IMAGE_TEST for selection in selections):
         _install_tools({program: program for program in IMAGE_PROGRAMS})
+    if "deployed" in layers:
+        _install_tools(DEPLOYED_TOOLS)
     if layers:
         _install_tools(FAULT_TOOLS)
         _install_promtool()

@@ -44,6 +44,7 @@ CONDA_GROUPS = (
     *("conda", "stores", "opentofu", "helm", "control-plane", "jdk"),
     *OLDER_MINIO,
     *OTHER_PLATFORMS,
+    "compose",
 )
 CHECKED_GROUPS = (
     *("small", "tigris", "conda", "stores", "javascript", "oidc", "helm", "kubernetes"),

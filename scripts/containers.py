@@ -11,6 +11,7 @@ node returned all acknowledged writes and `sos doctor` passed.
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
 import sys
 
@@ -25,7 +26,7 @@ def main() -> int:
     sys.path.insert(0, str(ROOT))
     from tests.chaos.containers import Project, live_through
 
-    project = Project(say)
+    project = Project(say, os.environ)
     try:
         project.compose("ps")
     except (FileNotFoundError, subprocess.CalledProcessError):

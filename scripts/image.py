@@ -21,7 +21,7 @@ from pathlib import Path
 from _environment import ROOT, fail, run_inside, say
 
 _CACHE = ROOT / "build" / "image"
-_BASE = "localhost/sos-base"
+BASE = "localhost/sos-base"
 _CHECKS = ("tests/integration/admin/image_checks.py", "tests/integration/minio/image_checks.py")
 PROGRAMS = ("buildah", "podman", "runc", "mmdebstrap")
 TARGETS = {"sos": "node", "sos-minio": "minio"}  # each image's stage in the Dockerfile
@@ -61,7 +61,7 @@ def _run(*command: str | Path) -> None:
 
 
 def _make_base() -> None:
-    if subprocess.run([*PODMAN, "image", "exists", _BASE]).returncode == 0:
+    if subprocess.run([*PODMAN, "image", "exists", BASE]).returncode == 0:
         return
     archive = _CACHE / "debian.tar"
     if not archive.exists():
@@ -69,10 +69,10 @@ def _make_base() -> None:
         partial = _CACHE / "partial.tar"
         _run("mmdebstrap", "--variant=apt", "--dpkgopt=force-unsafe-io", "bookworm", partial)
         partial.rename(archive)
-    _run(*PODMAN, "import", f"--change=ENV=PIP_CERT={_AUTHORITIES}", archive, _BASE)
+    _run(*PODMAN, "import", f"--change=ENV=PIP_CERT={_AUTHORITIES}", archive, BASE)
 
 
-def _build(base: str, *options: str) -> None:
+def build(base: str, *options: str) -> None:
     _run(
         "buildah",
         *_STORAGE,
@@ -88,6 +88,21 @@ def _build(base: str, *options: str) -> None:
     )
 
 
+def build_images(pulled_base: str | None = None) -> None:
+    """Build both images. Several test processes may call this at once, and take turns."""
+    import fcntl  # Other systems import this module too.
+
+    _CACHE.mkdir(parents=True, exist_ok=True)
+    with (_CACHE / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if pulled_base:
+            _run(*PODMAN, "pull", pulled_base)
+        else:
+            _make_base()
+        for name, target in TARGETS.items():
+            build(pulled_base or BASE, f"--tag=localhost/{name}", f"--target={target}")
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -100,13 +115,7 @@ def main() -> int:
         fail(f"this needs {NEEDS}")
     run_inside("dev")
     if not options.no_build:
-        _CACHE.mkdir(parents=True, exist_ok=True)
-        if options.base:
-            _run(*PODMAN, "pull", options.base)
-        else:
-            _make_base()
-        for name, target in TARGETS.items():
-            _build(options.base or _BASE, f"--tag=localhost/{name}", f"--target={target}")
+        build_images(options.base)
     pytest = (sys.executable, "-m", "pytest", *_CHECKS)
     return call(*pytest, *pytest_arguments, PODMAN=shlex.join(PODMAN))
 

@@ -1,13 +1,12 @@
-"""Tests deploy/compose.yaml on a real Docker engine. ``scripts/containers.py`` runs it."""
+"""Tests deploy/compose.yaml under Docker, for ``scripts/containers.py`` and tests/deployed."""
 
 from __future__ import annotations
 
-import os
 import random
 import secrets
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import boto3
@@ -29,9 +28,10 @@ class Project:
     Every method can raise CalledProcessError or AssertionError.
     """
 
-    def __init__(self, say: Callable[[str], None]) -> None:
+    def __init__(self, say: Callable[[str], None], environment: Mapping[str, str]) -> None:
         self.say = say
-        self._name = f"sos-{secrets.token_hex(4)}"
+        self._environment = dict(environment)
+        self.name = f"sos-{secrets.token_hex(4)}"
         self._keys = {
             "SOS_CLUSTER_KEY": secrets.token_hex(16),
             "SOS_ROOT_ACCESS_KEY": "containers",
@@ -42,7 +42,7 @@ class Project:
     def docker(self, *arguments: str) -> str:
         return subprocess.run(
             ["docker", *arguments],
-            env=os.environ | self._keys,
+            env=self._environment | self._keys,
             capture_output=True,
             text=True,
             timeout=_COMMAND_S_MAX,
@@ -50,15 +50,15 @@ class Project:
         ).stdout.strip()
 
     def compose(self, *arguments: str) -> str:
-        return self.docker("compose", "-p", self._name, "-f", str(_FILE), *arguments)
+        return self.docker("compose", "-p", self.name, "-f", str(_FILE), *arguments)
 
     def wipe(self, *nodes: str) -> None:
         self.compose("rm", "--stop", "--force", *nodes)
-        self.docker("volume", "rm", *(f"{self._name}_{node}" for node in nodes))
+        self.docker("volume", "rm", *(f"{self.name}_{node}" for node in nodes))
 
     def swap_addresses(self, one: str, other: str) -> None:
         """Swap the IP addresses of two running containers."""
-        network = f"{self._name}_default"
+        network = f"{self.name}_default"
         containers = {node: self.compose("ps", "--quiet", node) for node in (one, other)}
         before = sorted(containers, key=self._address)
         first = self._address(before[0])

@@ -11,12 +11,26 @@ import ctypes
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
 _CLONE_NEWNET: Final = 0x4000_0000
 _OWN: Final = "/proc/thread-self/ns/net"
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
+
+
+@contextmanager
+def entered(namespace: int) -> Iterator[None]:
+    """Move the current thread, and whatever it starts, into an open namespace for the block."""
+    home = os.open(_OWN, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        _call(_LIBC.setns(namespace, _CLONE_NEWNET), "setns")
+        try:
+            yield
+        finally:
+            _call(_LIBC.setns(home, _CLONE_NEWNET), "setns")
+    finally:
+        os.close(home)
 
 
 class NetworkNamespace:
@@ -44,18 +58,8 @@ class NetworkNamespace:
         """A command prefix that runs the command in the namespace without forking."""
         return ("nsenter", f"--net={self.path}")
 
-    @contextmanager
-    def entered(self) -> Iterator[None]:
-        """Move the current thread, and whatever it starts, into the namespace for the block."""
-        home = os.open(_OWN, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            _call(_LIBC.setns(self._descriptor, _CLONE_NEWNET), "setns")
-            try:
-                yield
-            finally:
-                _call(_LIBC.setns(home, _CLONE_NEWNET), "setns")
-        finally:
-            os.close(home)
+    def entered(self) -> AbstractContextManager[None]:
+        return entered(self._descriptor)
 
     def run(self, *command: str, stdin: str | None = None) -> str:
         """Run ``command`` in the namespace and return its output. Raises OSError if it fails."""

@@ -1,0 +1,1 @@
+"""The images under a private Docker engine, and the units under systemd."""
