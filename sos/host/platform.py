@@ -28,3 +28,8 @@ def require_linux(what: str) -> None:
     """Raise StartRefused where the supervisor cannot run."""
     if not can_supervise():
         raise StartRefused(needs_linux(what))
+
+
+def kill_leaks_semaphores() -> bool:
+    """Whether LMDB locks with named semaphores, which outlive a killed process."""
+    return sys.platform == "darwin"

@@ -11,6 +11,7 @@ from contextlib import ExitStack, suppress
 from typing import Any, Final
 
 from sos.base.limits import DRAIN_S_MAX
+from sos.host.platform import kill_leaks_semaphores
 from sos.host.process.child import child_command
 from sos.host.process.detached import start_detached, stop_detached
 from sos.testing._keeper import inherited_variables
@@ -92,8 +93,8 @@ class LocalKeeper:
         return node.pid
 
     def release_catalog(self) -> None:
-        """On macOS, stop the node cleanly: LMDB's named semaphores outlive a killed process."""
-        if sys.platform == "darwin":
+        """Stop the node cleanly on a system where a kill would leak the catalog's locks."""
+        if kill_leaks_semaphores():
             for node in self._nodes.values():
                 stop_detached(node, DRAIN_S_MAX)
 

@@ -1,0 +1,25 @@
+"""Sends messages to the service manager that started this process. See sd_notify(3)."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from typing import Final
+
+_SEND_S_MAX: Final = 1.0
+
+
+def notify_address() -> str:
+    """Return the address of the manager's socket, or "" if no manager expects a message."""
+    address = os.environ.get("NOTIFY_SOCKET", "")
+    return f"\0{address[1:]}" if address.startswith("@") else address
+
+
+def notify_ready() -> None:
+    """Report the end of the start, if a manager expects that. Raises: OSError."""
+    if sys.platform == "linux" and (address := notify_address()):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+            sender.settimeout(_SEND_S_MAX)
+            sender.connect(address)
+            sender.send(b"READY=1")
