@@ -43,6 +43,7 @@ nav:
       - operating/migration.md
   - Use:
       - guides/clients.md
+      - guides/applications.md
       - guides/console.md
       - guides/buckets.md
       - guides/snapshots.md

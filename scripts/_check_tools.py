@@ -15,7 +15,7 @@ from _environment import (
     say,
     unpack_debian_program,
 )
-from clients import install_for_checks
+from clients import APPLICATION_GROUPS, install_for_checks
 from image import PROGRAMS as IMAGE_PROGRAMS
 
 from tests.support.check.selection import Selection
@@ -33,6 +33,8 @@ FAULT_TOOLS = {
 }
 # The programs that run the manual's examples and the completion scripts.
 SHELL_TOOLS = {"curl": "curl", "fish": "fish", "zsh": "zsh"}
+PROXIES = {"nginx": "nginx", "haproxy": "haproxy", "tinyproxy": "tinyproxy-bin"}
+APPLICATIONS = {"docker-registry": "docker-registry", "pgbackrest": "pgbackrest"}
 IMAGE_TEST = "tests/integration/admin/test_image.py"
 
 
@@ -59,9 +61,8 @@ def _install_promtool() -> None:
     say("missing here: promtool; tests that need it will be skipped")
 
 
-def _install_proxies() -> None:
-    """Unpack the programs of the proxy tests. Installing them would start services."""
-    packages = {"nginx": "nginx", "haproxy": "haproxy", "tinyproxy": "tinyproxy-bin"}
+def _unpack_servers(packages: dict[str, str]) -> None:
+    """Unpack each program from its Debian package. Installing that would start a service."""
     for program, package in packages.items():
         if shutil.which(program) or PYTHON.with_name(program).exists():
             continue
@@ -100,7 +101,11 @@ def install_for(selections: list[Selection], *, with_clients: bool) -> None:
             fail("Chromium could not be installed, and SOS_BROWSER_REQUIRE=1 forbids skipping")
         say("missing here: Chromium; install it, or name it in SOS_TEST_CHROMIUM")
     if with_clients and "compat" in layers:
-        _install_proxies()
+        _unpack_servers(PROXIES)
         _install_tools(SHELL_TOOLS)
     if with_clients and layers & {"compat", "console", "integration"}:
         install_for_checks()
+    if "applications" in layers:
+        _install_tools({"curl": "curl"})
+        _unpack_servers(APPLICATIONS)
+        install_for_checks(("conda", *APPLICATION_GROUPS))

@@ -41,7 +41,7 @@ HOME = ROOT / ".clients"
 OLDER_MINIO = ("minio-2023.08", "minio-2024.02", "minio-2024.12")
 OTHER_PLATFORMS = ("win-64", "linux-aarch64")  # Python for `emulate.py`
 CONDA_GROUPS = (
-    *("conda", "stores", "opentofu", "helm", "control-plane", "jdk"),
+    *("conda", "stores", "opentofu", "helm", "control-plane", "jdk", "applications"),
     *OLDER_MINIO,
     *OTHER_PLATFORMS,
     "compose",
@@ -50,6 +50,7 @@ CHECKED_GROUPS = (
     *("small", "tigris", "conda", "stores", "javascript", "oidc", "helm", "kubernetes"),
     *OLDER_MINIO,
 )
+APPLICATION_GROUPS = ("python-applications", "applications")  # for tests/applications
 NPM_LOCKS = {
     "javascript": HERE / "requirements" / "package-lock.json",
     "oidc": HERE / "requirements" / "oidc" / "package-lock.json",

@@ -44,7 +44,11 @@ SAMPLE_ACCOUNT = "123456789012"  # The pages tell the reader to replace this num
 QUICK_START = "docs/guides/quick-start.md"
 INSTALL, SERVE, *_ = read_blocks(QUICK_START)
 # These blocks need other programs or start their own nodes, and have tests of their own.
-TESTED_ELSEWHERE = {*read_recipes(), *read_blocks("docs/guides/testing.md")}
+TESTED_ELSEWHERE = {
+    *read_recipes(),
+    *read_blocks("docs/guides/applications.md"),
+    *read_blocks("docs/guides/testing.md"),
+}
 
 
 def guides_in_order():

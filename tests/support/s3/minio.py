@@ -97,9 +97,10 @@ def serve_minio(
     program: Path = PROGRAM,
     drives: Sequence[Path] = (),
     flags: Sequence[str] = (),
+    port: int | None = None,
 ) -> Iterator[Store]:
     """Run a server below ``directory``. ``settings`` are further ``MINIO_*`` variables."""
-    (port,) = free_ports(1)
+    port = port or free_ports(1)[0]
     server = Store(port=port)
     variables = {
         "PATH": os.environ["PATH"],

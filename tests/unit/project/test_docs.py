@@ -20,7 +20,7 @@ def test_manual_stays_within_its_budget() -> None:
     readme, *pages = (len(page.read_text(encoding="utf-8").split()) for page in PAGES)
 
     assert readme <= 800
-    assert len(pages) <= 50
+    assert len(pages) <= 52
 
 
 def test_every_file_that_a_page_names_exists() -> None:

@@ -1,0 +1,1 @@
+"""Real applications, with the recipes of `docs/guides/applications.md`."""
