@@ -116,9 +116,12 @@ class Follower:
     def on_append(self, peer: NodeId, message: m.Append) -> None:
         """Pass the new part of an append to the engine."""
         if not self._is_outdated(peer, message.term):
-            self._follow(
-                peer, message, check_append(self._log, self._engine.commit_index(), message)
-            )
+            self._follow(peer, message, self._check(message))
+
+    def _check(self, message: m.Append) -> Verdict:
+        # The commit index waits for the disk, but a snapshot can show a later entry as committed.
+        committed = max(self._engine.commit_index(), self._leader_commit)
+        return check_append(self._log, committed, message)
 
     def _is_outdated(self, peer: NodeId, term: int) -> bool:
         """Whether ``term`` is stale. If it is, ``peer`` is sent the current term."""
@@ -164,7 +167,7 @@ class Follower:
         if self._is_outdated(peer, message.term):
             return
         log, wanted = self._log, _up_to_term_start(message)
-        verdict = check_append(log, self._engine.commit_index(), wanted)
+        verdict = self._check(wanted)
         match verdict:
             case Matched():
                 is_taken = True

@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.errors import EXIT_DISK
+from sos.base.errors import EXIT_DISK, MajorityLostWrites
 from sos.raft.api import Applied, ProposeOutcome, Unknown
+from sos.raft.messages import Append, encode
 from sos.raft.node import RaftNode
+from sos.raft.snapshot import SnapshotPoint
 from tests.support.node_sim.cluster import Cluster
 from tests.support.raft_sim.cluster import Bed, BedSettings, Host
 
@@ -126,6 +128,27 @@ def test_commit_is_not_capped_at_an_entry_of_an_older_term():
     assert leader.raft.commit_index == committed
     assert bed.world.wait_for(lambda: leader.raft.commit_index == committed + 2, 1.0)
     _assert_survives_power_cut(bed)
+
+
+def test_unsynced_entry_that_a_snapshot_shows_committed_is_not_replaced():
+    """P1: a delayed append of a deposed leader arrives while the entry's sync hangs."""
+    _, leader, (follower, deposed) = _start()
+    previous = follower.journal.last_index
+    term = follower.journal.term_at(previous)
+    follower.threads.hang(5.0)
+    follower.run(
+        lambda raft: raft.on_frame(
+            leader.name, encode(Append(term, previous, previous, term, [term], [b"\1"]))
+        )
+    )
+    entries = ((b"\1", previous, term), (b"\1", previous + 1, term))
+    point = SnapshotPoint(index=previous + 1, term=term, entries=entries)
+    members = follower.raft.members
+    follower.run(lambda raft: raft.install(point, members, lambda: None))
+    delayed = encode(Append(term + 1, previous, previous, term, [term + 1], [b"\1"]))
+
+    with pytest.raises(MajorityLostWrites):
+        follower.raft.on_frame(deposed.name, delayed)
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
