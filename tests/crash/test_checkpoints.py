@@ -298,6 +298,21 @@ def test_one_corrupt_copy_of_the_record_is_tolerated_and_two_are_reported(bed, o
         probe(bed.crashed)
 
 
+@pytest.mark.parametrize("offset", RECORD_OFFSETS)
+def test_power_cut_in_the_first_checkpoint_after_a_torn_erasure_recovers(bed, offset):
+    """P22: two torn copies of the record would look like corruption."""
+    with bed.store.file.open("r+b") as file:
+        file.seek(offset)
+        file.write(b"SOSCKPT1 torn")
+    bed.store.sync()
+    bed.versions = [bed.store.file.read_bytes()]
+
+    with patch.object(bed, "during_sync", lambda: bed.check_power_cuts(16)):
+        bed.commit_unsynced(1)
+
+    assert len(read_records(bed.store.file)) == 2
+
+
 def test_growth_between_checkpoints_is_bounded(bed, monkeypatch):
     monkeypatch.setattr(catalog_store, "UNSYNCED_BYTES_MAX", 1 << 19)
     bed.store.wants_checkpoints = True
@@ -319,6 +334,17 @@ def test_snapshot_has_the_unsynced_commits_and_starts_a_new_series(bed):
     bed.commit_unsynced()
     assert checkpoint_index(bed.catalog) == bed.store.durable_index == point.index
     bed.check_power_cuts()
+
+
+def test_catalog_with_a_failed_write_back_is_not_compacted(bed):
+    """P19: the copy may have read a stale page, and only a sync of the original reports that."""
+    bed.commit_unsynced()
+    fail_sync(bed, 0)
+
+    with pytest.raises(FatalStop) as stop:
+        bed.store.copy_snapshot(bed.store.compacted_file)
+
+    assert stop.value.exit_code == EXIT_DISK
 
 
 def test_member_list_is_durable_at_once(bed):

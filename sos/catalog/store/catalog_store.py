@@ -549,9 +549,11 @@ class CatalogStore:
         """Write a consistent, compacted snapshot to a new durable file.
 
         This is slow, so run it in a thread while ``apply`` continues. Raises: FileExistsError,
-        LmdbError, OSError.
+        LmdbError, OSError; FatalStop if the disk failed.
         """
         self.copy_unchecked(file)
+        # After a failed write-back the copy can hold a stale page. Only this sync reports that.
+        self.take_checkpoint()
         return check_snapshot(file)
 
     def copy_unchecked(self, file: str | Path) -> None:

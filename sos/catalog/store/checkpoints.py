@@ -128,7 +128,7 @@ class Checkpoints:
             record = Record(self._applied_index, files.pread(descriptor, _META_BYTES, offset))
             written_bytes = self._written_bytes
         files.sync_data(descriptor)
-        for offset in _record_offsets(descriptor):
+        for offset, _ in _torn_first(descriptor):
             _write_copy(descriptor, record.encode(), offset)
         while len(self._pins) > 1:
             self._pins.pop(0).abort()
@@ -208,10 +208,14 @@ def _write_copy(descriptor: int, content: bytes, offset: int) -> None:
     files.sync_data(descriptor)
 
 
-def _erase(descriptor: int) -> None:
-    """Erase a torn copy first, so that another crash cannot leave two of them."""
+def _torn_first(descriptor: int) -> list[tuple[int, bytes]]:
+    """Return the offsets and copies in the order of writing, in which no crash leaves two torn."""
     copies = _copies(descriptor).items()
-    for offset, copy in sorted(copies, key=lambda item: _decode(item[1]) is not None):
+    return sorted(copies, key=lambda item: not any(item[1]) or _decode(item[1]) is not None)
+
+
+def _erase(descriptor: int) -> None:
+    for offset, copy in _torn_first(descriptor):
         try:
             _write_copy(descriptor, _ERASED, offset)
         except OSError:
