@@ -146,6 +146,7 @@ class PeerDiscovery:
         known = [member.node for member in self._known_members()]
         is_blank = not (self.is_listed or self._received_members or self._raft.term)
         self._transport.set_membership(members=known, removed=self.removed, is_blank=is_blank)
+        self._transport.is_member = self.is_listed
         self._transport.is_serving = self.is_listed and self._follows_majority()
         self._dial()
         self._track_unreachable(nodes)

@@ -81,6 +81,7 @@ class NodeTransport:
         self._credentials = credentials
         self._keys = KeyRing(credentials.cluster_key)
         self._stop = stop
+        self.is_member = False  # Raft runs, and its member list has this node. The owner sets it.
         self._boots = boots
         self._boot_write: asyncio.Future[None] | None = None
         self._listeners = [
@@ -365,8 +366,8 @@ class NodeTransport:
         refusal = self._policy.check(claim, wanted=connection.wanted, live=live)
         if refusal is not None:
             return refusal
-        if self.is_serving and self._boots.is_new(claim.node, claim.boot):
-            # Heartbeats must not wait for this write.
+        if self.is_member and self._boots.is_new(claim.node, claim.boot):
+            # Heartbeats and votes must not wait for this write.
             if self._boot_write is None or self._boot_write.done():
                 self._boot_write = self._loop.run_in_executor(None, self._policy.record_boot, claim)
             return self._boot_write

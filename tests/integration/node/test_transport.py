@@ -187,14 +187,14 @@ def test_a_later_start_of_a_peer_waits_until_the_earlier_one_is_gone(run: Run) -
     run(scenario())
 
 
-@pytest.mark.parametrize("is_serving", [False, True])
-def test_a_rolled_back_peer_is_refused_even_after_a_restart(run: Run, is_serving) -> None:
+@pytest.mark.parametrize("is_member", [False, True])
+def test_a_rolled_back_peer_is_refused_even_after_a_restart(run: Run, is_member) -> None:
     """A peer's highest boot number is durable before its connection is accepted."""
 
     async def scenario() -> None:
         disk = SimDisk()
         one = make_node("n1", boots=PeerBoots.load(disk, "/"))
-        one.transport.is_serving = is_serving
+        one.transport.is_member = is_member
         two = make_node("n2", boot=5)
         await start_all(one, two)
         await connected(one, two)
@@ -223,8 +223,8 @@ def test_a_rolled_back_peer_is_refused_even_after_a_restart(run: Run, is_serving
     run(scenario())
 
 
-@pytest.mark.parametrize("is_serving", [False, True])
-def test_a_boot_number_that_cannot_be_written_stops_the_process(run: Run, is_serving) -> None:
+@pytest.mark.parametrize("is_member", [False, True])
+def test_a_boot_number_that_cannot_be_written_stops_the_process(run: Run, is_member) -> None:
     """P19: an I/O error in the data directory is reported, and the peer is not accepted."""
 
     async def scenario() -> None:
@@ -235,7 +235,7 @@ def test_a_boot_number_that_cannot_be_written_stops_the_process(run: Run, is_ser
         for attempt in range(1, 20):
             disk.fail("fsync", attempt, "eio")
         one = make_node("n1", boots=PeerBoots.load(disk, "/"))
-        one.transport.is_serving = is_serving
+        one.transport.is_member = is_member
         two = make_node("n2")
         two.transport.set_peers({"n1": one.address})
         await one.transport.start()
