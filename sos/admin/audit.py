@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from sos.admin.authentication import Caller, NotAuthenticated
-from sos.admin.messages import JsonObject, Request, Response
+from sos.admin.messages import ROOT_ACCOUNT, JsonObject, Request, Response
 from sos.admin.operations.declaration import Audit
 from sos.admin.operations.resources import Lookup, OnBuckets
+from sos.admin.routing import Stores
+from sos.base.errors import Unavailable
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 
 _POLL_GAP_S_MAX: Final = 10.0
+_NAMES_MAX: Final = 100  # Each costs catalog lookups on the core's event loop.
 _UNSIGNED_BODY_BYTES_MAX: Final = 4096  # The core parses no more for an unauthenticated client.
 
 
@@ -33,8 +38,12 @@ class AuditLog:
         caller: Caller,
         response: Response,
         resource: OnBuckets | None,
+        names: Sequence[str] = (),
     ) -> None:
-        """Log an authenticated request. ``response`` must not be sealed yet."""
+        """Log an authenticated request. ``response`` must not be sealed yet.
+
+        A refused request has ``names`` from ``existing_names``.
+        """
         line: JsonObject = {
             "action": audit.action,
             "credential": caller.credential.value,
@@ -48,6 +57,8 @@ class AuditLog:
         if response.status == 200:
             line["arguments"] = _fields(request.body, audit.arguments)
             line["result"] = _fields(response.body, audit.result)
+        if names:
+            line["names"] = list(names)
         if not (audit.is_polled and self._is_repeated_poll(audit, line)):
             log.info("admin.action", **line)
 
@@ -81,6 +92,31 @@ class AuditLog:
         self._last_polls = {**recent, poller: (line, now_s)}
         is_final = line.get("result", {}).get("state") in audit.final_states
         return not is_final and poller in recent and recent[poller][0] == line
+
+
+async def existing_names(stores: Stores, body: bytes) -> list[str]:
+    """Return the strings of a refused body that name something, and so cannot be secrets."""
+    try:
+        document = json.loads(body)
+        texts = list(dict.fromkeys(islice(_strings_in(document), _NAMES_MAX)))
+    except (ValueError, RecursionError):
+        return []
+    account = document.get("account") if isinstance(document, dict) else None
+    if not isinstance(account, str):
+        account = ROOT_ACCOUNT
+    try:
+        identities = await stores.identities()
+        return await identities.existing_names(account, texts)
+    except Unavailable:
+        return []
+
+
+def _strings_in(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _strings_in(item)
 
 
 def _named_bucket(resource: OnBuckets | None, body: bytes) -> JsonObject:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sos.admin.audit import AuditLog
+from sos.admin.audit import AuditLog, existing_names
 from sos.admin.authentication import (
     AdminAuthenticator,
     Caller,
@@ -114,8 +114,9 @@ class AdminServer:
             return error_response(error.status, str(error))
         call = Call(stores=stores, caller=caller, client=request.client)
         response = await self._map_errors(request, _call_handler(route, call, request.body))
+        names = await existing_names(stores, request.body) if response.status == 403 else []
         self._audit.action(
-            route.operation.audit, request, caller, response, route.operation.resource
+            route.operation.audit, request, caller, response, route.operation.resource, names
         )
         return _sealed(response, caller)
 

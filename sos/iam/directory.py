@@ -154,25 +154,25 @@ class Directory:
         return result not in _OUTDATED
 
 
+def is_existing_name(scope: Scope, text: str) -> bool:
+    """Whether ``text`` names an identity, policy or key. It then cannot be a secret."""
+    if not (text.isascii() and 0 < len(text) <= _NAME_CHARS_MAX):
+        return False
+    return bool(
+        any(scope.find_identity(kind, text) for kind in IdentityKind)
+        or scope.find_policy(text)
+        or scope.find_policy_named(text)
+        or scope.draft.access_key(text)
+    )
+
+
 def _existing_targets(scope: Scope, step: Step) -> dict[str, str]:
-    """Return the arguments that name an identity, policy or key. They cannot be secrets."""
-
-    def exists(name: str) -> bool:
-        return bool(
-            any(scope.find_identity(kind, name) for kind in IdentityKind)
-            or scope.find_policy(name)
-            or scope.find_policy_named(name)
-            or scope.draft.access_key(name)
-        )
-
     return {
         argument: value
         for argument, value in to_builtins(step.arguments).items()
         if argument not in step.action.secret_arguments
         and isinstance(value, str)
-        and value.isascii()
-        and 0 < len(value) <= _NAME_CHARS_MAX
-        and exists(value)
+        and is_existing_name(scope, value)
     }
 
 

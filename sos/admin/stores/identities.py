@@ -20,8 +20,10 @@ from sos.base.errors import NotFound
 from sos.base.reporting.telemetry import log
 from sos.base.text.validation import readable
 from sos.base.timing.clock import Clock, IdSource
+from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command
+from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Result
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.catalog.store.views import View
@@ -29,7 +31,7 @@ from sos.cluster.local_member import LocalMember
 from sos.iam.actions import ACTIONS
 from sos.iam.actors import Operator, SignedCaller
 from sos.iam.declaration import Step
-from sos.iam.directory import Directory
+from sos.iam.directory import Directory, is_existing_name
 from sos.iam.issuer_check import IssuerCheck
 from sos.iam.own_keys import own_denials, own_step
 from sos.iam.results import IssuerFinding
@@ -111,6 +113,21 @@ class Identities:
         except S3Error as error:
             return error_response(error.status, f"{error.code}: {error.message}", error.code)
         return json_response({"results": [msgspec.to_builtins(one) or {} for one in results]})
+
+    async def existing_names(self, account: str, texts: Sequence[str]) -> list[str]:
+        """Return the ``texts`` that name an IAM action, identity, policy, key or webhook."""
+        try:
+            account_id = await self._keys.find_account(account)
+        except ValueError:
+            account_id = AccountId("")
+        with self._member.store.view() as view:
+            scope = self._directory.scope(Operator(account_id), view)
+            webhooks = webhook_names(view)
+            return [
+                text
+                for text in texts
+                if text in ACTIONS or text in webhooks or is_existing_name(scope, text)
+            ]
 
     async def check_issuer(self, account: str, url: str, token: str) -> list[IssuerFinding]:
         check = IssuerCheck(self, await self._keys.find_account(account), self._clock)

@@ -341,6 +341,29 @@ def test_refusal_logs_only_a_valid_bucket_name(root, nobody, logged, body):
     assert "bucket" not in logged("admin.action", action="bucket.public")[0]
 
 
+def test_refusal_names_what_exists_and_no_secret(root, logged):
+    eve = root.new_user("eavesdropper")
+    key = root.new_key()["access_key"]
+    root.admin("POST", "/webhooks", {"name": "pager", "url": "http://127.0.0.1:1/"})
+    attach = {"UserName": "eavesdropper", "PolicyArn": "SOSAdministrator", "Path": HIDDEN}
+    attempts = {
+        "iam.run": (
+            {"actions": [{"action": "AttachUserPolicy", "arguments": attach}]},
+            ["AttachUserPolicy", "eavesdropper", "SOSAdministrator"],
+        ),
+        "key.revoke": ({"access_key": key}, [key]),
+        "key.limit": ({"access_key": HIDDEN, "account": HIDDEN}, None),
+        "key.rotate": ({"account": "\ud800", "odd": ["", "\0", "\ud800", "x" * 999, key]}, [key]),
+        "key.create": ({"many": [f"{number:0256}" for number in range(120)]}, None),
+        "webhook.remove": ({"name": "pager"}, ["pager"]),
+    }
+
+    for action, (body, names) in attempts.items():
+        send_admin(root, eve, "POST", ADMIN_OPERATIONS[action].path, body)
+        (line,) = logged("admin.action", action=action, user="eavesdropper", status=403)
+        assert line.get("names") == names
+
+
 def test_second_deletion_of_a_name_is_not_taken_for_a_poll(root, logged):
     for _ in range(2):
         root.s3("PUT", "twice")
