@@ -88,6 +88,8 @@ def signing_secret(data: str | None) -> str:
             alternative = f". AWS_PROFILE provides no key: {error}"
     elif may_use_profile():
         alternative += ", or SOS_ADMIN and AWS_PROFILE"
+    elif os.environ.get("AWS_PROFILE"):
+        alternative += ". For this command, AWS_PROFILE names the other store"
     return root_secret(data, alternative)
 
 

@@ -103,6 +103,7 @@ def test_profile_of_the_other_store_does_not_sign(run, tmp_path):
         done = run(line, "program", SOS_ADMIN_TOKEN=TOKEN)
         assert done.code == 2
         assert "the root secret key is needed" in done.err
+    assert "AWS_PROFILE names the other store" in run("mirror list", "program").err
     assert not (tmp_path / "runs").exists()
 
 
