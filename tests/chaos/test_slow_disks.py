@@ -8,6 +8,7 @@ import sys
 import tempfile
 import time
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -132,7 +133,7 @@ async def leader_disk_hangs(store):
 async def leader_dies(store):
     """Saving a vote blocks a core for longer than its connections may be silent."""
     leader = store.cluster.leader()
-    store.set_flush_s(0.6)
+    store.set_flush_s(1.2)
     leader.kill()
     loads = store.traffic([node for node in store.nodes if node is not leader])
     async with running(*loads):
@@ -142,7 +143,7 @@ async def leader_dies(store):
 
 
 async def upgrade_with_power_cuts(store):
-    """After each upgrade all nodes lose power, so each mix of releases has to recover."""
+    """All nodes lose power after each upgrade, and after the raised level turns checkpoints on."""
 
     def upgrade(node):
         assert store.cluster.stop_node(node, deadline_s=WAIT_S) == 0
@@ -150,11 +151,19 @@ async def upgrade_with_power_cuts(store):
         store.cluster.start_node(node)
         store.cluster.wait_ready(deadline_s=WAIT_S)
 
+    def turn_checkpoints_on():
+        assert not any(map(records, store.nodes))
+        raised = run_sos("cluster", "raise-level", "--yes", "--data", str(store.nodes[0].data))
+        assert raised.returncode == 0, raised.stdout + raised.stderr
+        store.cluster.wait(
+            lambda: all(map(records, store.nodes)), "checkpoints are on", deadline_s=WAIT_S
+        )
+
     store.set_flush_s(0.03)
-    for upgraded in store.nodes:
+    for step in (*(partial(upgrade, node) for node in store.nodes), turn_checkpoints_on):
         loads = store.traffic(store.nodes)
         async with running(*loads):
-            await asyncio.to_thread(upgrade, upgraded)
+            await asyncio.to_thread(step)
             await each_succeeds(loads)
             await cut_power(store)
         for node in store.nodes:
@@ -165,10 +174,6 @@ async def upgrade_with_power_cuts(store):
 
 async def power_cuts_between_checkpoints(store):
     """One node has just run short of space, and another rolls back on a full disk."""
-
-    def records(node):
-        return read_records(node.data / "catalog" / "1" / "data.mdb")
-
     short, full, _ = store.nodes
     store.set_flush_s(0.03)
     loads = store.traffic(store.nodes)
@@ -191,6 +196,10 @@ async def power_cuts_between_checkpoints(store):
     assert not records(full)
     for node in store.nodes:
         store.cluster.start_node(node)
+
+
+def records(node):
+    return read_records(node.data / "catalog" / "1" / "data.mdb")
 
 
 async def cut_power(store):
