@@ -12,7 +12,7 @@ from typing import Any, Final, Generic, NamedTuple
 import msgspec
 
 from sos.admin.endpoint import AdminEndpoint
-from sos.admin.fallback_server import HTTPS_FIELD, WAITING_FIELD
+from sos.admin.fallback_server import CONVERTING_FIELD, HTTPS_FIELD, WAITING_FIELD
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
 from sos.admin.older_nodes import error_fields
 from sos.admin.operations.codes import Code
@@ -44,6 +44,10 @@ class ResponseLost(AdminUnreachable):
 
 class WaitingForDiskSpace(AdminUnreachable):
     """Only the supervisor responds. It restarts the node once the disk has free space."""
+
+
+class Converting(AdminUnreachable):
+    """No node runs yet, because the start is reading MinIO's volume."""
 
 
 class AdminRefused(SosError):
@@ -316,8 +320,12 @@ class _Connection:
             raise AdminUnreachable(f"{self._address} is an S3 port: {_ADDRESS_ADVICE}")
         if status == 400:
             check_scheme(decode_response(status, body), self._address)
-        if status == 503 and (response := decode_response(status, body)).field(WAITING_FIELD):
-            raise WaitingForDiskSpace(response.message)
+        if status == 503:
+            response = decode_response(status, body)
+            if response.field(WAITING_FIELD):
+                raise WaitingForDiskSpace(response.message)
+            if response.field(CONVERTING_FIELD):
+                raise Converting(response.message)
         return status, body
 
     def challenge(self) -> str:

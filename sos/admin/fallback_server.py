@@ -18,6 +18,7 @@ from sos.net.tcp import defer_accept
 
 WAITING_FIELD: Final = "waits_for_room"
 HTTPS_FIELD: Final = "needs_https"
+CONVERTING_FIELD: Final = "is_converting"
 TLS_FIRST_BYTE: Final = b"\x16"  # the content type of a handshake record (RFC 8446 section 5.1)
 REQUEST_BYTES_MAX: Final = 64 * 1024
 _CLIENTS_MAX: Final = 64  # accepted in one call, and waiting between two calls
@@ -39,6 +40,12 @@ USE_HTTPS: Final = _fixed_response(
     Code.INVALID_REQUEST,
     "this port uses HTTPS: start the address with https://",
     HTTPS_FIELD,
+)
+CONVERTING: Final = _fixed_response(
+    "503 Service Unavailable",
+    Code.UNAVAILABLE,
+    "SOS is converting or checking MinIO's volume, and serves once that has ended",
+    CONVERTING_FIELD,
 )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from importlib import import_module
 from typing import Final
 
@@ -22,6 +23,7 @@ from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.space_findings import space_findings
 from sos.base.features import LEVEL_PROTECTION
 from sos.cluster.reporting.status import leader_rows
+from sos.config.drive_paths import CONVERSION_RECORD
 
 _PROMETHEUS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -80,5 +82,7 @@ async def list_findings(call: Call, _: NoArguments) -> Response:
     member = call.stores.member
     has_level = member.consensus.feature_gate.supported_level() >= LEVEL_PROTECTION
     findings = await protection_findings(member.store.view, has_level=has_level)
-    findings += await space_findings(member.store.view, leader_rows(member) or [])
+    is_converted = await asyncio.to_thread(os.path.exists, member.data / CONVERSION_RECORD)
+    rows = leader_rows(member) or []
+    findings += await space_findings(member.store.view, rows, is_converted=is_converted)
     return json_response({"findings": [finding.as_json() for finding in findings]})

@@ -28,12 +28,16 @@ class _Use(NamedTuple):
 
 
 async def space_findings(
-    open_view: Callable[[], View], members: Sequence[MemberStatus]
+    open_view: Callable[[], View], members: Sequence[MemberStatus], *, is_converted: bool = False
 ) -> list[Finding]:
     """Return the largest uses of space, or nothing while every member has room."""
     if not (short := [*filter(_is_short, members)]):
         return []
-    uses = [max(map(_catalog, short)), max(map(_other_files, short))]
+    other_files = max(map(_other_files, short))
+    if is_converted:
+        advice = "if these are MinIO's files, free them with `sos minio cleanup`, and never by hand"
+        other_files = other_files._replace(do=advice)
+    uses = [max(map(_catalog, short)), other_files]
     after = ""
     while True:
         with open_view() as view:

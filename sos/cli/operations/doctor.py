@@ -7,7 +7,7 @@ import json
 import click
 from rich.console import Console
 
-from sos.admin.client import AdminRefused, AdminUnreachable, WaitingForDiskSpace
+from sos.admin.client import AdminRefused, AdminUnreachable, Converting, WaitingForDiskSpace
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
@@ -50,6 +50,11 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
         )
         findings = [
             Finding(severity=Severity.BROKEN, runbook=Runbook.DISK_FULL, what=str(error), do=do)
+        ]
+    except Converting as error:
+        do = "wait; its log shows the progress"
+        findings = [
+            Finding(severity=Severity.BROKEN, runbook=Runbook.NODE_DOWN, what=str(error), do=do)
         ]
     except AdminUnreachable as error:
         do = (

@@ -13,7 +13,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from sos.admin.fallback_server import FallbackServer
+from sos.admin.fallback_server import CONVERTING, FallbackServer
+from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import SosError
 from sos.config.drive_paths import CONVERSION_NAME
 from sos.config.https_files import HttpsFiles
@@ -111,7 +112,9 @@ def _open(config: Config, port: str, flag: str) -> FallbackServer:
 
 
 def _respond(prefix: bytes, request: bytes) -> bytes:
-    """Other requests get no response, because scripts take any response for a running server."""
+    """Answer the probes and the status. Scripts take any other response for a running server."""
+    if not prefix and request.startswith(f"GET {STATUS_PATH} ".encode()):
+        return CONVERTING
     if not (probe := re.match(rb"(?:GET|HEAD) %b/(healthz|readyz)[ ?]" % prefix, request)):
         return b""
     status = b"200 OK" if probe[1] == b"healthz" else b"503 Service Unavailable"

@@ -88,6 +88,11 @@ def test_a_conversion_answers_only_its_probes_and_survives_interruptions(tmp_pat
         paths = ("/_sos/healthz", "/_sos/readyz", "/minio/health/live", "/photos/cat")
         assert list(map(server.status, paths)) == [200, 503, None, None]
         assert request(server.admin_port, "GET", "/healthz").status == 200
+        for command in ("status", "doctor"):
+            done = sos(command, f"--admin=127.0.0.1:{server.admin_port}")
+            assert done.returncode == 1
+            assert "converting or checking MinIO's volume" in done.stdout + done.stderr
+            assert "is the node running" not in done.stdout
         until(lambda: " s: listing empty" in server.log, "a line of progress", 30)
         process.terminate()
     assert process.returncode == 0

@@ -180,6 +180,12 @@ def test_notes_on_space_name_a_drive_by_its_path():
     files, catalog = asyncio.run(space_findings(lambda: nullcontext(view), status.members))
     assert "file system of /mnt/disk1:" in files.what
     assert "journal of /mnt/disk1," in catalog.what
+    assert "minio" not in files.do
+
+    files, _ = asyncio.run(
+        space_findings(lambda: nullcontext(view), status.members, is_converted=True)
+    )
+    assert "sos minio cleanup" in files.do
 
 
 def test_advice_for_a_full_store_and_for_lost_blobs_is_about_drives():
