@@ -92,7 +92,7 @@ def test_a_folder_that_minio_cannot_enter_is_only_named(tmp_path):
     command = [sys.executable, "-m", "sos", "minio", "plan", data]
     if os.geteuid() == 0:
         command[:0] = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"]
-    done = subprocess.run(command, capture_output=True, text=True)
+    done = subprocess.run(command, env={}, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     assert "@eaDir: a folder that cannot be read" in done.stdout
 

@@ -2,6 +2,7 @@
 
 ``is_black_box`` chooses the files of ``FOLDERS``. Cases with the mark `long` are left out, and
 those that need a program from ``.clients/`` or a still older release skip themselves.
+That is true for most of the folders ``helm`` and ``minio``, so they do not run.
 """
 
 import os
@@ -19,7 +20,10 @@ from tests.support.release.previous_tests import adapt_imports, build_tree, is_b
 
 pytestmark = pytest.mark.timeout(1800)  # Each of the release's tests has its own limit.
 
-FOLDERS = ("s3", "identity", "access", "admin", "feed", "tools")
+FOLDERS = (
+    *("access", "admin", "disks", "encryption", "erasure", "feed", "identity", "membership"),
+    *("mirror", "moves", "node", "replication", "s3", "tools", "transfer"),
+)
 # Files and cases below tests/ that do not run. A change of behaviour must be in the changelog.
 EXCEPTIONS = {
     "compat/test_guide_examples.py": "It tests the manual, with other projects' programs.",
@@ -36,6 +40,11 @@ EXCEPTIONS = {
     ),
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
+    "integration/transfer/test_import_minio.py": "It needs MinIO.",
+    "integration/transfer/test_import_stores.py": "It needs MinIO, Garage and SeaweedFS.",
+    "integration/transfer/test_import_sos.py::test_policy_that_the_block_refuses_keeps_its_deny": (
+        "It expects an import to drop a public policy that is older than its block."
+    ),
 }
 WHICH_BUILD = f"""
 import os, pathlib, sos
