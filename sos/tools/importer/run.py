@@ -8,6 +8,7 @@ import sqlite3
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
 from dataclasses import replace
+from typing import Final
 
 from sos.admin.client import (
     AdminRefused,
@@ -38,6 +39,9 @@ from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import CredentialsExpired, S3Unreachable
+
+_LEVEL_POLL_S: Final = 0.1
+_LEVEL_POLLS_MAX: Final = 50
 
 
 async def run_import(
@@ -117,8 +121,16 @@ async def _has_member_below(level: int, bulk: BulkClient, root_secret: str) -> b
         except (AdminUnreachable, AdminRefused) as error:
             raise BulkInterrupted(str(error)) from error
 
-    members = (await bulk.retrying(attempt)).get("members", ())
-    return any((member.get("level") or level) < level for member in members)
+    # The members of a store that has just started have not reported their levels yet.
+    for _ in range(_LEVEL_POLLS_MAX):
+        status = await bulk.retrying(attempt)
+        levels = [member.get("level") for member in status.get("members", ())]
+        if any(known and known < level for known in levels):
+            return True
+        if (status.get("level") or 0) >= level or (levels and all(levels)):
+            break
+        await asyncio.sleep(_LEVEL_POLL_S)
+    return False
 
 
 def _conclude(job: Job, report: Report) -> None:

@@ -1,5 +1,7 @@
 """An object's website redirect in a mirror's later rounds, and with a released target."""
 
+from sos.admin.client import request_json
+from sos.tools.importer import run
 from tests.integration.moves.test_leading_slash import import_bucket
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.moves.callers import boto_client, key_of
@@ -28,11 +30,20 @@ def test_mirror_follows_a_changed_redirect(sites):
     assert boto_client(target).head_object(**PAGE)["WebsiteRedirectLocation"] == "/two"
 
 
-def test_import_into_a_released_store_reports_the_redirect(sites, tmp_path_factory):
+def test_import_into_a_released_store_reports_the_redirect(sites, tmp_path_factory, monkeypatch):
+    """A store that has just started does not know its members' levels at first."""
+
+    def status_without_levels_once(*arguments, **options):
+        monkeypatch.setattr(run, "request_json", request_json)
+        status = request_json(*arguments, **options)
+        return status | {"members": [row | {"level": None} for row in status["members"]]}
+
+    monkeypatch.setattr(run, "request_json", status_without_levels_once)
     source = source_with_redirect(sites)
     target = sites.new_site()
     target.program = checkout(RELEASE_0_7_0, tmp_path_factory.mktemp("release"))
     target.start()
     (problem,) = import_bucket(source, target, "site")["problems"]
+    assert run.request_json is request_json, "the first status was not replaced"
     assert "redirect location was dropped" in problem["message"]
     assert boto_client(target).head_object(**PAGE)["ContentLength"] == 300_000
