@@ -14,9 +14,11 @@ from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.commands import RecordConversion
 from sos.catalog.schema.fields import bucket_name
 from sos.catalog.schema.model import AccessKeyId, VersionNumber
 from sos.catalog.schema.results import VersionPosition
+from sos.catalog.schema.tables import CONVERSIONS
 from sos.node.bulk_changes import BodyStream, changes_of, invalid, run_audited
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
@@ -35,7 +37,7 @@ from sos.service.ingest.messages import (
     encode,
 )
 from sos.service.ingest.operator import OperatorAuthorization
-from sos.service.ingest.outcomes import ChangeRefused
+from sos.service.ingest.outcomes import ChangeRefused, outcome_of
 from sos.service.requests import ObjectRef
 
 if TYPE_CHECKING:
@@ -62,6 +64,8 @@ class IngestRoutes:
             "create_bucket": self._create_bucket,
             "put_setting": partial(self._put_setting, is_carried=False),
             "put_carried_setting": partial(self._put_setting, is_carried=True),
+            "record_conversion": self._record_conversion,
+            "is_converted": self._is_converted,
             "protection": self._protection,
             "carry": self._carry,
             "list": self._list,
@@ -93,6 +97,21 @@ class IngestRoutes:
             session, name, setting, replaces=replaces is True, is_carried=is_carried
         )
         await _change_bucket(call, storing, bucket=name, setting=setting.setting.name.lower())
+
+    async def _record_conversion(self, call: BulkCall) -> None:
+        (name,) = call.arguments
+        session = self._session(bucket_name(name))
+
+        async def record() -> Outcome:
+            return outcome_of(await session.propose(RecordConversion(bucket=name)))
+
+        await _change_bucket(call, record(), bucket=name)
+
+    async def _is_converted(self, call: BulkCall) -> None:
+        (name,) = call.arguments
+        bucket = bucket_name(name)
+        found = await self._sessions.internal().read(lambda view: view.get(CONVERSIONS, bucket))
+        await call.send_message([bytes([found is not None])])
 
     async def _protection(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)

@@ -61,6 +61,7 @@ from sos.catalog.schema.commands import (
     PutObjectTags,
     RaiseGcWatermark,
     RaiseLevel,
+    RecordConversion,
     RenewHold,
     ReportHolders,
     RequireTls,
@@ -669,6 +670,7 @@ import_commands = st.one_of(
         tags=st.none() | tags,
         lock=st.none() | locks,
     ),
+    st.builds(RecordConversion, bucket=buckets),
     st.builds(DeleteImported, **imported, version=st.just(NULL_VERSION) | versions),
 )
 

@@ -33,6 +33,7 @@ from sos.catalog.schema.commands import (
     ImportVersion,
     PartsContent,
     Position,
+    RecordConversion,
     ReviseImported,
     WholeContent,
 )
@@ -50,7 +51,7 @@ from sos.catalog.schema.model import (
     Versioning,
 )
 from sos.catalog.schema.results import Done, PartRefused, Rejection
-from sos.catalog.schema.tables import MANIFESTS
+from sos.catalog.schema.tables import CONVERSIONS, MANIFESTS, Conversion
 
 
 class _Content(NamedTuple):
@@ -263,6 +264,15 @@ def decide_delete_imported(
     change = BucketChange(view, bucket, position, command.now_ms)
     change.delete_version(command.key, command.version)
     return Decision(Done(), change.writes())
+
+
+@rule_for(RecordConversion)
+def decide_record_conversion(
+    view: CatalogView, command: RecordConversion, position: Position
+) -> Decision:
+    if view.get(CONVERSIONS, command.bucket) is not None:
+        return Decision(Done(existed=False))
+    return Decision(Done(), [PutRow(CONVERSIONS, command.bucket, Conversion(position.index))])
 
 
 def _find(

@@ -63,6 +63,7 @@ The tables are listed below as "name (key): value".
 - ``backups`` (one row): The GC holds; time, index and size of the last backup.
 - ``lifecycle_pauses`` (bucket name, or empty for the cluster): Reason, start time.
 - ``lifecycle_scans`` (bucket name): The day and position of a large bucket's last scan.
+- ``conversions`` (bucket name): The index at which its conversion from MinIO was recorded.
 - ``bucket_snapshots``, ``bucket_snapshot_order`` (alias; bucket id, number, name): A bucket
   snapshot: name, number, times, creator.
 - ``running_tasks`` (name of the target bucket): The phase, cursor and counters of a rollback, fork

@@ -836,6 +836,14 @@ class DeleteImported:
     now_ms: int
 
 
+@command(58, Version(1, LEVEL_TEAMS), fenced=False)
+@value()
+class RecordConversion:
+    """Record that a bucket of this name was converted from a volume of MinIO."""
+
+    bucket: BucketName
+
+
 # --- blobs and the cluster ------------------------------------------------------------------------
 @command(
     REPORT_HOLDERS_TAG,
@@ -1590,6 +1598,7 @@ Command = (
     | ImportVersion
     | ReviseImported
     | DeleteImported
+    | RecordConversion
     | Idempotent
 )
 

@@ -150,6 +150,19 @@ WHOLE_CLUSTER: Final = ""
 LIFECYCLE_SCANS: Final[Table[str, LifecycleProgress]] = declare_table(
     0x47, "lifecycle_scans", LifecycleProgress, lives.SCAN, secret=None, tag=83, key=str.encode
 )
+
+
+@value(kw_only=False)
+class Conversion:
+    """The log ``index`` at which a bucket's conversion from a volume of MinIO was recorded."""
+
+    index: int
+
+
+# The key is a bucket's name. The row outlives the bucket, which a backup can bring back.
+CONVERSIONS: Final[Table[str, Conversion]] = declare_table(
+    0x48, "conversions", Conversion, lives.BOOKKEEPING, secret=None, tag=84, key=str.encode
+)
 # This table has a row while SSE-S3 is the default in every bucket.
 CLUSTER_ENCRYPTION: Final[Table[None, ClusterEncryption]] = declare_table(
     0x56,

@@ -36,7 +36,7 @@ from sos.tools.conversion.findings import temporary_files
 from sos.tools.conversion.manifest import Manifest
 from sos.tools.conversion.request import Request, say
 from sos.tools.conversion.review import read_digests, review_volume
-from sos.tools.conversion.source import MinioWatch, RunningStore, Source
+from sos.tools.conversion.source import MinioWatch, RunningStore, Source, record_conversion
 from sos.tools.conversion.survey import STALE
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.runner import run_until_signal
@@ -133,6 +133,8 @@ class Cleanup:
         if store.running is not None:
             evidence.check_running_store(store.running, store.cluster_id)
             if not is_recorded:
+                if not self._dry_run:  # The release that converted the volume may not have done so.
+                    run_until_signal(record_conversion(store.running, self._record.folders))
                 return self._compare(store.running)
         if self._dry_run:
             say("a real cleanup first reads the store's copies, and stops if one is damaged")

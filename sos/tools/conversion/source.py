@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -15,6 +15,7 @@ from sos.admin.client import perform
 from sos.admin.operations.declaration import Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import StartRefused
+from sos.base.names.bucket_names import is_bucket_name
 from sos.base.timing.clock import SystemClock
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
@@ -29,6 +30,8 @@ from sos.tools.importer.local_tree import DriveTree, LocalVersion, Tree
 from sos.tools.importer.minio_system import SystemFiles
 from sos.tools.importer.report import Report
 from sos.tools.importer.run import run_import
+from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 
 IMPORT_OPTIONS: Final = Options(
@@ -112,6 +115,13 @@ async def import_into(
     admin, secret = store
     _, reply = await asyncio.to_thread(perform, admin, secret, LIST_ACCOUNTS, Page())
     await run_import(nullcontext(source), admin, secret, reply["accounts"], options, report, meter)
+
+
+async def record_conversion(store: RunningStore, buckets: Iterable[str]) -> None:
+    """Make the store refuse `sos import --delete` for buckets that a cleanup may empty in MinIO."""
+    async with BulkClient(*store) as bulk:
+        for bucket in filter(is_bucket_name, buckets):
+            await IngestClient(bulk).record_conversion(bucket)
 
 
 class MinioWatch:

@@ -28,6 +28,7 @@ from sos.tools.conversion.source import (
     RunningStore,
     Source,
     import_into,
+    record_conversion,
 )
 from sos.tools.conversion.store_process import ready_store
 from sos.tools.conversion.survey import Survey
@@ -130,9 +131,13 @@ class Conversion:
             version_map=state.own_files(self._first) / state.VERSION_MAP_NAME,
         )
 
-        async def watched_import() -> None:
+        async def copy() -> None:
             running = RunningStore(store.admin, self._config.secrets.root_secret_key)
-            task = asyncio.create_task(import_into(running, source, options, report, meter))
+            await import_into(running, source, options, report, meter)
+            await record_conversion(running, survey.buckets)
+
+        async def watched_import() -> None:
+            task = asyncio.create_task(copy())
             while not task.done():
                 await asyncio.wait([task], timeout=_WATCH_S)
                 self._watch.check()

@@ -62,8 +62,13 @@ class IngestClient:
         (found,) = await self._bulk.request("ingest.find_bucket", [name])
         return decode(BucketLookup, found)
 
+    async def record_conversion(self, bucket: str) -> None:
+        """Record that the bucket came from a volume of MinIO. Raises: SosError."""
+        if await self._if_offered("record_conversion", [bucket]) is None:
+            raise SosError("the store's release cannot record a conversion: upgrade it first")
+
     async def is_converted(self, bucket: str) -> bool:
-        """Whether the node's drive records that the bucket came from a volume of MinIO."""
+        """Whether a bucket of this name came from a volume of MinIO."""
         return await self._if_offered("is_converted", [bucket]) == bytes([True])
 
     async def create_bucket(self, bucket: NewBucket) -> Outcome:

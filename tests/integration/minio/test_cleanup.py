@@ -107,10 +107,10 @@ def test_later_writes_of_minio_are_kept_and_minio_still_serves_them(tmp_path):
     assert "`mv" not in server.refusal()
 
 
-def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path):
-    """The second MinIO has an empty drive, as after a cleanup."""
-    (data,) = stopped_volume(tmp_path, fill_small).drives
-    with Server(tmp_path, [data]).serving() as s3, serve_minio(tmp_path) as minio:
+def assert_import_deletes_nothing(directory, s3, data):
+    """This MinIO has an empty drive, as after a cleanup."""
+    directory.mkdir()
+    with serve_minio(directory) as minio:
         for bucket in ("photos", "later"):
             minio.client().create_bucket(Bucket=bucket)
         command = ("import", "--from", minio.endpoint, "--data", data, "--delete", "--yes")
@@ -124,6 +124,22 @@ def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path):
         assert "Leave out --delete" in refused.stderr
         done = sos(*command, "--bucket", "later", **login)
         assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("release", [None, RELEASE_0_7_0], ids=["current", "0.7.0"])
+def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path, release):
+    server, data = converted(tmp_path, release=release)
+    with server.serving() as s3:
+        cleanup(data)
+        assert_import_deletes_nothing(tmp_path / "first", s3, data)
+        saved = sos("backup", "create", tmp_path / "backup", "--data", data, "--no-encryption")
+        assert saved.returncode == 0, saved.stderr
+
+    restored = tmp_path / "restored"
+    done = sos("restore", tmp_path / "backup", "--data", restored)
+    assert done.returncode == 0, done.stderr
+    with Server(tmp_path, [restored]).serving() as s3:
+        assert_import_deletes_nothing(tmp_path / "second", s3, restored)
 
 
 def test_nothing_is_deleted_while_the_store_lacks_its_data(tmp_path):

@@ -67,6 +67,7 @@ TABLE_ROWS = {
             last=backups.CompletedBackup(finished_ms=4, index=5, size_bytes=6),
         ),
     ),
+    "conversion": (tables.CONVERSIONS, "bucket", tables.Conversion(index=5)),
     "lifecycle_scan": (
         tables.LIFECYCLE_SCANS,
         "bucket",

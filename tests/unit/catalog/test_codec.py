@@ -43,6 +43,7 @@ from sos.catalog.schema.commands import (
     Operation,
     PutBucketSetting,
     RaiseLevel,
+    RecordConversion,
     RenewHold,
     ReportHolders,
     SetLifecycleProgress,
@@ -117,6 +118,7 @@ ALL_COMMANDS |= {
     "set_lifecycle_progress": SetLifecycleProgress(
         bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
     ),
+    "record_conversion": RecordConversion(bucket="bucket"),
     "key_with_creator": replace(ALL_COMMANDS["create_sealed_key"], creator="user ann"),
     "user_key_with_creator": replace(_CHANGE, keys=(replace(_CHANGE.keys[0], creator="root"),)),
     "narrow_hold": RenewHold(hold=b"h" * 16, snapshot_index=7),
