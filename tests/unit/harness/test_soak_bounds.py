@@ -1,21 +1,35 @@
 """The journal, the catalog and the buffer pool reach the bounds of the soak and the manual."""
 
+import os
 import sys
 import tracemalloc
+from collections import defaultdict
 from contextlib import closing
 
 import pytest
 
-from sos.base.limits import GIB, KIB, MIB
+from sos.base.limits import GIB, INLINE_BYTES_MAX, KIB, MIB
 from sos.blob.store.buffers import block_buffer, forget_unneeded
 from sos.catalog.schema.commands import RaiseGcWatermark
+from sos.catalog.store import catalog_store
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
 from sos.raft.log.journal import open_journal
 from sos.raft.log.load import Positions
+from tests.support.clock import ManualClock
 from tests.support.faults.simdisk import SimDisk
-from tests.support.samples.catalog import Log, blob_body, create_bucket, formation, put, run
+from tests.support.samples.catalog import (
+    Log,
+    blob_body,
+    create_bucket,
+    formation,
+    inline_body,
+    put,
+    run,
+)
+from tests.unit.catalog.test_lifecycle import Harness, rule
 
 sys.path.insert(0, "scripts")
 
@@ -25,6 +39,12 @@ from _soak_catalog import measure_catalogs
 
 def overwrites(log, count):
     return [log.entry(put("expiring/a", blob_body(number))) for number in range(count)]
+
+
+def sample(catalog, site="mirror"):
+    """Measure a catalog as that of a site. The mirror has one drive."""
+    found = {f"{site} {name}": value for name, value in measure_catalogs([catalog]).items()}
+    return defaultdict(float, found)
 
 
 def test_journal_reaches_its_bound():
@@ -86,6 +106,86 @@ def test_tombstones_end_at_the_watermark(tmp_path):
 
     found = measure_catalogs([tmp_path])
     assert (found["forgotten rows"], found["tombstones rows"]) == (100, 0)
+
+
+def test_tombstones_last_seven_hours():
+    defaults = TestConfig()
+    clock = ManualClock(monotonic=0)
+    samples = WatermarkSamples(clock=clock, age_s=defaults.orphan_age_s)
+    kept_s = []
+    while clock.monotonic() < 24 * 3600:  # One entry is applied each second.
+        samples.sample(int(clock.monotonic()))
+        watermark = samples.floor() or 0
+        clock.advance(defaults.sweep_period_s)
+        kept_s.append(clock.monotonic() - watermark)
+
+    assert max(kept_s) == pytest.approx(7 * 3600, rel=0.01)
+
+
+def expiring_load(catalog, minutes):
+    """Write ten objects a minute, with the hourly scan. Only the last sample has the catalog."""
+    harness = Harness(catalog)
+    samples = []
+    with closing(harness.store):
+        harness.rules(rule(prefix="expiring/", date_ms=0))
+        for minute in range(1, minutes + 1):
+            for number in range(10 * (minute - 1), 10 * minute):
+                harness.put(f"expiring/{number}", body=inline_body(number, bytes(KIB)))
+            if 60 * minute % bounds.SCAN_PERIOD_S == 0:
+                harness.pass_days(1 / 24)
+            counts = {"seconds": 60 * minute, "load expiring count": 10 * minute}
+            samples.append(defaultdict(float, counts))
+    return [*samples[:-1], sample(catalog, "store") | samples[-1]]
+
+
+def test_expiring_rows_reach_their_bound_before_a_scan(tmp_path):
+    samples = expiring_load(tmp_path / "catalog", 119)
+
+    bound = bounds.bounds("store", samples)["store expiring rows"]
+    assert 0.75 * bound < samples[-1]["store expiring rows"] <= bound
+
+
+def test_expiry_frees_pages_within_their_bound(tmp_path, monkeypatch):
+    monkeypatch.setattr(bounds, "UNSYNCED_BYTES_MAX", 0)  # This catalog syncs each commit.
+    before = expiring_load(tmp_path / "before", 59)[-1]
+    after = expiring_load(tmp_path / "after", 60)[-1]
+
+    bound = bounds.bounds("store", [before, after])["store free_pages disk_mib"]
+    per_drive = bound / bounds.DRIVES["store"]
+    assert after["store expiring rows"] == 0
+    # The bound also covers the rows of a history and a change feed, which this bucket lacks.
+    assert per_drive / 5 < after["store free_pages disk_mib"] <= per_drive
+
+
+def test_one_checkpoint_pins_half_of_the_bound_of_free_pages(tmp_path, monkeypatch):
+    for module in (bounds, catalog_store):
+        monkeypatch.setattr(module, "UNSYNCED_BYTES_MAX", 8 * MIB)
+    log = Log()
+    with closing(CatalogStore.create(tmp_path, formation())) as store:
+        run(store, log, create_bucket())
+        store.apply([log.entry(put(f"key{key}", inline_body(key))) for key in range(5000)])
+        store.wants_checkpoints = True
+        for number in range(5000, 5400):  # Small, scattered commits free the most pages.
+            run(store, log, put(f"key{number * 997 % 5000}", inline_body(number * 997)))
+
+    found = sample(tmp_path)
+    bound = bounds.bounds("mirror", [found])["mirror free_pages disk_mib"]
+    # The other half is for a second checkpoint, which pins its pages while it syncs.
+    assert 0.4 * bound < found["mirror free_pages disk_mib"] <= bound
+
+
+def test_two_copies_of_the_catalog_reach_the_bound_of_other_files(tmp_path):
+    log = Log()
+    copies = [tmp_path / "backup", tmp_path / "compaction"]
+    with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
+        run(store, log, create_bucket())
+        bodies = (inline_body(number, bytes(INLINE_BYTES_MAX)) for number in range(1000))
+        store.apply([log.entry(put(f"key{body.blob.hex()}", body)) for body in bodies])
+        for copy in copies:
+            store.copy_snapshot(copy)
+
+    bound = bounds.bounds("mirror", [sample(tmp_path / "catalog")])["mirror other disk_mib"]
+    assert 0.9 * bound < sum(map(os.path.getsize, copies)) / MIB <= bound
 
 
 def test_reserve_reaches_its_bound(tmp_path):
