@@ -18,8 +18,12 @@ from sos.base.errors import NotFound
 from sos.base.names.bucket_names import check_bucket_name
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.security.master_keys import with_plain_secret
+from sos.catalog.schema.tables import CONVERSIONS
 from sos.catalog.store.views import View
 from sos.config.disk_sizes import disk_sizes
+from sos.config.drive_paths import CONVERSION_RECORD
+from sos.host.storage.atomic_file import decode_document, read_file
+from sos.host.storage.disk import SystemDisk
 from sos.node.gateway_jobs import run_in_background
 from sos.node.gateway_services import Gateway
 from sos.node.ingest_routes import IngestRoutes
@@ -56,8 +60,25 @@ def open_bulk(
     IngestRoutes(services, buckets).serve(server)
     MissingRoutes(gateway, services).serve(server)
     server.add_route("mirror.compare", partial(_compare_mirror, gateway, services))
+    server.add_route("ingest.is_converted", partial(_is_converted, gateway))
     server.start()
     stack.push_async_callback(server.close)
+
+
+async def _is_converted(gateway: Gateway, call: BulkCall) -> None:
+    """Answer whether a bucket came from MinIO's volume.
+
+    If an older release converted it, only the drive's record says so until a cleanup. With a
+    damaged record, any bucket may be converted.
+    """
+    (bucket,) = msgspec.convert(call.arguments, tuple[str])
+    check_bucket_name(bucket)
+    row = await gateway.access.read(lambda view: view.get(CONVERSIONS, bucket))
+    path = Path(gateway.config.node.data, CONVERSION_RECORD)
+    content = await asyncio.to_thread(read_file, SystemDisk(), str(path))
+    record = {} if content is None else decode_document(content)
+    is_converted = row is not None or record is None or bucket in record.get("folders", ())
+    await call.send_message([bytes([is_converted])])
 
 
 async def _compare_mirror(gateway: Gateway, services: Services, call: BulkCall) -> None:

@@ -18,7 +18,6 @@ from sos.catalog.schema.commands import RecordConversion
 from sos.catalog.schema.fields import bucket_name
 from sos.catalog.schema.model import AccessKeyId, VersionNumber
 from sos.catalog.schema.results import VersionPosition
-from sos.catalog.schema.tables import CONVERSIONS
 from sos.node.bulk_changes import BodyStream, changes_of, invalid, run_audited
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
@@ -65,7 +64,6 @@ class IngestRoutes:
             "put_setting": partial(self._put_setting, is_carried=False),
             "put_carried_setting": partial(self._put_setting, is_carried=True),
             "record_conversion": self._record_conversion,
-            "is_converted": self._is_converted,
             "protection": self._protection,
             "carry": self._carry,
             "list": self._list,
@@ -106,12 +104,6 @@ class IngestRoutes:
             return outcome_of(await session.propose(RecordConversion(bucket=name)))
 
         await _change_bucket(call, record(), bucket=name)
-
-    async def _is_converted(self, call: BulkCall) -> None:
-        (name,) = call.arguments
-        bucket = bucket_name(name)
-        found = await self._sessions.internal().read(lambda view: view.get(CONVERSIONS, bucket))
-        await call.send_message([bytes([found is not None])])
 
     async def _protection(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)

@@ -130,8 +130,8 @@ def assert_import_deletes_nothing(directory, s3, data):
 def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path, release):
     server, data = converted(tmp_path, release=release)
     with server.serving() as s3:
-        cleanup(data)
         assert_import_deletes_nothing(tmp_path / "first", s3, data)
+        cleanup(data)
         saved = sos("backup", "create", tmp_path / "backup", "--data", data, "--no-encryption")
         assert saved.returncode == 0, saved.stderr
 
