@@ -95,19 +95,20 @@ def test_kill_before_the_commit_of_an_upload_leaves_only_orphans(tmp_path):
         make_bucket(node)
 
         def is_killed():
+            body = content(f"version {len(acknowledged)}", len(BODY))
             try:  # On a busy machine, an upload may fall back to replicas.
-                request(node, "PUT", f"/{BUCKET}/large", body=BODY)
+                reply = request(node, "PUT", f"/{BUCKET}/large", body=body)
             except (OSError, HTTPException):
                 return True
-            acknowledged.append(record_of(node, "large").blob)
+            assert reply.status == 200
+            acknowledged.append(body)
             return False
 
         put_ok(node, "large", BODY)
-        acknowledged = [record_of(node, "large").blob]
+        acknowledged = [BODY]
         with killed_once(tmp_path):
             until(is_killed, "an upload is encoded on arrival", WAIT_S)
 
         assert not any(map(has_only_its_file, cluster.nodes))
         until(lambda: all(map(has_only_its_file, cluster.nodes)), "the orphans are swept", WAIT_S)
-        assert record_of(node, "large").blob == acknowledged[-1]
-        check_all(cluster, {"large": BODY})
+        check_all(cluster, {"large": acknowledged[-1]})
