@@ -1,6 +1,6 @@
 """Run a store on four drives under a steady load, and check that its use of resources levels off.
 
-    python3 scripts/soak.py                 two hours, on about half a core
+    python3 scripts/soak.py                 two hours, on most of a core
     python3 scripts/soak.py --minutes 2     checks the features, but is too short to judge growth
 
 The store uses encryption, sessions, history, scheduled snapshots, lifecycle rules, a webhook,
