@@ -489,7 +489,17 @@ MUTANTS: Final = (
         name="M30",
         bug="The sweep deletes blobs that the catalog still references.",
         promises=("P13",),
-        edits=[Edit("_unnamed", "return ...", "return view.applied_index, blobs")],
+        edits=[
+            insert_after(
+                "InventoryWalk._merge",
+                "file_count = ...",
+                """
+                if self.on_unreferenced:
+                    self.on_unreferenced(files[:file_count])
+                """,
+            ),
+            Edit("_unnamed", "return ...", "return view.applied_index, blobs"),
+        ],
         tests={
             "unit": ["test_sweep_removes_only_unreferenced_blobs_below_the_watermark"],
             "sim": _NODE_SIMULATION,
