@@ -36,6 +36,7 @@ SHELL_TOOLS = {"curl": "curl", "fish": "fish", "zsh": "zsh"}
 PROXIES = {"nginx": "nginx", "haproxy": "haproxy", "tinyproxy": "tinyproxy-bin"}
 APPLICATIONS = {"docker-registry": "docker-registry", "pgbackrest": "pgbackrest"}
 IMAGE_TEST = "tests/integration/admin/test_image.py"
+RECIPES_TEST = "tests/compat/test_recipes.py"
 
 
 def _install_tools(tools: dict[str, str]) -> None:
@@ -105,6 +106,8 @@ def install_for(selections: list[Selection], *, with_clients: bool) -> None:
         _install_tools(SHELL_TOOLS)
     if with_clients and layers & {"compat", "console", "integration"}:
         install_for_checks()
+    if with_clients and any(selection.file == RECIPES_TEST for selection in selections):
+        install_for_checks(("opentofu", "delta"))
     if "applications" in layers:
         _install_tools({"curl": "curl"})
         _unpack_servers(APPLICATIONS)
