@@ -160,7 +160,7 @@ class SingleSignOn:
 
 def _person(client: Client, identity: WebIdentity) -> Person:
     names = [name for claim in NAME_CLAIMS for name in identity.values(claim) if name]
-    names += [*(identity.user_info_names or {}).values(), identity.subject]
+    names += [*identity.user_info_names.values(), identity.subject]
     try:
         policies = claim_values(
             identity, client.policy_claim, reads_objects=client.has_level_20_defaults

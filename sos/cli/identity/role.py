@@ -127,8 +127,7 @@ def delete_sessions(client: Client, issuer: str | None, name: str) -> None:
     """End the temporary credentials and console logins of the user NAME, on every node.
 
     With --issuer, NAME is the claim sub, email or preferred_username of a person or workload.
-    Only sub is in every token. The log shows it as `subject`. The command also ends every sign-in
-    at that issuer whose user info could not be fetched, because its names are unknown.
+    Only sub is in every token. The log shows it as `subject`.
     """
     if issuer is not None and client.account != "root":
         raise click.UsageError("--issuer ends sessions in every account: omit --account")
@@ -141,8 +140,7 @@ def delete_sessions(client: Client, issuer: str | None, name: str) -> None:
     else:
         client.run("EndSubjectSessions", OpenIDConnectProviderArn=issuer, Subject=name)
         client.report_change(
-            f"ended any sessions whose sub, email or preferred_username is {name},"
-            " and any sign-ins whose user info could not be fetched;"
+            f"ended any sessions whose sub, email or preferred_username is {name};"
             " SOS cannot tell whether any had that name, but the log's console.sign_in lines show"
             " the subject and names of each sign-in;"
             " to prevent new ones, disable that account at the issuer"

@@ -139,15 +139,15 @@ async def _user_info(
 
 async def _user_info_names(
     issuer: Issuer, discovery: Discovery, tokens: _Tokens, subject: str
-) -> dict[str, str] | None:
-    """Return a person's names by claim, or log the failure and return None."""
+) -> dict[str, str]:
+    """Return a person's names by claim. A failure is only logged."""
     try:
         async with asyncio.timeout(_NAMES_WAIT_S):
             info = await _user_info(issuer, discovery, tokens, subject)
     except (IssuerUnavailable, TokenRefused, TimeoutError) as error:
         reason = str(error) or f"no answer within {_NAMES_WAIT_S:.0f} s"
         log.warning("oidc.user_info.failed", issuer=issuer.url, subject=subject, reason=reason)
-        return None
+        return {}
     return {
         claim: name
         for claim in NAME_CLAIMS

@@ -78,8 +78,7 @@ class WebIdentity:
     subject: str
     audiences: tuple[str, ...]  # those of the token that are registered; never empty
     claims: Mapping[str, Any]
-    # No policy sees these names. None means that they could not be fetched.
-    user_info_names: Mapping[str, str] | None = field(default_factory=dict)
+    user_info_names: Mapping[str, str] = field(default_factory=dict)  # No policy sees these.
 
     def claim(self, name: str) -> object:
         """Return a claim, or None. Dots select a nested claim, as in ``realm_access.roles``."""

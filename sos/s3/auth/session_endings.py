@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Iterable, Mapping
 
     from sos.catalog.rules.identity_reader import IdentityReader
     from sos.catalog.schema.security.identities import TokenSeal
@@ -21,16 +21,10 @@ LAST_ENDING: Final = "last ending"  # a key of a session's context, which no pol
 ENDING_CLAIMS: Final = ("email", "preferred_username")  # Besides `sub`, these name a person.
 _USER_INFO: Final = "user info "  # No policy can name a key with this prefix either.
 _NAME_KEYS: Final = {prefix + claim for prefix in ("jwt:", _USER_INFO) for claim in ENDING_CLAIMS}
-_UNKNOWN_NAMES: Final = (_USER_INFO + "failed", "true")
 
 
-def context_of_user_info(names: Mapping[str, str] | None) -> dict[str, str]:
-    """Return the keys that let an ending find a session by the names in an issuer's user info.
-
-    If the names are unknown, any name may be that person's, so every ending at the issuer applies.
-    """
-    if names is None:
-        return dict([_UNKNOWN_NAMES])
+def context_of_user_info(names: Mapping[str, str]) -> dict[str, str]:
+    """Return the keys that let an ending find a session by the names in an issuer's user info."""
     return {_USER_INFO + claim: names[claim] for claim in ENDING_CLAIMS if claim in names}
 
 
@@ -57,16 +51,14 @@ def last_ended_ms(
     reader: IdentityReader,
     owner_id: str,
     subject: str = "",
-    context: Collection[tuple[str, str]] = (),
+    context: Iterable[tuple[str, str]] = (),
 ) -> int:
     """Return when the sessions of a user, or of an issuer's subject, were last ended, or 0."""
     names = ending_names(context)
-    matches_any = _UNKNOWN_NAMES in context
     times_ms = (
         each.ended_ms
         for seal in reader.seals()
         for each in seal.endings
-        if each.owner_id == owner_id
-        and (matches_any or each.subject == subject or each.subject.lower() in names)
+        if each.owner_id == owner_id and (each.subject == subject or each.subject.lower() in names)
     )
     return max(times_ms, default=0)

@@ -173,9 +173,7 @@ def test_user_info_adds_names_for_ending_a_session_but_no_rights(root, issuer, s
     sos(f"issuer map {issuer.url} --everyone --policy SOSOwnKeysAccess")
     info = {"sub": "7", "email": "Eve@a.test", "preferred_username": "eve", "groups": ["staff"]}
     issuer.responses["/userinfo"] = (200, {}, json.dumps(info).encode())
-    eve = sign_in(root, issuer, groups=[name, "read-only"], sub="7")
-    issuer.responses["/userinfo"] = (200, {}, b'{"sub": "8"}')
-    other = sign_in(root, issuer, groups=[name, "read-only"], sub="8")
+    eve, other = (sign_in(root, issuer, groups=[name, "read-only"], sub=sub) for sub in "78")
     assert eve.api("GET", "session").json["name"] == "eve"
     assert eve.s3("PUT", BUCKET, "eve").status == 403
     program = connect("s3", key_of(eve))
@@ -186,15 +184,3 @@ def test_user_info_adds_names_for_ending_a_session_but_no_rights(root, issuer, s
     for status, body in ((500, b""), (200, b"not json"), (200, b'{"sub": "7", "email": 1}')):
         issuer.responses["/userinfo"] = (status, {}, body)
         assert sign_in(root, issuer, groups=["staff"], sub="7").s3("GET", BUCKET).status == 200
-
-
-def test_a_sign_in_without_its_user_info_ends_with_any_name(root, issuer, sos, connect):
-    issuer.responses["/userinfo"] = (500, {}, b"")
-    eve = sign_in(root, issuer, groups=["staff"], sub="7")
-    program = connect("s3", key_of(eve))
-    program.get_object(**OBJECT)
-
-    sos(f"session delete eve@a.test --issuer {issuer.url} --yes")
-    assert eve.s3("GET", BUCKET).status == 401
-    assert error_code(program.get_object, **OBJECT) == "InvalidToken"
-    assert sign_in(root, issuer, groups=["staff"], sub="7").s3("GET", BUCKET).status == 200
