@@ -40,6 +40,9 @@ EXCEPTIONS = {
     ),
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
+    "integration/identity/test_commands.py::test_commands_of_the_guide_work_in_their_order": (
+        "It compares the text of a list of rights, which now names the account of `all buckets`."
+    ),
     "integration/transfer/test_import_minio.py": "It needs MinIO.",
     "integration/transfer/test_import_stores.py": "It needs MinIO, Garage and SeaweedFS.",
     "integration/transfer/test_import_sos.py::test_policy_that_the_block_refuses_keeps_its_deny": (
