@@ -133,7 +133,7 @@ class Cleanup:
         if store.running is not None:
             evidence.check_running_store(store.running, store.cluster_id)
             if not is_recorded:
-                if not self._dry_run:  # The release that converted the volume may not have done so.
+                if not self._dry_run:  # An older release converts without recording it.
                     run_until_signal(record_conversion(store.running, self._record.folders))
                 return self._compare(store.running)
         if self._dry_run:
