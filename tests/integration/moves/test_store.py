@@ -18,6 +18,7 @@ MAY_BE_EMPTY = {
     **dict.fromkeys(("history_trims", "mirror_leftovers"), _CLEANUP),
     "deleted_holders": "The changes of rights between moves fill it.",
     "inherited_denies": "A promotion fills it, and the way back reads it.",
+    "conversions": "Only a conversion of MinIO's volume fills it. test_cleanup.py restores one.",
     "digests": "Members compare their catalogs with it, and it holds no data of users.",
     "lifecycle_scans": "It holds the position of a running scan, which can start over.",
     "running_tasks": "A task ends by itself. test_restore_snapshots.py restores a running one.",
