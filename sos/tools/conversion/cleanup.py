@@ -19,6 +19,7 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import SosError, StartRefused
+from sos.base.features import LEVEL_TEAMS
 from sos.config.drive_paths import CONVERTED_ELSEWHERE
 from sos.host.filesystem.below import parent_below
 from sos.minio.volume.drives import is_ordinary_bucket
@@ -133,6 +134,10 @@ class Cleanup:
         if store.running is not None:
             evidence.check_running_store(store.running, store.cluster_id)
             if not is_recorded:
+                say(
+                    "a cleanup records this conversion in the store, which raises the feature "
+                    f"level to at least {LEVEL_TEAMS}: take a new backup afterwards"
+                )
                 if not self._dry_run:  # An older release converts without recording it.
                     run_until_signal(record_conversion(store.running, self._record.folders))
                 return self._compare(store.running)
