@@ -1,5 +1,6 @@
 """The wheel on Windows' Python, under Wine. Every path has a space and an accent."""
 
+import os
 import re
 import shutil
 import socket
@@ -37,6 +38,7 @@ SELF_CONTAINED = [
     REPOSITORY / "tests/unit/host/test_runtime.py",
     REPOSITORY / "tests/unit/host/test_file_calls.py",
 ]
+PASSED = "every step passed"
 MORE_TESTS = """
 def test_node_was_emptied(sos_s3):
     assert sos_s3.list_buckets()["Buckets"] == []
@@ -94,6 +96,26 @@ def temporary_files(wine):
     return lambda: set(directory.glob("sos-*")) - earlier
 
 
+@pytest.fixture
+def interpreters(wine):
+    """A function that returns the running Python processes that were started during the test.
+
+    A port does not show whether a killed node has ended: if a process is killed as it enters or
+    leaves ``select``, Wine 8 keeps its sockets open.
+    """
+    prefix = os.fsencode(f"WINEPREFIX={wine.system.environment['WINEPREFIX']}")
+
+    def running():
+        for process in Path("/proc").glob("[0-9]*"):
+            with suppress(OSError):
+                is_python = b"python.exe" in (process / "cmdline").read_bytes()
+                if is_python and prefix in (process / "environ").read_bytes().split(b"\0"):
+                    yield process.name
+
+    earlier = set(running())
+    return lambda: set(running()) - earlier
+
+
 def pytest_in(windows, folder):
     """Return the command for the tests in ``folder``. pytest then ignores the folder's parents."""
     (folder / "pytest.ini").touch()
@@ -121,14 +143,15 @@ def test_self_contained_tests_pass(windows, folder, file):
     windows.run(*pytest_in(windows, folder), "-q", folder / file.name)
 
 
-def test_killed_pytest_leaves_no_node_and_no_files(windows, folder, temporary_files):
+def test_killed_pytest_leaves_no_node_and_no_files(windows, folder, temporary_files, interpreters):
     (folder / "test_waiting.py").write_text(WAITING_TEST)
     with windows.started(*pytest_in(windows, folder), "-s", folder) as job:
         pid, port = job.wait_for_output(r"process (\d+) uses http://.*:(\d+)").groups()
         assert is_listening(int(port))
         assert temporary_files()
+        assert interpreters()
         windows.run("taskkill", "/f", "/pid", pid)
-        until(lambda: not is_listening(int(port)), "the node has ended", 60)
+        until(lambda: not interpreters(), "the node has ended", 60)
         until(lambda: not temporary_files(), "the node's files are removed", 60)
 
 
@@ -296,16 +319,26 @@ def test_directory_moves_between_the_systems(windows, linux, folder, creator):
     linux.sos("verify", folder)
 
 
-def test_demo_script_runs_in_a_fresh_checkout(wine, folder, temporary_files):
+def test_demo_script_runs_in_a_fresh_checkout(wine, folder, temporary_files, interpreters):
+    """The demo kills its node, and cannot restart it if Wine keeps the port. That is retried."""
     script = copy_checkout(folder / "checkout") / "scripts" / "demo.py"
-    s3_port, admin_port = free_demo_ports()
-    ports = (f"--s3-port={s3_port}", f"--admin-port={admin_port}")
-    with wine.started(wine.python, script, *ports) as job:
-        job.wait_for_output("every step passed")
-        assert is_listening(s3_port)
-        assert job.press_ctrl_c() == 0
-    assert not is_listening(s3_port)
-    assert not temporary_files()
+    for _ in range(8):
+        s3_port, admin_port = free_demo_ports()
+        ports = (f"--s3-port={s3_port}", f"--admin-port={admin_port}")
+        with wine.started(wine.python, script, *ports) as job:
+            until(lambda: PASSED in job.output or job.process.poll() is not None, PASSED, WAIT_S)
+            if PASSED in job.output:
+                assert is_listening(s3_port)
+                assert interpreters()
+                assert job.press_ctrl_c() == 0
+        until(lambda: not interpreters(), "the node has ended", 10)
+        assert not temporary_files()
+        if PASSED in job.output:
+            return
+        refusal = re.search(r"killed the node.*\n.*cannot listen on 127.0.0.1:(\d+)", job.output)
+        assert refusal
+        assert is_listening(int(refusal[1])), "a process of the demo held the port, not Wine"
+    pytest.fail("Wine kept the port of the killed node in every run")
 
 
 def aws_variables(node):
