@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.node_sim import status_checks
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import run_plain
@@ -54,3 +55,25 @@ def test_checker_detects_health_in_spite_of_a_corrupt_replica(monkeypatch):
     report = run_plain(1, faults=(), seconds=0.1, **QUICK)
 
     assert "says healthy, but" in str(report.violations[0])
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize("claim", [False, True])
+def test_checker_expects_encoded_blobs_to_survive_a_disk_only_if_new_ones_do(replicas, claim):
+    nodes = {"n1", "n2", "n3"}
+    facts = Facts(
+        files={"blob": nodes},
+        schemes={"blob": (2, 1)},
+        zones=dict.fromkeys(nodes, ""),
+        voters=nodes,
+        replicas=replicas,
+    )
+    stated = {
+        "node": "n1",
+        "health": "healthy",
+        "tolerance": {"blobs": 1, "catalog": 1},
+        "survives_disk_loss": claim,
+    }
+
+    assert any(overstatements(stated, facts)) == (claim and replicas == 1)
+    assert any(understatements(stated, facts)) == (not claim and replicas == 2)

@@ -84,6 +84,8 @@ def overstatements(status: Mapping, facts: Facts) -> Iterator[str]:
             yield f"{node} states a tolerance of {stated} for {scope}, but it is {survived}"
     if status["survives_disk_loss"] and not true["blobs"]:
         yield f"{node} says that any disk may be lost, but a blob has no file to spare"
+    elif status["survives_disk_loss"] and facts.replicas == 1:  # Even if every blob is encoded.
+        yield f"{node} says that any disk may be lost, but a small or new blob gets one replica"
 
 
 def understatements(status: Mapping, facts: Facts) -> Iterator[str]:
@@ -98,5 +100,5 @@ def understatements(status: Mapping, facts: Facts) -> Iterator[str]:
     for scope, survived in true.items():
         if (stated := status["tolerance"][scope]) is None or stated < survived:
             yield f"{node} states a tolerance of {stated} for {scope}, but it is {survived}"
-    if true["blobs"] and not status["survives_disk_loss"]:
+    if true["blobs"] and facts.replicas != 1 and not status["survives_disk_loss"]:
         yield f"{node} does not say that any disk may be lost"
