@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
-from sos.base.limits import PEER_DEAD_S
+from sos.base.limits import BLOB_DURABLE_S_MAX, PEER_DEAD_S
 from sos.base.names.node_id import name_of
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.timing.clock import Clock
@@ -220,6 +220,17 @@ class PeerState:
         cluster_s = self.disk_wait_s(members)
         disks = self._disks.all_fresh()
         return [peer for peer in sorted(disks) if is_stalled(disks[peer].unfinished_s, cluster_s)]
+
+    def hung_s(self) -> dict[NodeId, float]:
+        """Return the nodes that count as unreachable because their disks hang, and for how long.
+
+        A node that keeps up with the log is only slow, as during a long checkpoint.
+        """
+        return {
+            peer: disk.unfinished_s
+            for peer, disk in self._disks.all_fresh().items()
+            if disk.unfinished_s >= BLOB_DURABLE_S_MAX and not self.is_up_to_date(peer)
+        }
 
     def take_storage(self, peer: NodeId, storage: StorageReport) -> None:
         self._storage.take(peer, storage)

@@ -26,7 +26,16 @@ def own_name(status: ClusterStatus | UnformedStatus) -> str:
 def check_members(status: ClusterStatus) -> Iterator[Finding]:
     terms = Terms(status.drives)
     for row in status.members:
-        if not row.reachable:
+        if not row.reachable and row.has_slow_disk:  # Only a connected member reports its disk.
+            yield Finding(
+                severity=Severity.AT_RISK,
+                runbook=Runbook.MEMBER_UNREACHABLE,
+                what=f"{terms.name(row.name)} at {row.address} has a disk that does not respond "
+                f"({_margin(status)})",
+                do="check `dmesg` and the disk's cable on that machine; it catches up by itself "
+                "once the disk responds",
+            )
+        elif not row.reachable:
             state = "runs without its data" if _directory_state(row, status) else "is not reachable"
             yield Finding(
                 severity=Severity.AT_RISK,
@@ -241,7 +250,7 @@ def _check_disk_health(row: MemberStatus, status: ClusterStatus) -> Iterator[Fin
             do=f"it rebuilds as an empty {terms.member} automatically once the others have a "
             "quorum without it: stop none of them until then",
         )
-    if row.has_slow_disk:
+    if row.has_slow_disk and row.reachable:
         has_other_nodes = len(status.members) > 1 and not status.drives
         effect = "delays its own clients" if has_other_nodes else "can delay requests"
         meanwhile = "; send clients to other nodes meanwhile" if has_other_nodes else ""

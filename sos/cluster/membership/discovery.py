@@ -316,10 +316,17 @@ class PeerDiscovery:
             node: self._unreachable_since.get(node, now) for node in nodes if node not in connected
         }
 
+    def disconnected(self) -> tuple[NodeId, ...]:
+        """Return the members to which this node has no connection."""
+        return tuple(self._unreachable_since)
+
     def away_s(self) -> dict[NodeId, float]:
-        """Return how long each disconnected member has been unreachable."""
+        """Return how long each member has been disconnected, or has had a hung disk."""
         now = self._clock.monotonic()
-        return {node: now - since for node, since in self._unreachable_since.items()}
+        away_s = {
+            node: hung_s for node, hung_s in self._peers.hung_s().items() if node != self._node
+        }
+        return away_s | {node: now - since for node, since in self._unreachable_since.items()}
 
     # --- Dialing ----------------------------------------------------------------------------------
     def as_listed(self, link: LinkStatus) -> LinkStatus:

@@ -39,7 +39,7 @@ def reporting_members(member: LocalMember) -> list[Member]:
 
 def member_views(member: LocalMember) -> list[MemberView]:
     """Return the replication state of each member and learner, from reports and the catalog."""
-    connected = {*member.connected(), member.node}
+    connected = {*member.connected()}.difference(member.peers.hung_s()) | {member.node}
     commit = member.raft.commit_index
     listed = [NodeId(row.node) for row in member.raft.members.members]
     learners = [node for node in member.membership.reconciler.learners if node not in listed]

@@ -332,7 +332,11 @@ _Column = Callable[[MemberStatus], float | None]
 # The name, help text and value of each per-member gauge. A value of None exports no sample. The
 # disk flags are False for a member that has not reported, so they depend on ``free_bytes``.
 _MEMBER_GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
-    ("sos_member_reachable", "1 if the leader is connected to the member", lambda r: r.reachable),
+    (
+        "sos_member_reachable",
+        "1 if the leader is connected to the member, and its disk responds",
+        lambda r: r.reachable,
+    ),
     (
         "sos_member_in_sync",
         "1 if the member has its log, replicas and fragments",

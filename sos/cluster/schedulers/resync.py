@@ -86,7 +86,7 @@ class MemberView:
     """The leader's current view of one member's or learner's replicas."""
 
     node: NodeId
-    is_connected: bool
+    is_connected: bool  # False also while its disk hangs.
     # The node reports that gateway 0 runs, and that no corrupt inline bodies await repair.
     is_fit: bool
     is_caught_up: bool  # The node is close enough to the end of the log to start a resync.

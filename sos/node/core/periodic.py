@@ -206,7 +206,7 @@ class Reporter:
             fit if member.membership.discovery.is_listed and member.has_job_gateway else ()
         )
         unreached = ConnectivityReport(
-            cores=tuple(member.membership.discovery.away_s()),
+            cores=member.membership.discovery.disconnected(),
             blob_ports=probes.failing_ports(),
             tried=probes.confirmed_members(),
         )
