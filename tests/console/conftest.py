@@ -99,6 +99,9 @@ def open_console(browser, request):
 
     yield open_page
     for visitor in visitors:
+        # The error of a route handler that still runs would otherwise fail the next test.
+        for page in visitor.context.pages:
+            page.unroute_all(behavior="ignoreErrors")
         visitor.context.close()
     assert [problem for visitor in visitors for problem in visitor.problems] == []
 

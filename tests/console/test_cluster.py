@@ -74,7 +74,6 @@ def test_resync_progress_and_findings_show_as_text(page):
     expect(card(page, "Node n1")).to_contain_text("Resync: 1 MiB of 4 MiB3 min left")
     expect(card(page, "Status")).to_contain_text(f"At risk {MARKUP}What to do: {MARKUP}")
     expect(page.locator("main img")).to_have_count(0)
-    page.unroute_all(behavior="ignoreErrors")
 
 
 def test_drives_replace_the_nodes(page):
@@ -93,7 +92,6 @@ def test_drives_replace_the_nodes(page):
     expect(figure(page, "Health")).to_contain_text("2 of 4 drives OK")
     expect(card(page, "Node d1")).to_have_count(0)
     expect(page.locator("main img")).to_have_count(0)
-    page.unroute_all(behavior="ignoreErrors")
 
 
 def test_capacity_follows_the_number_of_replicas(page, admin, s3, bucket):
@@ -136,7 +134,6 @@ def test_repair_and_a_failed_disk_show_as_text(page):
     expect(card(page, "Node n1")).to_contain_text("/mnt/a: nearly full")
     expect(card(page, "Capacity and replication")).to_contain_text("one disk can lose data")
     expect(page.locator("main img")).to_have_count(0)
-    page.unroute_all(behavior="ignoreErrors")
 
 
 def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
