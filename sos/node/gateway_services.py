@@ -243,7 +243,7 @@ async def open_gateway(
     )
     notices.serve(peer_server)
     serve_positions(peer_server, position_streams, quorum_reads.position)
-    serve_rows(peer_server, lambda key: access.peek(lambda view: view.stored(key)))
+    serve_rows(peer_server, access)
     snapshots = SnapshotServer(
         data / "catalog",
         floor_bytes=disk_sizes(config).floor,

@@ -17,12 +17,12 @@ from sos.catalog.schema.fields import items
 from sos.catalog.schema.keys import INLINE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.server import PeerServer
     from sos.catalog.schema.model import NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_client import CatalogClient
     from sos.service.peers import MemberAddresses
 
 _ROUTE: Final = "/object/row"
@@ -64,16 +64,25 @@ def _verified_row(bad: CorruptRow, response: bytes) -> bytes:
     return bytes(offered)
 
 
-def serve_rows(server: PeerServer, stored: Callable[[bytes], bytes | None]) -> None:
-    """Serve the raw rows of inline bodies. ``stored`` behaves like ``View.stored``.
+def serve_rows(server: PeerServer, catalog: CatalogClient) -> None:
+    """Serve the raw rows of inline bodies.
 
     The rows are not verified here. Otherwise two members with the same corrupt row would wait for
     each other.
     """
-    server.add_route("POST", _ROUTE, partial(_serve_row, stored))
+    server.add_route("POST", _ROUTE, partial(_serve_row, catalog))
 
 
-async def _serve_row(stored: Callable[[bytes], bytes | None], exchange: PeerExchange) -> None:
+async def _stored_row(catalog: CatalogClient, row_key: bytes) -> bytes | None:
+    """An absent row may only be waiting for apply, so its absence needs a read barrier."""
+
+    def stored(view: View) -> bytes | None:
+        return view.stored(row_key)
+
+    return catalog.peek(stored) or await catalog.read(stored)
+
+
+async def _serve_row(catalog: CatalogClient, exchange: PeerExchange) -> None:
     exchange.accept()
     received = bytearray()
     async for piece, _ in exchange.body():
@@ -86,6 +95,6 @@ async def _serve_row(stored: Callable[[bytes], bytes | None], exchange: PeerExch
     except (ValueError, TypeError):
         row_key = None
     if type(row_key) is bytes and row_key.startswith(INLINE):
-        await exchange.answer_body(one_piece(pack([stored(row_key)])))
+        await exchange.answer_body(one_piece(pack([await _stored_row(catalog, row_key)])))
     else:
         await exchange.answer(Status.BAD_REQUEST, "the request names no inline body")

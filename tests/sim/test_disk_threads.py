@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -11,7 +12,10 @@ from sos.raft.api import Applied, ProposeOutcome, Unknown
 from sos.raft.messages import Append, encode
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import SnapshotPoint
+from tests.support.crash.calls import _read
+from tests.support.faults.corruption import corrupt_inline_body
 from tests.support.node_sim.cluster import Cluster
+from tests.support.node_sim.workloads.clients import body_of
 from tests.support.raft_sim.cluster import Bed, BedSettings, Host
 
 _FINE_STEP_S = 1e-5  # Shorter than the time between two ticks.
@@ -350,4 +354,22 @@ def test_whole_nodes_survive_a_compaction_a_hung_leader_and_a_power_cut(run):
         machine.kill(power=True)
     assert world.counts["call_interrupted"]
     run.cluster.heal()
+    run.check_everywhere()
+
+
+@pytest.mark.parametrize("cluster_type", [_ThreadedCluster])
+def test_corrupt_inline_body_is_repaired_from_a_follower_that_has_yet_to_apply_it(run):
+    """Otherwise the leader would stop, and rebuild its whole catalog."""
+    run.asked, *followers = run.roles()
+    world = run.cluster.world
+    world.run_for(5.0)
+    for follower in followers:
+        worker = follower.threads.workers["apply"]
+        worker._advance_in = lambda _, advance=worker._advance_in: advance(0.5)
+    run.put("key", 3_000)
+    world.run_for(0.2)
+    corrupt_inline_body(run.asked.store.file, body_of(2, 3_000))
+
+    assert run.ask(partial(_read, "key")) == run.stored["key"]
+    assert world.counts["service.elsewhere.answered"] == 1
     run.check_everywhere()
