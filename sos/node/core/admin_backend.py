@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NoReturn
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
 
 # A status request waits at most this long for the read barrier that decides readiness.
 _STATUS_BARRIER_S: Final = 1.0
+_STATUS_START_S: Final = 1.0
 
 
 class CoreAdminBackend:
@@ -126,6 +128,10 @@ class CoreAdminBackend:
         return replica is not None and replica.first_readiness.has_buckets
 
     async def status(self) -> dict[str, Any]:
+        if self._state.member is None and self._directory.is_formed:
+            # A member that is still opening its disks would seem to have no cluster.
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._state.has_started.wait(), _STATUS_START_S)
         member = self._state.member
         if member is None:
             return self._waiting_status()

@@ -293,6 +293,7 @@ class CoreProcess:
         self._admin_backend.open_stores(replica, self._state.disks, self._ids)
         self._state.disks.start()
         replica.start()
+        self._state.has_started.set()
         if kept_comparison is not None:
             self._start_check = asyncio.create_task(check_clean_start(replica.member))
             # A bug or corruption reaches the event loop's handler, which stops the process.

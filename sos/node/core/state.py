@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import asyncio
+from dataclasses import dataclass, field
 
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.local_member import LocalMember
@@ -20,6 +21,7 @@ class CoreState:
     replica: Replica | None = None
     disks: NodeDisks | None = None
     waiting_for: tuple[str, ...] = ()
+    has_started: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
     def member(self) -> LocalMember | None:
