@@ -96,6 +96,8 @@ def misplaced(situation: LeaderView) -> list[str]:
 
     Such a member is still connected because it dials its peers, but they cannot dial it.
     """
+    if len(situation.members.members) == 1:
+        return []  # ``follow`` corrects the list.
     return [
         f"{member.name} runs at {announced.address}, and the others look for it at "
         f"{member.address}: " + _mismatch_advice(member, announced.address)

@@ -1107,6 +1107,11 @@ def test_member_at_an_unlisted_address_causes_a_warning() -> None:
     )
 
 
+def test_only_member_at_a_new_address_causes_no_warning() -> None:
+    says = replace(_candidate("n1")["candidates"][_node("n1")], address="10.0.9.1:7000")
+    assert misplaced(_situation("n1", relocated={_node("n1"): says})) == []
+
+
 def test_move_to_loopback_is_never_advised() -> None:
     """A node listens on loopback if it was started without its --seeds."""
     says = replace(_candidate("n2")["candidates"][_node("n2")], address="127.0.0.1:9300")
