@@ -10,6 +10,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from botocore.exceptions import ClientError
 
+from sos.base.features import LEVEL
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.fragments import files_of, flip_bit, record_of, wait_encoded
 from tests.support.cluster.nodes import Cluster
@@ -43,6 +44,8 @@ def small_cluster(directory, nodes=3, disk_bytes=DISK_BYTES):
             node.data.mkdir()
             stack.enter_context(tmpfs.small_disk(node.data, disk_bytes))
         stack.enter_context(cluster).start()
+        # These disks can fill before a new cluster adopts the level that keeps room for encoding.
+        until(lambda: cluster.nodes[0].status()["level"] == LEVEL, "the newest level", WAIT_S)
         make_bucket(cluster.nodes[0])
         yield cluster
 
