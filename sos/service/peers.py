@@ -107,7 +107,7 @@ class MemberAddresses:
         """
         found = self._serving(nodes)
         state = self._link.state
-        if state.policy.replicas is None or len(found) < 2:
+        if (state.policy.replicas is None and not state.stalled) or len(found) < 2:
             return found
         # The golden ratio keeps a periodic pattern of reads from always meeting the same holder.
         self._turn = (self._turn + _GOLDEN_RATIO) % 1

@@ -215,13 +215,14 @@ class Puller:
         """Batch small blobs that have the same holders. Every other blob is its own group."""
         groups: list[_Group] = []
         open_ones: dict[frozenset[NodeId], _Group] = {}
+        down = self._members.unreachable()  # A single pull still asks them, but last.
         # Keep row order, so that each report changes few catalog pages; reads wait for its commit.
         for record, holders in wanted:
             is_small = record.size_bytes <= RESYNC_BUNDLE_BLOB_BYTES
             group = open_ones.get(holders) if is_small else None
             if group is None or len(group.blobs) >= RESYNC_BUNDLE_BLOBS:
                 group = _Group(
-                    self._bundles.sources(self._members.of(holders)) if is_small else (), []
+                    self._bundles.sources(self._members.of(holders - down)) if is_small else (), []
                 )
                 groups.append(group)
                 if group.sources:

@@ -1,5 +1,7 @@
 """A member whose disk hangs still answers heartbeats, but its replicas and its vote are away."""
 
+import asyncio
+
 import pytest
 
 from sos.catalog.schema.replicas.placement import SetAwayTime
@@ -13,7 +15,7 @@ def cluster():
     cluster = Scenario(1, nodes=3, threads=True)
     for machine in cluster.machines.values():
         machine.threads.fast_share = 0.0
-    with filled(cluster, blob_count=6):
+    with filled(cluster, blob_count=120):
         cluster.world.run_for(5.0)  # The loops of a new cluster still save their TLS state.
         yield cluster
 
@@ -56,7 +58,9 @@ def test_status_counts_no_hung_member_as_a_spare(cluster):
 
 def test_replicas_of_a_hung_member_are_restored_after_the_away_time(cluster):
     before = cluster.holders()
-    node = hang_follower(cluster, 70.0).node_id
+    hung = hang_follower(cluster, 70.0)
+    hung.gateways[0].parts.files.read_small = lambda *_, **__: asyncio.sleep(30.0, [])
+    node = hung.node_id
     assert any(node in holders for holders in before.values())
 
     cluster.world.run_for(40.0)
