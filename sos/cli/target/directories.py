@@ -5,9 +5,12 @@ from __future__ import annotations
 import os
 import re
 import socket
+from collections import deque
+from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from threading import Thread
+from typing import Any, Final, NamedTuple
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import trim
@@ -26,6 +29,7 @@ DEMO_STATE_FILE: Final = "demo.json"
 _IDENTITY_NAME: Final = "identity"
 _RESTORING_NAME: Final = "restoring"
 _CONNECT_S_MAX: Final = 1.0
+_DRIVE_WAIT_S: Final = 1.0
 
 
 def default_directory() -> str | None:
@@ -52,13 +56,44 @@ def container_directory() -> str | None:
 def _intact_drive(data: str) -> str:
     """Return ``data``, or the most complete drive of the range or the store that it names."""
     try:
-        drives = [store_of(path) for path in expand_paths([data])]
+        paths = expand_paths([data])
     except ConfigProblems:
         return data
-    if len(drives) == 1 and not all(_completeness(drives[0])):
-        drives += _drives_of_store(drives[0])
-    best = max(drives, key=_completeness)
-    return best if any(_completeness(best)) else store_of(data)
+    drives = _examine(paths)
+    if len(paths) == 1 and not all(drives[0].completeness):
+        drives += _examine(_drives_of_store(drives[0].data))
+    best = max(drives, key=lambda drive: drive.completeness)
+    return best.data if any(best.completeness) else store_of(data)
+
+
+class _Drive(NamedTuple):
+    data: str
+    completeness: tuple[bool, ...]
+
+
+def _examine(paths: list[str]) -> list[_Drive]:
+    """Read the drives in turn until one is complete. A hung drive does not hold up the next."""
+
+    def read(path: str, result: Future[_Drive]) -> None:
+        try:
+            data = store_of(path)
+            result.set_result(_Drive(data, _completeness(data)))
+        except Exception as error:  # noqa: BLE001 - the caller raises it
+            result.set_exception(error)
+
+    unread = deque(paths)
+    results: list[Future[_Drive]] = []
+    while True:
+        pending = [result for result in results if not result.done()]
+        drives = [result.result() for result in results if result not in pending]
+        if any(all(drive.completeness) for drive in drives) or not (unread or pending):
+            return drives
+        if unread:
+            results.append(Future())
+            pending.append(results[-1])
+            # A pool would wait for the hung thread on exit.
+            Thread(target=read, args=(unread.popleft(), results[-1]), daemon=True).start()
+        wait(pending, _DRIVE_WAIT_S, FIRST_COMPLETED)
 
 
 def _completeness(data: str) -> tuple[bool, ...]:
