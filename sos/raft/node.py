@@ -113,6 +113,7 @@ class RaftNode:
         self._lag = LeaderLag()
         self._step_down_at_s = inf  # The end of the handover of a leader whose disk is overdue.
         self._probed_at_s = -inf
+        self._is_probe_requested = False
         self._overdue: OverdueSync | None = None
 
         check_library()
@@ -623,7 +624,7 @@ class RaftNode:
         ):
             self._step_down_at_s = inf
             if others_index:
-                self._probe_if_apply_is_stuck(now)
+                self._probe_if_needed(now)
         elif self._step_down_at_s == inf:
             self.listener.on_disk_overdue()
             self._overdue = OverdueSync(log.synced_index + 1)
@@ -648,12 +649,18 @@ class RaftNode:
         majority = len(self._membership.voters) // 2 + 1
         return matches[-majority] if len(matches) >= majority else 0
 
-    def _probe_if_apply_is_stuck(self, now: float) -> None:
+    def probe_disks(self) -> None:
+        """Make an idle leader add a no-op, whose sync shows which members' disks hang."""
+        self._is_probe_requested = True
+
+    def _probe_if_needed(self, now: float) -> None:
         """If every client waits for an apply on a hung disk, no new entry would show the hang."""
         log = self._log
         is_stuck = min(self._applier.busy_s, now - self._probed_at_s) > _PROBE_AFTER_S
+        is_needed = self._is_probe_requested or (is_stuck and self._proposals.are_pending)
+        self._is_probe_requested = False
         is_quiet = self._engine.commit_index() == log.last_index and not self._proposals.are_held
-        if is_stuck and is_quiet and self._proposals.are_pending and self._has_entry_space():
+        if is_needed and is_quiet and self._has_entry_space():
             self._probed_at_s = now
             log.add(NO_OP, log.last_index + 1, self._engine.term())
             self.send_appends()

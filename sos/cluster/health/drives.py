@@ -223,7 +223,9 @@ def _is_first_start(status: ClusterStatus | UnformedStatus) -> bool:
 def _renew(revival: str, drive: DriveStatus) -> str:
     if drive.state == DriveState.OMITTED:
         return f"{revival}, or run `sos disk retire {shlex.quote(drive.path)}`"
-    return f"{revival}, or mount an empty drive there, which SOS rebuilds from the others"
+    # A process cannot exit while it waits for a hung device, so no new node could start there.
+    first = "unplug it and " if drive.state == DriveState.HUNG else ""
+    return f"{revival}, or {first}mount an empty drive there, which SOS rebuilds from the others"
 
 
 def _keep(

@@ -39,10 +39,12 @@ def _write_stall_warnings(leader: LocalMember) -> list[str]:
 
 def _hung_disk_warnings(leader: LocalMember) -> list[str]:
     terms = Terms(leader.drives())
+    away = leader.membership.discovery.away_s()  # Doctor has a finding for each of these.
     return [
         f"a gateway of {terms.name(row.name)} has waited for its disk for over "
         f"{BLOB_DURABLE_S_MAX:.0f} s, which delays bodies above 16 KiB: check dmesg and other "
         f"users of the disk on that machine; if the disk is healthy, restart that {terms.node}"
         for row in leader.raft.members.members
+        if row.node not in away
         if (disk := leader.peers.disk(NodeId(row.node))) is not None and disk.is_hung
     ]

@@ -108,6 +108,7 @@ class LeaderTasks:
         member.membership.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
+        self._probe_suspect_disks(views)
         self._balance(views)
         self._schedule_resyncs(views)
         with member.store.view() as view:
@@ -240,6 +241,12 @@ class LeaderTasks:
             and view.is_fit
             and (disk := member.peers.disk(view.node)) is not None
         ]
+
+    def _probe_suspect_disks(self, views: list[MemberView]) -> None:
+        """In an idle cluster, only a gateway waits for a hung disk, and its core keeps up."""
+        disks = (self._member.peers.disk(view.node) for view in views if view.is_up_to_date)
+        if any(disk is not None and disk.is_hung for disk in disks):
+            self._member.raft.probe_disks()
 
     def _schedule_resyncs(self, views: list[MemberView]) -> None:
         raft = self._member.raft

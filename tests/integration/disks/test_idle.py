@@ -4,7 +4,6 @@ import json
 import os
 import re
 import subprocess
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -14,7 +13,7 @@ from sos.base.errors import EXIT_DISK
 from tests.integration.disks.test_drives import check, wait_for_replication, write
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.objects import until
-from tests.support.faults.capabilities import CHILD_JAIL, needs
+from tests.support.faults.capabilities import needs, run_in_jail
 from tests.support.faults.drives import Condition, drive_supply
 
 QUIET_S = 11  # Longer than two disk probes.
@@ -82,11 +81,6 @@ def test_drives_load_the_admin_server_at_its_first_client(tmp_path):
         assert loaded_count() == 0
         urlopen(f"http://127.0.0.1:{machine.s3_port + 1}/healthz").close()
         assert loaded_count() == 1
-
-
-def run_in_jail(story, directory):
-    script = f"import sys, {__name__} as tests; tests.{story.__name__}(sys.argv[1])"
-    subprocess.run([*CHILD_JAIL, sys.executable, "-c", script, directory], check=True)
 
 
 def fail_the_disk_of_an_idle_node(directory):

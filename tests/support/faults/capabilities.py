@@ -241,3 +241,9 @@ def table(names: list[str] | None = None) -> list[str]:
 
 if __name__ == "__main__":
     sys.stdout.write("\n".join(table(list(CAPABILITIES))) + "\n")
+
+
+def run_in_jail(story, *arguments):
+    """Call a test module's function in a child with its own network and mounts."""
+    script = f"import sys, {story.__module__} as tests; tests.{story.__name__}(*sys.argv[1:])"
+    subprocess.run([*CHILD_JAIL, sys.executable, "-c", script, *arguments], check=True)
