@@ -14,7 +14,6 @@ from sos.node.drives.files import Inspector
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.objects import until
 from tests.support.faults.capabilities import needs
-from tests.support.faults.tmpfs import small_disk
 
 pytestmark = needs("power")  # Loop devices and mounts.
 MIB = 1 << 20
@@ -30,8 +29,8 @@ def stack():
         yield stack
 
 
-def attach(stack, file):
-    run("truncate", "--size=768M", file)
+def attach(stack, file, size="768M"):
+    run("truncate", f"--size={size}", file)
     device = run("losetup", "--find", "--show", "--partscan", file)
     stack.callback(run, "losetup", "--detach", device)
     return device
@@ -87,8 +86,9 @@ def test_directories_count_once_until_they_are_copied_to_disks_of_their_own(tmp_
 
     for path in machine.drives[1:]:
         old = path.rename(path.with_suffix(".old"))
-        path.mkdir()
-        stack.enter_context(small_disk(path, 8192 * MIB))
+        disk = attach(stack, path.with_suffix(".image"), "8G")
+        run("mkfs.ext4", "-q", disk)
+        mount(stack, disk, path)
         run("cp", "-a", f"{old}/.", path)
         assert machine.sos("rejoin", "--moved", "--yes", str(path)).returncode == 0
     with machine.running():

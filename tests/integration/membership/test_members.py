@@ -93,7 +93,10 @@ def _check_authentication(node: TestNode) -> None:
     invalid = send_request(admin, "POST", "/member", body={}, root_secret_key=ROOT_SECRET_KEY)
     assert (invalid.status, invalid.body) == (
         400,
-        {"error": "action is add, remove, replace, move, promote or demote"},
+        {
+            "error": "action is add, remove, replace, move, promote or demote",
+            "code": "InvalidRequest",
+        },
     )
 
 
