@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
@@ -14,8 +15,10 @@ from sos.raft.node import RaftNode
 from sos.raft.snapshot import SnapshotPoint
 from tests.support.crash.calls import _read
 from tests.support.faults.corruption import corrupt_inline_body
-from tests.support.node_sim.cluster import Cluster
-from tests.support.node_sim.workloads.clients import body_of
+from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.schedule import capturing_logs
+from tests.support.node_sim.status import status
+from tests.support.node_sim.workloads.clients import BUCKET, body_of
 from tests.support.raft_sim.cluster import Bed, BedSettings, Host
 
 _FINE_STEP_S = 1e-5  # Shorter than the time between two ticks.
@@ -307,6 +310,12 @@ def test_leader_hands_over_if_a_lagging_follower_waits_for_its_hung_disk():
     _assert_takeover(bed, followers, 4.0)
 
 
+def _delay_apply(machine, seconds):
+    worker = machine.threads.workers["apply"]
+    advance_in = worker._advance_in
+    worker._advance_in = lambda _: advance_in(seconds)
+
+
 class _ThreadedCluster(Cluster):
     uses_threads = True
 
@@ -364,8 +373,7 @@ def test_corrupt_inline_body_is_repaired_from_a_follower_that_has_yet_to_apply_i
     world = run.cluster.world
     world.run_for(5.0)
     for follower in followers:
-        worker = follower.threads.workers["apply"]
-        worker._advance_in = lambda _, advance=worker._advance_in: advance(0.5)
+        _delay_apply(follower, 0.5)
     run.put("key", 3_000)
     world.run_for(0.2)
     corrupt_inline_body(run.asked.store.file, body_of(2, 3_000))
@@ -373,3 +381,18 @@ def test_corrupt_inline_body_is_repaired_from_a_follower_that_has_yet_to_apply_i
     assert run.ask(partial(_read, "key")) == run.stored["key"]
     assert world.counts["service.elsewhere.answered"] == 1
     run.check_everywhere()
+
+
+def test_only_member_stays_in_sync_while_it_applies():
+    cluster = _ThreadedCluster(1, nodes=1)
+    (machine,) = cluster.machines.values()
+    with capturing_logs(cluster), closing(cluster):
+        cluster.start()
+        assert cluster.world.wait_for(cluster.is_whole, 30.0)
+        _delay_apply(machine, 1.2)
+        answers = cluster.call(
+            lambda cases: cases.buckets.create(cases.sessions.internal(), ACCESS_KEY, BUCKET)
+        )
+
+        assert not cluster.world.wait_for(lambda: not status(machine)["members"][0]["in_sync"], 8.0)
+        assert answers

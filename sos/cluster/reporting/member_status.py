@@ -58,7 +58,8 @@ def member_views(member: LocalMember) -> list[MemberView]:
                     is_connected=node in connected,
                     is_fit=report is not None and report.is_fit,
                     is_caught_up=applied >= 0 and commit - applied <= _CAUGHT_UP_ENTRIES,
-                    is_up_to_date=member.peers.is_up_to_date(node),
+                    # The only member has no other to fall behind.
+                    is_up_to_date=listed == [node] or member.peers.is_up_to_date(node),
                     inventory_generation=-1 if report is None else report.inventory_generation,
                     blobs_missing=0 if counts is None else counts.blobs_missing,
                     bytes_missing=0 if counts is None else counts.bytes_missing,
