@@ -98,7 +98,12 @@ def check_plan(server, volume):
     for _, key, _ in volume.unreadable:
         assert any(key in name for name in lost), findings
     named = {Path(row["name"]) for row in findings if row["subject"] == "file"}
-    assert {path for path in volume.foreign if not named & {path, *path.parents}} == set()
+    for path in (path for path in volume.foreign if not named & {path, *path.parents}):
+        # A link to objects is named as a lost key instead.
+        (drive,) = filter(path.is_relative_to, server.drives)
+        bucket, _, key = str(path.relative_to(drive)).partition("/")
+        assert path.is_symlink(), path
+        assert f"{bucket} {key!r}" in lost
 
 
 def convert_with_kills(server, volume, draw):

@@ -25,6 +25,7 @@ def test_rollback_reports_due_rules_until_every_member_can_pause_them(tmp_path):
         new, _, old = cluster.nodes
         old.program = checkout(RELEASE_0_6_0, tmp_path)
         cluster.start()
+        cluster.wait(lambda: new.status()["level"] == 14, "the level of 0.6.0 is adopted")
         spoil(new, "plain")
         for bucket in ("mixed", "upgraded"):
             spoil(new, bucket).put_bucket_lifecycle_configuration(

@@ -4,6 +4,7 @@ The test sees only what users and other nodes see, so it does not depend on the 
 """
 
 import json
+import re
 import sys
 import threading
 import time
@@ -181,7 +182,10 @@ def test_every_feature_survives_a_rolling_upgrade(tmp_path, release):
         for command, old_rows in zip(listings, listed, strict=True):
             new_rows = admin(REPOSITORY, old_leader, *command)
             for old_row, new_row in zip(old_rows, new_rows, strict=True):
-                assert old_row.items() <= new_row.items()
+                if rights := old_row.get("rights"):  # 0.7.0 omits whose buckets it means.
+                    scope = f"buckets of account {old_row.get('account', 'root')}"
+                    rights["lines"] = [re.sub("buckets$", scope, line) for line in rights["lines"]]
+                assert {name: new_row[name] for name in old_row} == old_row
         for dataset, _ in recorded:
             dataset.resume(first)
         check_digests(cluster)
