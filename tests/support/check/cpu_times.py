@@ -15,7 +15,7 @@ _HEADER: Final = """\
 # CPU seconds, written by `python3 scripts/check.py --record-times`.
 # Slow cases are indented below their file. A file's own figure is the sum of its other cases.
 """
-_SLOW_CASE_S: Final = 4.0
+_SLOW_CASE_S: Final = 2.0
 _NEW_FILE_S: Final = 10.0
 
 

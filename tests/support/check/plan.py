@@ -17,11 +17,12 @@ from tests.support.faults import points
 SHARES: Final = 12
 # These layers install large programs, such as Wine, Docker and PostgreSQL, so they are in no share.
 ONLY_IN_ALL: Final = ("tests/applications/", "tests/deployed/", "tests/emulated/")
+# These limits are in the seconds of the machine that recorded the times.
 # A cheaper file stays in one piece, so that its cases share their nodes.
-_WHOLE_FILE_S_MAX: Final = 90.0
-# A pytest process spends up to 10 CPU seconds on imports, with its fork servers.
-_BATCH_S_MIN: Final = 90.0
-_BATCH_S_MAX: Final = 300.0
+_WHOLE_FILE_S_MAX: Final = 40.0
+# A pytest process spends several CPU seconds on imports, with its fork servers.
+_BATCH_S_MIN: Final = 40.0
+_BATCH_S_MAX: Final = 130.0
 
 
 def quick_check() -> list[Selection]:
