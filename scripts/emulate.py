@@ -174,21 +174,30 @@ def windows() -> Iterator[System]:
             "PIP_FIND_LINKS": wheels.as_uri().replace("file://", "file:///Z:"),
         }
 
-        def succeeds(*command: str) -> bool:
+        log = Path(prefix, "wine.log")
+
+        def call(*command: str) -> int:
             # Wine's services inherit the streams, and would keep a pipe open.
-            streams = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
-            return subprocess.call(command, env=environment, **streams) == 0
+            with log.open("ab") as output:
+                return subprocess.call(
+                    command,
+                    env=environment | {"WINEDEBUG": "-all,err+all"},
+                    stdin=subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                )
 
         try:
-            if not (succeeds("wineserver", "-p120") and succeeds("wine", "winecfg", "-v", "win10")):
-                raise NotInstalled("Wine does not start; run `wine winecfg -v` to see why")
+            if code := call("wineserver", "-p120") or call("wine", "winecfg", "-v", "win10"):
+                printed = log.read_text(errors="replace")
+                raise NotInstalled(f"Wine does not start; it exited with {code}:\n{printed}")
             _supply_process_prng(Path(prefix))
             yield System(
                 python=home / "python.exe", environment=environment, launcher=("wine",), drive="Z:"
             )
         finally:
-            succeeds("wineserver", "--kill")
-            succeeds("wineserver", "--wait")
+            call("wineserver", "--kill")
+            call("wineserver", "--wait")
 
 
 @contextmanager
