@@ -50,7 +50,9 @@ LEVEL_CHECKPOINTS: Final = 18  # On a slow disk, the catalog becomes durable at 
 LEVEL_LARGE_STORES: Final = 19  # Background work whose cost follows change, not the store's size.
 # Website releases and redirects, options of issuers, creators of keys, and a mirror's rights.
 LEVEL_TEAMS: Final = 20
-LEVEL: Final = LEVEL_TEAMS  # The highest level that this build can apply.
+# A trusted time, which a wrong clock does not move. All new formats of 0.9.0 share this level.
+LEVEL_TRUSTED_TIME: Final = 21
+LEVEL: Final = LEVEL_TRUSTED_TIME  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 

@@ -43,6 +43,7 @@ from sos.base.features import (
     LEVEL_SNAPSHOTS,
     LEVEL_TEAMS,
     LEVEL_TRANSACTIONS,
+    LEVEL_TRUSTED_TIME,
 )
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
@@ -902,6 +903,7 @@ class RaiseGcWatermark:
     Version(14, LEVEL_CHECKPOINTS, implies=("level", LEVEL_CHECKPOINTS)),
     Version(15, LEVEL_LARGE_STORES, implies=("level", LEVEL_LARGE_STORES)),
     Version(16, LEVEL_TEAMS, implies=("level", LEVEL_TEAMS)),
+    Version(17, LEVEL_TRUSTED_TIME, implies=("level", LEVEL_TRUSTED_TIME)),
     fenced=False,
     layout="",
 )
