@@ -17,6 +17,7 @@ RELEASE_0_4_0 = "a7baeace"
 RELEASE_0_5_0 = "6bad05ac"
 RELEASE_0_6_0 = "e08a5bfc"
 RELEASE_0_7_0 = "2cc16654"
+RELEASE_0_8_0 = "62dc7bf5"
 _UNPACKED = REPOSITORY / ".clients" / "releases"
 
 
