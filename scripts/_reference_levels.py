@@ -85,7 +85,7 @@ _ACTIONS = {
     ],
     "A conversion of MinIO's volume, or its cleanup": [(58, 1)],
     "`--access deploy`, `sos:DeployWebsite`": [(49, 3), (125, 1)],
-    "`sos cluster raise-level`": [(12, 12), (12, 15), (12, 16), (88, 1)],
+    "`sos cluster raise-level`": [(12, 12), (12, 15), (12, 16), (12, 17), (88, 1)],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),
         (37, 6),

@@ -102,7 +102,7 @@ def test_upgraded_drives_can_go_back_until_the_level_is_raised(machine, old):
         run_json(node, "cluster", "set", "erasure-after", "default")
         level = node.status()["level"]
         assert level in (13, 14)  # 0.6.0 may have been stopped before it adopted 14.
-        assert run_json(node, "cluster", "raise-level", "--yes") == {"previous": level, "level": 20}
+        assert run_json(node, "cluster", "raise-level", "--yes") == {"previous": level, "level": 21}
         until(lambda: is_encoded_on_arrival(s3, node), "uploads are encoded", WAIT_S)
 
 

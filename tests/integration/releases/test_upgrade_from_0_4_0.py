@@ -125,5 +125,5 @@ def test_new_operations_wait_for_the_last_member_and_then_work_on_old_objects(tm
                 "the last delete releases the parts",
             )
             raised = run_json(last, "cluster", "raise-level", "--yes")
-            assert raised == {"previous": 9, "level": 20}
+            assert raised == {"previous": 9, "level": 21}
             cluster.wait(lambda: have_equal_digests(cluster), "all members agree")

@@ -142,7 +142,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         upgrade.restart(last, REPOSITORY)
         assert last.status()["level"] == 9
         run_json(last, "user", "create", "ann", "--policy", "read-write", "--no-key")
-        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 11, "level": 20}
+        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 11, "level": 21}
         key = aws_client(last, "iam").create_access_key(UserName="ann")["AccessKey"]
         session = aws_client(second, "sts", key).get_session_token()["Credentials"]
         upgrade.restart(first, REPOSITORY)

@@ -16,19 +16,7 @@ from sos.s3.routing.registry import DECLARATIONS
 RELEASED = Path(__file__).parents[1] / "golden" / "released_actions.json"
 BY_HANDLER = "(the handler decides)"
 # What released actions have gained since. Each entry needs a line in the upgrade notes.
-GAINED = {
-    "sos:adminidentities": [
-        "GET /buckets/access",
-        *("IAM AddUserAccess", "IAM AddGroupAccess", "IAM AddRoleAccess"),
-        *("IAM RemoveUserAccess", "IAM RemoveGroupAccess", "IAM RemoveRoleAccess"),
-    ],
-    "s3:getbucketpolicy": ["GetBucketSetting ?sos-leading-slash"],
-    "s3:putbucketpolicy": [
-        "DeleteBucketSetting ?sos-leading-slash",
-        "PutBucketSetting ?sos-leading-slash",
-    ],
-    "sos:adminbuckets": ["GET /buckets/settings"],
-}
+GAINED = {}
 
 
 def s3_operations():

@@ -68,7 +68,7 @@ def test_commands_have_the_level_that_a_key_declares(key):
 
 
 def test_released_levels_gain_no_key():
-    levels = [key.level for key in LATER_KEYS.values() if key.level <= 16]
+    levels = [key.level for key in LATER_KEYS.values() if key.level <= 20]
     assert sorted(levels) == [11] * 8 + [16] * 5
     assert len(KEYS) == 55
 
