@@ -13,8 +13,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import ExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final
 
+from sos.base.disk_health import READ_ELSEWHERE_S
 from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
-from sos.base.limits import BLOCK_BYTES, KIB, PEER_DEAD_S
+from sos.base.limits import BLOCK_BYTES, KIB
 from sos.base.timing.slowdown import disk_stretched
 from sos.blob.drive_caches import DriveCaches
 from sos.blob.location import Location, Stripe
@@ -39,9 +40,6 @@ PEER_SLOT_S_MAX: Final = 0.25  # How long one request may occupy a slot at a pee
 # Blobs up to this size skip the per-peer slots. They cost the peer little memory, and waiting for a
 # slot would cost a round trip.
 _SMALL_BYTES: Final = 128 * KIB
-# Reads prefer peers once the local disk has stalled for this long. The value is well above a peer's
-# response deadline: if all disks are merely busy, asking peers would only get them marked as down.
-DISK_STALLED_S: Final = 2.5 * PEER_DEAD_S
 _READ_AHEAD_BLOCKS_MAX: Final = 32
 
 
@@ -131,7 +129,7 @@ class BlockFetcher:
     def is_up(self, holders: Sequence[PeerAddress]) -> bool:
         """Return whether any of the holders is expected to answer promptly."""
         return any(
-            not self._files.is_behind(disk_stretched(DISK_STALLED_S))
+            not self._files.is_behind(disk_stretched(READ_ELSEWHERE_S))
             if holder.node == self._self_id
             else not (self._peers.is_down(holder) or holder.node in self._unreachable())
             for holder in holders
@@ -240,7 +238,7 @@ class BlockFetcher:
         if not local:
             return [*others]
         is_worth_trying = count > BLOCK_BYTES or len(others) < len(wanted.holders)
-        if is_worth_trying and not self._files.is_behind(disk_stretched(DISK_STALLED_S)):
+        if is_worth_trying and not self._files.is_behind(disk_stretched(READ_ELSEWHERE_S)):
             return [None, *others]
         responsive = sum(not self._peers.is_suspect(holder.node) for holder in others)
         return [*others[:responsive], None, *others[responsive:]]

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+from sos.base.disk_health import BUSY_S
 from sos.blob.store.cached_reader import CachedRange, CachedReader
 from sos.blob.store.disk_threads import DiskThreads
-from sos.blob.store.reader import DISK_BUSY_S
 from sos.catalog.schema.model import BlobId, NodeId
 
 _BLOCKS_MAX: Final = 128  # For each drive, the section checksums take about 64 KiB.
@@ -35,12 +35,12 @@ class DriveCaches:
     async def read(
         self, node: NodeId, blob_id: BlobId, start: int, stop: int
     ) -> CachedRange | None:
-        """Return a verified range, or None within ``DISK_BUSY_S``. Raises: Unavailable."""
+        """Return a verified range, or None within ``BUSY_S``. Raises: Unavailable."""
         if node not in self._directories:
             return None
         reader, thread = self._readers[self._directories[node]]
-        if thread.is_behind(DISK_BUSY_S):
+        if thread.is_behind(BUSY_S):
             return None
         job = thread.submit(reader.read, blob_id, start, stop)
-        await asyncio.wait((job,), timeout=DISK_BUSY_S)  # A late job keeps the thread behind.
+        await asyncio.wait((job,), timeout=BUSY_S)  # A late job keeps the thread behind.
         return job.result() if job.done() else None

@@ -12,11 +12,12 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme
+from sos.base.disk_health import DEADLINE_FACTOR_MAX, deadline_factor
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import FACTOR_MAX, disk_factor, disk_stretched, slowdown, stretched
+from sos.base.timing.slowdown import disk_stretched, slowdown, stretched
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
@@ -146,7 +147,7 @@ class FanOut:
     def _is_overloaded(self, began_s: float) -> bool:
         """Whether a substitute would be as slow as the members, and the client would give up."""
         is_late = self._clock.monotonic() - began_s > BLOB_DURABLE_S_MAX / 2
-        return is_late and disk_factor(slowdown.disk_wait_s()) == FACTOR_MAX
+        return is_late and deadline_factor(slowdown.disk_wait_s()) == DEADLINE_FACTOR_MAX
 
     async def wait_for_rest(self, seconds: float, is_suspect: Callable[[NodeId], bool]) -> None:
         """Wait up to ``seconds`` for the remaining members, except suspect ones.

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Final
 
 from sos.base.checksum import crc64nvme
+from sos.base.disk_health import SLOW_SYNC_S
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import (
@@ -35,7 +36,7 @@ from sos.blob.replica_deleter import ReplicaDeleter
 from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
-from sos.blob.slow_peers import SLOW_S, SlowPeers
+from sos.blob.slow_peers import SlowPeers
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, is_aligned
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import Buffer
@@ -136,7 +137,7 @@ class BlobWriter:
             took = self._clock.monotonic() - started
             # A healthy member may be a whole group commit behind. Reporting its replica later
             # would cost a probe and a log entry.
-            wanted_s = max(STRAGGLER_WAIT_S_MIN, min(took, stretched(SLOW_S)), took / 2)
+            wanted_s = max(STRAGGLER_WAIT_S_MIN, min(took, stretched(SLOW_SYNC_S)), took / 2)
             straggler_wait_s = min(stretched(STRAGGLER_WAIT_S_MAX), wanted_s)
             quorum_at = self._clock.monotonic()
             await upload.wait_for_rest(straggler_wait_s, self.is_slow)

@@ -17,6 +17,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from math import inf
 from typing import Final
 
+from sos.base.disk_health import BUSY_S
 from sos.base.timing.clock import Clock
 
 # Waits until the given number of bytes may be transferred.
@@ -26,9 +27,7 @@ DiskStep = Callable[[], AbstractAsyncContextManager[None]]
 
 # The bucket holds this many seconds of tokens. Longer bursts delay client requests.
 _BURST_S: Final = 0.01
-# Resync backs off while a blob read or write has been pending on this node's disk for this long.
-BACKOFF_AFTER_S: Final = 0.25
-BACKOFF_FACTOR: Final = 4
+BACKOFF_FACTOR: Final = 4  # Resync slows down by this factor while this node's disk is busy.
 _IDLE_SHARE: Final = 0.5
 # A monthly scrub and a daily inventory of a full 8 TB hard disk need about a tenth of its time.
 _GUARANTEED_SHARE: Final = 0.15
@@ -86,7 +85,7 @@ def resync_throttle(bucket: TokenBucket, is_disk_behind: Callable[[float], bool]
     """
 
     async def throttle(size_bytes: int) -> None:
-        factor = BACKOFF_FACTOR if is_disk_behind(BACKOFF_AFTER_S) else 1
+        factor = BACKOFF_FACTOR if is_disk_behind(BUSY_S) else 1
         await bucket.take(size_bytes * factor)
 
     return throttle

@@ -16,24 +16,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from sos.base.disk_health import BACKLOG_S, is_replica_slow
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import disk_stretched, stretched
 from sos.blob.fanout import FanOut
 from sos.blob.replica_stream import ReplicaStream
 from sos.catalog.schema.model import NodeId
 
-# A member that finishes this long after the quorum is slow. A busy but healthy member lags by tens
-# of milliseconds.
-SLOW_S: Final = 0.1
-# A member may also lag by this share of a write that waited for it. Under full load a healthy
-# member exceeds SLOW_S, and waiting keeps it in step.
-_TOLERATED_SHARE: Final = 0.25
 # Without a new measurement for this long, writes wait for the member again.
 _SLOW_EXPIRY_S: Final = 10.0
 # A member receives no new replicas while this many are unacknowledged from finished writes, and the
 # oldest of them has been pending for ``BACKLOG_S``.
 BACKLOG_BLOBS: Final = 8
-BACKLOG_S: Final = 1.0
 # A healthy member drains the whole upload buffer in this time, even on a shared 1 Gbit/s link.
 _OVERDUE_S: Final = 1.0
 
@@ -61,10 +55,10 @@ class SlowPeers:
 
         ``write_s`` is the time that the quorum took, if the write waited for ``node``.
         """
-        if behind_s < max(stretched(SLOW_S), _TOLERATED_SHARE * write_s):
-            self._late_at.pop(node, None)
-        else:
+        if is_replica_slow(behind_s, write_s=write_s, cpu_factor=stretched(1.0)):
             self._late_at[node] = self._clock.monotonic()
+        else:
+            self._late_at.pop(node, None)
 
     @property
     def uploads(self) -> int:

@@ -9,19 +9,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sos.base.disk_health import HANDOVER_SLOW_FOR_S, DiskClass, classify, is_clearly_faster
 from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
-_SLOW_SYNC_S: Final = 0.1  # A healthy disk takes 0.2 to 20 ms.
-_SLOW_FOR_S: Final = 1.5  # This spans three consecutive reports.
 # If a majority was rolled back, this delay lets the member with the newer state stop first, while
 # the others continue.
 _ROLLED_BACK_FOR_S: Final = 15.0
 # A rollback accusation is remembered this long, because it is not repeated while the accuser is
 # dialed at its other addresses.
 _ACCUSATION_KEPT_S: Final = 10.0
-_SPEEDUP_MIN: Final = 4.0  # A disk must be this many times faster to count as better.
 _RETRY_S: Final = 5.0  # A transfer fails if the target does not catch up in time.
 _TRANSFER_INTERVAL_S: Final = 60.0
 
@@ -69,13 +67,13 @@ class LeaderTransferPolicy:
     def choose(self, own: DiskReport, successors: Sequence[Successor]) -> NodeId | None:
         """Return the member to transfer leadership to now, if any. ``own`` is the leader's disk."""
         now = self._clock.monotonic()
-        is_slow = own.sync_s is not None and own.sync_s >= _SLOW_SYNC_S
+        is_slow = classify(sync_s=own.sync_s) is DiskClass.SLOW
         if not is_slow:
             self._slow_since_s = None
         elif self._slow_since_s is None:
             self._slow_since_s = now
         is_slow_for_long = (
-            self._slow_since_s is not None and now - self._slow_since_s >= _SLOW_FOR_S
+            self._slow_since_s is not None and now - self._slow_since_s >= HANDOVER_SLOW_FOR_S
         )
         if own.is_rolled_back:
             self._old_at_s = now
@@ -118,7 +116,7 @@ def _is_better(other: DiskReport, own: DiskReport) -> bool:
     return (
         other.sync_s is not None
         and own.sync_s is not None
-        and other.sync_s * _SPEEDUP_MIN <= own.sync_s
+        and is_clearly_faster(other.sync_s, than_s=own.sync_s)
         # When all disks become slow, the typical times of some show it many seconds later.
-        and other.wait_s * _SPEEDUP_MIN <= own.wait_s
+        and is_clearly_faster(other.wait_s, than_s=own.wait_s)
     )

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from sos.base.disk_health import stretches_deadlines
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.names.node_id import name_of
 from sos.base.timing.slowdown import (
-    DISK_WAIT_S,
     disk_stretched,
     slowdown,
     stretched,
@@ -254,7 +254,7 @@ class LocalMember:
 
     async def serves_slowly(self, *, within_s: float) -> bool:
         """Return whether only the wait for slow disks keeps this node from being ready."""
-        is_slow = slowdown.disk_wait_s() > DISK_WAIT_S
+        is_slow = stretches_deadlines(slowdown.disk_wait_s())
         has_hung = self.storage.sync_times.waits.unfinished_s() > disk_stretched(READ_BARRIER_S_MAX)
         can_serve = self.link.is_serving and not self.master_keys.missing()
         if not (is_slow and can_serve) or has_hung or self.storage.disk.is_full:

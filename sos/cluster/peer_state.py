@@ -7,9 +7,10 @@ from typing import Final, Generic, TypeVar
 
 from msgspec.structs import replace
 
+from sos.base.disk_health import DiskClass, classify, cluster_wait_s, is_stalled
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
-from sos.base.limits import BLOB_DURABLE_S_MAX, PEER_DEAD_S
+from sos.base.limits import PEER_DEAD_S
 from sos.base.names.node_id import name_of
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.timing.clock import Clock
@@ -17,7 +18,6 @@ from sos.base.timing.slowdown import stretched
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
-from sos.cluster.health.slow_disks import cluster_wait_s, is_stalled
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport
@@ -229,7 +229,8 @@ class PeerState:
         return {
             peer: disk.unfinished_s
             for peer, disk in self._disks.all_fresh().items()
-            if disk.unfinished_s >= BLOB_DURABLE_S_MAX and not self.is_up_to_date(peer)
+            if classify(unfinished_s=disk.unfinished_s) is DiskClass.HUNG
+            and not self.is_up_to_date(peer)
         }
 
     def take_storage(self, peer: NodeId, storage: StorageReport) -> None:

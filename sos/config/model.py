@@ -14,6 +14,7 @@ from dataclasses import field
 from typing import Annotated, Final
 
 from sos.base import limits
+from sos.base.disk_health import CHECKPOINT_SYNC_S, HUNG_S
 from sos.base.values import value
 from sos.config import parsers
 from sos.config.parsers import Seed, one_of
@@ -691,7 +692,7 @@ class TestConfig:
             parsers.SECONDS,
             "A blob disk that does not respond for this time counts as failed.",
         ),
-    ] = limits.BLOB_DURABLE_S_MAX
+    ] = HUNG_S
     stopped_reader_s: Annotated[
         float,
         Option(
@@ -707,7 +708,7 @@ class TestConfig:
             parsers.SECONDS,
             "The catalog uses checkpoints while syncs take at least this long.",
         ),
-    ] = 0.005
+    ] = CHECKPOINT_SYNC_S
     clock_file: Annotated[
         str,
         Option(

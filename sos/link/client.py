@@ -8,11 +8,12 @@ from contextlib import suppress
 from itertools import takewhile
 from typing import Any, Final, cast
 
+from sos.base.disk_health import stretches_deadlines
 from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, SlowDisk, Unavailable
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.reporting.trace import Batch, Poll
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.timing.slowdown import DISK_WAIT_S, disk_stretched, slowdown, stretched_timeout
+from sos.base.timing.slowdown import disk_stretched, slowdown, stretched_timeout
 from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobId
@@ -181,7 +182,8 @@ class CoreLink:
         """Whether a disk explains a timeout, and missing members do not."""
         voters = [member for member in self.state.members if member.is_voter]
         has_majority = 2 * sum(voter.is_reachable for voter in voters) > len(voters)
-        return has_majority and max(slowdown.disk_wait_s(), self.waits.unfinished_s()) > DISK_WAIT_S
+        wait_s = max(slowdown.disk_wait_s(), self.waits.unfinished_s())
+        return has_majority and stretches_deadlines(wait_s)
 
     def _timeout_error(self, text: str) -> Unavailable:
         return SlowDisk(text) if self.is_delayed_by_disks() else NoMajority(text)

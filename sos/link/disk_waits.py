@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from sos.base.disk_health import COMMON_PAUSE_S_MAX
 from sos.base.timing.clock import Clock
 
 _Result = TypeVar("_Result")
@@ -19,9 +20,6 @@ WAITS_BYTES: Final = 5 * 8
 _PEAK_S_MAX: Final = 10.0  # A longer wait would stretch no deadline further.
 _HALF_LIFE_S: Final = 10.0
 _SILENT_S: Final = 1.0  # A core whose loop runs publishes twice in this time.
-# A blocked core cannot tell whether the other disks pause too. After this time, which covers a
-# spin-up, its gateways assume that they do not.
-_PAUSE_S_MAX: Final = 12.0
 
 
 def new_waits_memory() -> memoryview:
@@ -82,5 +80,5 @@ class DiskWaits:
         """Like ``known_s``, but assume at first that all disks pause if the core is blocked."""
         unfinished_s = self.unfinished_s()
         is_blocked = self._clock.monotonic() - self._numbers[_CLUSTER_AT] > _SILENT_S
-        is_pause = is_blocked and unfinished_s < _PAUSE_S_MAX
+        is_pause = is_blocked and unfinished_s < COMMON_PAUSE_S_MAX
         return max(self.known_s(), unfinished_s if is_pause else 0.0)

@@ -17,9 +17,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from sos.base.disk_health import DRIVE_UNRESPONSIVE_S
 from sos.host.process.fork import fork_call
 
-_RESET_AFTER_S: Final = 8.0
 _POLL_S: Final = 0.6  # This never elapses between the messages of a healthy gateway.
 _HEALTHY: Final = b"healthy"  # Every other message is the key of a connection.
 _UNSPECIFIED: Final = bytes(16)  # Connecting a TCP socket to AF_UNSPEC resets it (connect(2)).
@@ -68,7 +68,7 @@ def _run(channel: socket.socket, is_behind: Callable[[float], bool]) -> None:
             if descriptors:
                 held[message] = descriptors[0]
         now = time.monotonic()
-        reset_at = (reset_at or now + _RESET_AFTER_S) if is_behind(healthy_at) else 0.0
+        reset_at = (reset_at or now + DRIVE_UNRESPONSIVE_S) if is_behind(healthy_at) else 0.0
         while held and 0 < reset_at < now:
             _, descriptor = held.popitem()
             libc.connect(descriptor, _UNSPECIFIED, len(_UNSPECIFIED))

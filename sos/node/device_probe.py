@@ -9,8 +9,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Final
 
+from sos.base.disk_health import spin_up_s
 from sos.base.errors import EXIT_DISK, FatalStop, Shortage
-from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.timing.clock import Clock
 from sos.base.timing.ticks import until_tick_s
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
@@ -39,7 +39,7 @@ class DeviceProbe:
 
     def is_behind(self, seconds: float) -> bool:
         """Return whether a read has been pending for ``seconds``, not counting a spin-up."""
-        return time.monotonic() - self._began_at > seconds + (SPIN_UP_S_MAX if self._sleep else 0)
+        return time.monotonic() - self._began_at > seconds + spin_up_s(may_sleep=bool(self._sleep))
 
     async def run_forever(self) -> None:
         while True:

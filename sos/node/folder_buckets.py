@@ -17,6 +17,7 @@ from typing import Final
 from urllib.parse import quote
 
 from sos.admin.stores.catalog import signer_for
+from sos.base.disk_health import FOLDER_SCAN_S_MAX
 from sos.base.errors import SosError
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock
@@ -35,7 +36,6 @@ from sos.s3.routing.target import Target
 from sos.service.catalog_client import CatalogClient
 
 _MARKERS: Final = "folder_buckets"  # No bucket can have this name.
-_HUNG_S: Final = 5.0  # Requests stop waiting for a volume whose scan has taken this long.
 
 
 class FolderBuckets:
@@ -56,7 +56,7 @@ class FolderBuckets:
 
     async def scan(self) -> None:
         if scans := [asyncio.create_task(one.scan()) for one in self._volumes if not one.is_hung]:
-            await asyncio.wait(scans, timeout=_HUNG_S)
+            await asyncio.wait(scans, timeout=FOLDER_SCAN_S_MAX)
 
     async def watch(self) -> None:
         """Follow this node's own volume, for the console and the admin commands."""
@@ -88,7 +88,7 @@ class _Volume:
 
     @property
     def is_hung(self) -> bool:
-        return self._lock.locked() and time.monotonic() - self._started_at > _HUNG_S
+        return self._lock.locked() and time.monotonic() - self._started_at > FOLDER_SCAN_S_MAX
 
     async def scan(self) -> None:
         """Wait for a scan that starts after this call. Waiting callers share one."""

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Final, TypeVar
 
 from sos.base import failpoints
+from sos.base.disk_health import HUNG_S
 from sos.base.errors import (
     EXIT_BUG,
     EXIT_DISK,
@@ -28,7 +29,7 @@ from sos.base.errors import (
     Unavailable,
     is_shortage,
 )
-from sos.base.limits import BLOB_DURABLE_S_MAX, DRAIN_S_MAX, MIB
+from sos.base.limits import DRAIN_S_MAX, MIB
 from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
@@ -293,7 +294,7 @@ def _watch_disk(
     def is_behind(seconds: float) -> bool:
         return probe.is_behind(seconds) or gateway.files.is_behind(seconds)
 
-    link.is_disk_hung = partial(is_behind, BLOB_DURABLE_S_MAX)
+    link.is_disk_hung = partial(is_behind, HUNG_S)
     link.is_disk_behind = is_behind
     link.disk_checked_at_ms = probe.checked_at_ms
     if health:

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.crypto.key_wrapping import KeyWrapper
+from sos.base.disk_health import HUNG_S
 from sos.base.errors import (
     EXIT_DAMAGE,
     Corruption,
     FatalStop,
 )
 from sos.base.free_space import EncodingRoom
-from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.reporting.metrics import Metrics
 from sos.base.timing.clock import Clock, IdSource
 from sos.blob.disks.attached import AttachedDisks
@@ -177,7 +177,7 @@ async def open_gateway(
     throttle = resync_throttle(
         TokenBucket(platform.clock, config.node.resync_bytes_s), files.is_behind
     )
-    link.is_disk_hung = lambda: files.is_behind(BLOB_DURABLE_S_MAX)
+    link.is_disk_hung = lambda: files.is_behind(HUNG_S)
     # The state may have changed while the files were opened.
     credentials = NodeCredentials(link.state.tls, inheritance.local_ports)
     link.on_state(lambda new: credentials.update(new.tls))

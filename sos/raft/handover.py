@@ -12,8 +12,8 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
-_LAG_S_MIN: Final = 1.0
-_LAG_SYNCS: Final = 4  # On slow disks, the leader may lag by this many of the others' syncs.
+from sos.base.disk_health import is_leader_overdue
+
 _BATCHES_MAX: Final = 4096
 _HALF_LIFE_S: Final = 10.0  # Of the memory of a slow sync.
 
@@ -70,8 +70,10 @@ class LeaderLag:
             self._only_elsewhere.popleft()
         if not self._only_elsewhere:
             return False
-        allowed_s = max(_LAG_S_MIN * stretch, _LAG_SYNCS * self._others_sync_s(now_s))
-        return now_s - self._only_elsewhere[0].at_s > allowed_s
+        lag_s = now_s - self._only_elsewhere[0].at_s
+        return is_leader_overdue(
+            lag_s, others_sync_s=self._others_sync_s(now_s), cpu_factor=stretch
+        )
 
     def _others_sync_s(self, now_s: float) -> float:
         return self._peak_s * float(0.5 ** ((now_s - self._peak_at_s) / _HALF_LIFE_S))

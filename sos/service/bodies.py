@@ -12,6 +12,7 @@ from contextlib import aclosing
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from sos.base.disk_health import DEADLINE_WAIT_S
 from sos.base.errors import (
     Corruption,
     MembersChanged,
@@ -22,7 +23,6 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import INLINE_BYTES_MAX
-from sos.base.timing.slowdown import DISK_WAIT_S
 from sos.blob.ids import BlobIds
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, Scheme
@@ -261,7 +261,7 @@ class BodyStore:
         return StagedBlob(self, await self._window.run(write, chunks), upload.digests())
 
     def _are_disks_slow(self) -> bool:
-        return self._link.is_disk_behind(DISK_WAIT_S) or self._link.is_delayed_by_disks()
+        return self._link.is_disk_behind(DEADLINE_WAIT_S) or self._link.is_delayed_by_disks()
 
     async def _write_blob(
         self,

@@ -31,10 +31,11 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
+from sos.base.disk_health import deadline_factor
+
 FACTOR_MAX: Final = 10.0
 STRETCHED_S_MAX: Final = 30.0  # Half the time for which AWS SDKs wait for a response.
 _RECOVERY_S: Final = 8.0  # The time constant with which a shortage is forgotten.
-DISK_WAIT_S: Final = 0.5  # The plain deadlines allow for disk calls of this length.
 _DISK_STRETCHED_S_MAX: Final = 50.0  # The response still reaches an AWS SDK.
 
 
@@ -65,16 +66,11 @@ def stretched(timeout_s: float) -> float:
     return min(timeout_s * slowdown.factor, STRETCHED_S_MAX)
 
 
-def disk_factor(wait_s: float) -> float:
-    """Return the factor for disks whose calls take ``wait_s``."""
-    return min(max(wait_s / DISK_WAIT_S, 1.0), FACTOR_MAX)
-
-
 def disk_stretched(timeout_s: float) -> float:
     """Like ``stretched``, for the deadline of work that also waits for disks."""
     if timeout_s >= STRETCHED_S_MAX:  # After such a wait for a blob, its commit needs time too.
         return timeout_s
-    for_disks_s = min(timeout_s * disk_factor(slowdown.disk_wait_s()), _DISK_STRETCHED_S_MAX)
+    for_disks_s = min(timeout_s * deadline_factor(slowdown.disk_wait_s()), _DISK_STRETCHED_S_MAX)
     return max(stretched(timeout_s), for_disks_s)
 
 

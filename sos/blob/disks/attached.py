@@ -11,8 +11,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, ParamSpec, TypeVar
 
+from sos.base.disk_health import HUNG_S, QUEUED_HUNG_FACTOR
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
-from sos.base.limits import BLOB_DURABLE_S_MAX, SCRUB_PARALLEL
+from sos.base.limits import SCRUB_PARALLEL
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.ticks import until_tick_s
@@ -34,8 +35,6 @@ from sos.host.storage.disk_usage import DiskState
 from sos.host.storage.io_errors import is_no_space
 
 FOLLOW_S: Final = 0.5
-# Jobs also queue on a busy disk, so a gateway waits longer than the core's probe does.
-_HUNG_FACTOR: Final = 4
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
@@ -91,7 +90,7 @@ class AttachedDisks:
         disk: Disk | None = None,
         clock: Clock | None = None,
         ids: IdSource | None = None,
-        hung_s: float = BLOB_DURABLE_S_MAX,
+        hung_s: float = HUNG_S,
     ) -> None:
         """``data`` is the data directory. With None, there are never any disks."""
         self.others: list[OpenDisk] = []  # The disks in service, without the data directory.
@@ -196,7 +195,7 @@ class AttachedDisks:
         while True:
             with suppress(Unavailable):
                 await self.refresh()
-            limit_s = _HUNG_FACTOR * self._hung_s
+            limit_s = QUEUED_HUNG_FACTOR * self._hung_s
             for attachment in self._attachments.values():
                 if attachment.directory is not None and attachment.directory.is_behind(limit_s):
                     attachment.guard.abandon(f"a read or write took more than {limit_s:.0f} s")

@@ -12,13 +12,13 @@ import os
 from collections.abc import Sequence
 from typing import Final
 
+from sos.base.disk_health import STALLED_S
 from sos.base.limits import GIB
 from sos.blob.disks.attached import OpenDisk
 from sos.blob.store.directory import BlobDirectory
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk_usage import DiskState
 
-_LAGGING_S: Final = 2.0  # A disk with a job this old may hang, so it is used last.
 # A client's blob has no known size yet. It avoids a disk that has room neither for the largest blob
 # nor for this share of the most room on any disk.
 _BLOB_BYTES_MAX: Final = 5 * GIB
@@ -31,7 +31,7 @@ def read_order(disks: Sequence[OpenDisk], blob_id: BlobId) -> list[BlobDirectory
 
     def rank(disk: OpenDisk) -> tuple[bool, bool, bool, float]:
         return (
-            disk.directory.is_behind(_LAGGING_S),
+            disk.directory.is_behind(STALLED_S),
             disk.state is DiskState.DRAINING,
             disk.state is not DiskState.ACTIVE,
             _cost(disk, blob_id),
@@ -48,7 +48,7 @@ def write_order(disks: Sequence[OpenDisk], blob_id: BlobId, size_bytes: int) -> 
 
     def rank(disk: OpenDisk) -> tuple[bool, bool, float]:
         directory = disk.directory
-        return directory.room_bytes <= needed, directory.is_behind(_LAGGING_S), _cost(disk, blob_id)
+        return directory.room_bytes <= needed, directory.is_behind(STALLED_S), _cost(disk, blob_id)
 
     return [disk.directory for disk in sorted(active, key=rank)]
 

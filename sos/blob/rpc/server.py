@@ -31,6 +31,7 @@ from operator import attrgetter
 from typing import Final
 
 from sos.base.checksum import crc64nvme
+from sos.base.disk_health import BACKLOG_S
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.free_space import Claim, Purpose
 from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
@@ -64,8 +65,6 @@ INVENTORY_LIMIT_MAX: Final = BLOCK_BYTES // BLOB_ID_BYTES  # A page fits in one 
 # The idle timeout between requests. A member that lost power never closes its connections, and a
 # live member simply reconnects.
 IDLE_S_MAX: Final = 300.0
-# While memory is short, replicas are rejected once the disk has stalled for this long.
-DISK_BEHIND_S: Final = 1.0
 
 
 Handler = Callable[[PeerExchange], Awaitable[None]]
@@ -296,7 +295,7 @@ class PeerServer:
         return self._files.commit_small(blob)
 
     def _check_memory(self) -> None:
-        if self._files.is_behind(DISK_BEHIND_S) and held_bytes() > self.held_bytes_max:
+        if self._files.is_behind(BACKLOG_S) and held_bytes() > self.held_bytes_max:
             raise Unavailable("the disk is behind and upload memory is exhausted")
 
     async def _get(self, exchange: PeerExchange) -> None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from typing import Final
 
+from sos.base.disk_health import BUSY_S
 from sos.base.errors import Corruption, DiskFull, StartRefused, shortage_of
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim, EncodingRoom, Purpose
@@ -33,7 +34,7 @@ from sos.blob.store.layout import (
 )
 from sos.blob.store.partial import PartialDownloads
 from sos.blob.store.quarantine import Quarantine, QuarantinedFile
-from sos.blob.store.reader import DISK_BUSY_S, BlobFile, OpenedFile
+from sos.blob.store.reader import BlobFile, OpenedFile
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk, free_bytes
@@ -146,7 +147,7 @@ class BlobDirectory:
 
     def read_cached(self, blob_id: BlobId, start: int, stop: int) -> CachedRange | None:
         """Return a verified range if that needs no disk access, and otherwise None."""
-        if self._cached is None or self.is_behind(DISK_BUSY_S):
+        if self._cached is None or self.is_behind(BUSY_S):
             return None
         return self._cached.read(blob_id, start, stop)
 

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Sequence
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme
+from sos.base.disk_health import BUSY_S
 from sos.base.errors import Corruption, Unavailable, shortage_of
 from sos.base.limits import BLOCK_BYTES, KIB
 from sos.blob.store.buffers import PAGE_BYTES, block_buffer
@@ -29,7 +30,6 @@ from sos.host.storage.io_errors import is_disk_fault
 # A file of at most one block is read completely by the job that opens it.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
 _TAIL_BYTES: Final = 8 * KIB  # The first read covers the table and footer of a blob of up to 1 GiB.
-DISK_BUSY_S: Final = 0.25
 
 
 class Unreadable(Unavailable):
@@ -237,7 +237,7 @@ class BlobFile:
 
     def _read_cached(self, index: int) -> memoryview | None:
         # A cache miss starts the kernel's read-ahead, which can block on the queue of a busy disk.
-        if self._threads.is_behind(DISK_BUSY_S):
+        if self._threads.is_behind(BUSY_S):
             return None
         return self._opened.read_cached_block(index)
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from sos.base.disk_health import spin_up_s
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
-from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import Clock, IdSource
@@ -225,7 +225,7 @@ class DiskMonitor:
         else:
             is_trial = False
         running = watch.running
-        hung_s += SPIN_UP_S_MAX if may_sleep else 0
+        hung_s += spin_up_s(may_sleep=may_sleep)
         await asyncio.wait((running,), timeout=hung_s)
         watch.is_hung = not running.done()
         if watch.is_hung:

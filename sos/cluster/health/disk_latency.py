@@ -8,6 +8,7 @@ from functools import partial
 from statistics import median
 from typing import Final, Protocol
 
+from sos.base.disk_health import DiskClass, classify
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import slowdown
 from sos.cluster.health.disk_worker import DiskWorker
@@ -22,7 +23,6 @@ _WINDOW_S: Final = 10.0  # Older samples say nothing about the disk's present st
 # A longer window, for syncs that are too rare or too slow to give enough samples in the short one.
 _LONG_WINDOW_S: Final = 60.0
 _SAMPLES_MIN: Final = 3
-_BLOCKING_S_MAX: Final = 0.003  # The loop itself waits for syncs up to this length.
 
 
 class SyncTimes:
@@ -34,14 +34,15 @@ class SyncTimes:
         # The metrics replace this with a histogram.
         self.observe: Callable[[float], None] = _ignore
         self.last_s = 0.0
-        self.is_slow = True  # Whether the last syncs, however old, were too long for the loop.
+        self.is_fast = False  # Judged by the last syncs, however old they are.
         self._recent: deque[tuple[float, float]] = deque(maxlen=_SAMPLES_MAX)  # (end time, seconds)
 
     def note(self, seconds: float) -> None:
         """Record a completed sync."""
         self.last_s = seconds
         self._recent.append((self.clock.monotonic(), seconds))
-        self.is_slow = median(took_s for _, took_s in self._recent.copy()) > _BLOCKING_S_MAX
+        median_s = median(took_s for _, took_s in self._recent.copy())
+        self.is_fast = classify(sync_s=median_s) is DiskClass.FAST
         self.observe(seconds)
 
     def typical_s(self) -> float | None:
@@ -103,7 +104,11 @@ class TimedDisk(SystemDisk):
 
     def worker(self, name: str, wake: Callable[[], None]) -> Worker:
         return DiskWorker(
-            name, self.times.clock, self.times.waits, is_slow=lambda: self.times.is_slow, wake=wake
+            name,
+            self.times.clock,
+            self.times.waits,
+            is_slow=lambda: not self.times.is_fast,
+            wake=wake,
         )
 
     def fsync_directory(self, path: str) -> None:

@@ -16,13 +16,11 @@ from math import inf
 from queue import SimpleQueue
 from typing import Final
 
+from sos.base.disk_health import LONG_CALL_REMEMBERED_S, LONG_CALL_S
 from sos.base.timing.clock import Clock
 from sos.link.disk_waits import DiskWaits
 from sos.raft.steps import RunningStep, Step
 
-# A disk counts as slow for a while after one call of this length, whatever its syncs usually take.
-_STALL_S: Final = 0.2
-_STALL_REMEMBERED_S: Final = 60.0
 _BRIEF_WAIT_S: Final = 0.02  # A fifth of a heartbeat's period.
 _BUSY_CALLS: Final = 50
 _BUSY_WINDOW_S: Final = 1.0
@@ -83,16 +81,19 @@ class DiskWorker:
         self._loop = asyncio.get_running_loop()
         self._queue: SimpleQueue[_Call] = SimpleQueue()
         self._thread = threading.Thread(target=self._serve, name=f"sos-{name}", daemon=True)
-        self._stalled_at_s = -inf
+        self._long_call_at_s = -inf
         self._ended_at_s = deque([-inf], maxlen=_BUSY_CALLS)  # Of the latest calls.
 
     def is_needed(self) -> bool:
         is_busy = self._clock.monotonic() - self._ended_at_s[0] < _BUSY_WINDOW_S
         # The waits include the other threads' calls to this disk.
-        return not is_busy or self.is_disk_slow() or self._waits.finished_s() >= _STALL_S
+        return not is_busy or self.is_disk_slow() or self._waits.finished_s() >= LONG_CALL_S
 
     def is_disk_slow(self) -> bool:
-        return self._is_slow() or self._clock.monotonic() - self._stalled_at_s < _STALL_REMEMBERED_S
+        return (
+            self._is_slow()
+            or self._clock.monotonic() - self._long_call_at_s < LONG_CALL_REMEMBERED_S
+        )
 
     def submit(self, step: Step) -> RunningStep:
         if self._thread.ident is None:
@@ -106,8 +107,8 @@ class DiskWorker:
     def run_here(self, step: Step) -> object:
         began_s = self._clock.monotonic()
         result = self._waits.measure(step)
-        if (now_s := self._clock.monotonic()) - began_s >= _STALL_S:
-            self._stalled_at_s = now_s
+        if (now_s := self._clock.monotonic()) - began_s >= LONG_CALL_S:
+            self._long_call_at_s = now_s
         self._ended_at_s.append(now_s)
         return result
 

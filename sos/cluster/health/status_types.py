@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from sos.base.disk_health import DiskClass, classify
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.reporting.status_warnings import StatusWarning, from_released_text
 from sos.base.text.durations import describe_duration
@@ -25,7 +26,6 @@ from sos.cluster.health.capacity_types import (
 )
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.mirror_types import MirrorStatus, RemoteMirror
-from sos.cluster.health.slow_disks import SLOW_SYNC_MS
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
     "role",
@@ -142,7 +142,7 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
 
     @property
     def has_slow_disk(self) -> bool:
-        return self.sync_ms is not None and self.sync_ms >= SLOW_SYNC_MS
+        return self.sync_ms is not None and classify(sync_s=self.sync_ms / 1000) is DiskClass.SLOW
 
     @property
     def has_no_blob_disk(self) -> bool:

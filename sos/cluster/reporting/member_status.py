@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sos.base.limits import PEER_DEAD_S, SPIN_UP_S_MAX
+from sos.base.disk_health import DiskClass, classify, spin_up_s
 from sos.base.names.roles import Role
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import Member, NodeId
@@ -192,6 +192,9 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
 def _sync_ms(disk: DiskReport, storage: StorageReport | None) -> float | None:
     """Return the typical length of a sync, or the age of one that does not end."""
     may_sleep = storage is not None and any(blob_disk.checked_at_ms for blob_disk in storage.disks)
-    if disk.unfinished_s >= PEER_DEAD_S + (SPIN_UP_S_MAX if may_sleep else 0):
+    if (
+        classify(unfinished_s=disk.unfinished_s - spin_up_s(may_sleep=may_sleep))
+        >= DiskClass.STALLED
+    ):
         return disk.unfinished_s * 1000
     return None if disk.sync_s is None else disk.sync_s * 1000

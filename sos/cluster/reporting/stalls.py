@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.base.limits import BLOB_DURABLE_S_MAX, COMMIT_S_MAX
+from sos.base.disk_health import HUNG_S
+from sos.base.limits import COMMIT_S_MAX
 from sos.base.names.node_id import name_of
 from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
@@ -42,7 +43,7 @@ def _hung_disk_warnings(leader: LocalMember) -> list[str]:
     away = leader.membership.discovery.away_s()  # Doctor has a finding for each of these.
     return [
         f"a gateway of {terms.name(row.name)} has waited for its disk for over "
-        f"{BLOB_DURABLE_S_MAX:.0f} s, which delays bodies above 16 KiB: check dmesg and other "
+        f"{HUNG_S:.0f} s, which delays bodies above 16 KiB: check dmesg and other "
         f"users of the disk on that machine; if the disk is healthy, restart that {terms.node}"
         for row in leader.raft.members.members
         if row.node not in away

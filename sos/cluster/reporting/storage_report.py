@@ -40,7 +40,7 @@ def _catalog_cache(member: LocalMember, home: DiskUsage, live_bytes: int) -> Cat
         catalog_live_bytes=live_bytes,
         memory_bytes=usable_bytes,
         has_memory_limit=usable_bytes < physical_bytes,
-        has_slow_reads=member.storage.sync_times.is_slow if rotates is None else rotates,
+        has_slow_reads=not member.storage.sync_times.is_fast if rotates is None else rotates,
     )
 
 

@@ -33,7 +33,7 @@ class CheckpointScheduler:
     space: DiskSpaceMonitor
     sync_times: SyncTimes
     worker: Worker
-    slow_sync_s: float  # A disk is slow if its syncs take at least this long.
+    slow_sync_s: float  # ``CHECKPOINT_SYNC_S``, unless a test sets another value.
 
     def __post_init__(self) -> None:
         self._is_slow = False

@@ -9,10 +9,10 @@ from typing import Final
 
 from sos import __version__
 from sos.base import features
+from sos.base.disk_health import stretches_deadlines
 from sos.base.errors import FatalStop
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import DISK_WAIT_S
 from sos.catalog.schema.model import NodeId
 from sos.cluster import messages
 from sos.cluster.health.capacity_types import StorageReport
@@ -171,8 +171,8 @@ class Reporter:
             is_rolled_back=bool(member.membership.discovery.rollback.accusers),
             takes_rows=member.storage.disk_admission.is_low_but_accepts_rows(),
             is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
-            wait_s=wait_s if wait_s > DISK_WAIT_S else 0.0,
-            unfinished_s=unfinished_s if unfinished_s > DISK_WAIT_S else 0.0,
+            wait_s=wait_s if stretches_deadlines(wait_s) else 0.0,
+            unfinished_s=unfinished_s if stretches_deadlines(unfinished_s) else 0.0,
         )
 
     def _send(self, peers: Sequence[str], message: messages.Message) -> None:

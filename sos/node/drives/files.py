@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from sos.base.disk_health import DRIVE_SURVEY_S_MAX
 from sos.base.errors import DISK_FAULT_ERRNOS, FatalStop, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.names.node_id import name_of
@@ -42,7 +43,6 @@ from sos.host.storage.volumes import Volume, existing_parent, missing_mount, vol
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 
-_STALL_S_MAX: Final = 10.0
 _ANSWER_S_MAX: Final = 120.0  # A dying drive that still answers must not hold up the others.
 _POLL_S: Final = 0.01
 _NOT_DATA: Final = (
@@ -104,7 +104,7 @@ def _wait_while_progressing(children: list[Process]) -> None:
     deadline = ProgressDeadline(time.monotonic(), total_s=_ANSWER_S_MAX)
     while counters := [io_counters(child.pid) for child in children if child.poll() is None]:
         may_all_sleep = len(counters) == len(children) > 1
-        deadline.stall_s = SPIN_UP_S_MAX if may_all_sleep else _STALL_S_MAX
+        deadline.stall_s = SPIN_UP_S_MAX if may_all_sleep else DRIVE_SURVEY_S_MAX
         if deadline.has_expired(time.monotonic(), counters):
             return
         time.sleep(_POLL_S)

@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from sos.base.disk_health import DRIVE_JOB_S_MAX, DRIVE_LAG_S_MAX, common_wait_s, deadline_factor
 from sos.base.errors import Unavailable
-from sos.base.timing.slowdown import disk_factor, disk_stretched, slowdown
+from sos.base.timing.slowdown import disk_stretched, slowdown
 from sos.base.timing.ticks import until_tick_s
 from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.slow_disks import common_wait_s
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
 from sos.host.filesystem.files import pread, pwrite
 from sos.host.storage.atomic_file import decode_document, encode_document
@@ -39,10 +39,8 @@ TICK_S: Final = 0.1  # How often the shared memory is read while a health check 
 STEADY_TICK_S: Final = 1.0
 _CHECK_S: Final = 0.5
 _OVERDUE_S: Final = 1.5 * _CHECK_S
-_LAG_S_MAX: Final = 1.5  # Below the read barrier's deadline, so that a retry reaches another drive.
 _ADMIN_PATIENCE_S: Final = 4.0
 _SILENT_S_MAX: Final = 5.0
-_DISK_WAIT_S_MAX: Final = 5.0
 _GRACE_S: Final = 0.7  # After an election, the other drives pass their check this much later.
 
 
@@ -82,7 +80,7 @@ class DriveHealth:
 
     def is_behind(self, healthy_at: float) -> bool:
         """Whether a running drive was healthy clearly later than ``healthy_at``."""
-        if max(self.healthy_at) - healthy_at <= _LAG_S_MAX:
+        if max(self.healthy_at) - healthy_at <= DRIVE_LAG_S_MAX:
             return False
         recent, lag_s_max = time.monotonic() - _SILENT_S_MAX, self._lag_s_max()
         pairs = zip(self.alive_at, self.healthy_at, strict=True)
@@ -107,7 +105,7 @@ class DriveHealth:
         recent = time.monotonic() - _SILENT_S_MAX
         pairs = zip(self.alive_at, self.slowdowns, strict=True)
         cpu_factors = (factor for alive, factor in pairs if alive > recent)
-        return _LAG_S_MAX * max([disk_factor(self.common_wait_s()), *cpu_factors])
+        return DRIVE_LAG_S_MAX * max([deadline_factor(self.common_wait_s()), *cpu_factors])
 
     def serves_admin(self, index: int) -> bool:
         return self._admin[0] == index
@@ -150,7 +148,7 @@ class GatewayHealth:
                 await link.barrier()
                 state = link.state
                 is_member = any(member.node == state.node for member in state.members)
-                if is_member and not is_disk_behind(disk_stretched(_DISK_WAIT_S_MAX)):
+                if is_member and not is_disk_behind(disk_stretched(DRIVE_JOB_S_MAX)):
                     now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
                     self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()

@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from sos.base.disk_health import DRIVE_UNRESPONSIVE_S
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED
 from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap.formation_rules import Phase
@@ -14,7 +15,6 @@ from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.node.drives.health import DriveHealth
 from sos.node.drives.layout import Finding, Layout, UnusableDrive
 
-_HUNG_S: Final = 8.0  # A drive is hung once the others have passed health checks for so long alone.
 _START_S_MAX: Final = 60.0  # An unreachable node without progress for so long is not starting.
 _BY_EXIT_CODE: Final = {
     EXIT_DISK: (DriveState.IO_ERRORS, "had an I/O error, or was detached"),
@@ -93,7 +93,7 @@ class DriveReport:
             return replace(drive, device="") if drive.device in in_use else drive
         if healthy_at:
             self._crashed.discard(path)
-        if healthy_at and self._health.is_behind(healthy_at + _HUNG_S):
+        if healthy_at and self._health.is_behind(healthy_at + DRIVE_UNRESPONSIVE_S):
             return replace(drive, state=DriveState.HUNG, reason="does not respond")
         progressed_at = max(self._started_at[path], self._health.progressed_at[index])
         is_overdue = time.monotonic() - progressed_at > _START_S_MAX

@@ -92,7 +92,7 @@ async def cached_blob(reader, holder):
 
 @pytest.fixture
 def patient(monkeypatch):
-    monkeypatch.setattr(drive_caches, "DISK_BUSY_S", 60)
+    monkeypatch.setattr(drive_caches, "BUSY_S", 60)
 
 
 @pytest.mark.parametrize("tls", ["derived", "supplied", "off"])
@@ -244,7 +244,7 @@ def read_beside_a_hung_drive(directory, kind):
         drive.set_condition(Condition.WORKING)
         return caches
 
-    drive_caches.DISK_BUSY_S = 10
+    drive_caches.BUSY_S = 10
     with drive_supply(directory / "images", kind) as new_drive:
         drive = new_drive()
         drive.mount(directory / "drive")

@@ -23,6 +23,7 @@ import pytest
 
 from sos.base import failpoints
 from sos.base.checksum import crc64nvme
+from sos.base.disk_health import SLOW_SYNC_S
 from sos.base.errors import Corruption, FatalStop, StorageFull, Unavailable
 from sos.base.limits import (
     BLOCK_BYTES,
@@ -44,7 +45,6 @@ from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import PeerAddress, greet
 from sos.blob.rpc.messages import Frame, RequestHead, Status, encode_request
 from sos.blob.rpc.server import receive_ids
-from sos.blob.slow_peers import SLOW_S
 from sos.blob.store.layout import BEGUN, PINS, TEMPORARY
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.storage.disk import SystemDisk
@@ -914,7 +914,7 @@ def test_a_member_with_a_slow_disk_is_not_waited_for(
 
         monkeypatch.setattr(disk, "syncing_directory", sync)
         await made[0].write(blob(1), body(100_000), made)
-        await asyncio.sleep(SLOW_S)
+        await asyncio.sleep(SLOW_SYNC_S)
         released.set()
         await until(lambda: made[0].writer.is_slow(made[2].id))
         assert not made[0].peers.is_down(made[2].address)

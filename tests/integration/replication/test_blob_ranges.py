@@ -108,7 +108,7 @@ def test_cached_replica_must_match_the_catalog(tmp_path):
 
 
 def test_uncached_read_waits_in_a_thread_while_cached_reads_continue(cached_path, monkeypatch):
-    monkeypatch.setattr(directory, "DISK_BUSY_S", 60.0)
+    monkeypatch.setattr(directory, "BUSY_S", 60.0)
 
     async def test(made):
         (node,), data = made, body(64 * KIB)

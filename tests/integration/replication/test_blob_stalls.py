@@ -256,7 +256,7 @@ def test_stalled_disk_rejects_replicas_before_memory_runs_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A memory shortage alone rejects no replica, and the node recovers by itself."""
-    monkeypatch.setattr(server, "DISK_BEHIND_S", 0.0)
+    monkeypatch.setattr(server, "BACKLOG_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         sender, node = made
@@ -325,7 +325,7 @@ def test_stalled_reads_do_not_block_other_reads_from_a_holder(
 
 
 def test_reads_avoid_a_stalled_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetch, "DISK_STALLED_S", 0.0)
+    monkeypatch.setattr(fetch, "READ_ELSEWHERE_S", 0.0)
 
     async def test(made: list[Node]) -> None:
         written = await made[0].write(blob(0), body(100_000), made)

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
+from sos.base.disk_health import cluster_wait_s, is_stalled
 from sos.base.errors import OutcomeUnknown
 from sos.base.limits import COMMIT_S_MAX
 from sos.base.timing.slowdown import disk_stretched, slowdown, stretched
 from sos.cluster import messages
-from sos.cluster.health.slow_disks import cluster_wait_s, is_stalled
 from sos.cluster.leader_transfer import DiskReport
 from sos.link.disk_waits import DiskWaits, new_waits_memory
 from sos.link.pending import Operations
