@@ -19,10 +19,14 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError, StartRefused
+from sos.base.limits import SPIN_UP_S_MAX
 from sos.host.imports import preload
 from sos.net.address import Address, is_loopback
 
-RESPONSE_S_MAX: Final = 15.0
+# A node accepts a connection without using a disk, so a dead address fails within this time. Its
+# response may first have to wait for a disk that spins up.
+CONNECT_S_MAX: Final = 15.0
+RESPONSE_S_MAX: Final = SPIN_UP_S_MAX + 15.0
 _MESSAGE_CHARS_MAX: Final = 400
 _ADDRESS_ADVICE: Final = "give the address of the node's admin listener (its --admin, or SOS_ADMIN)"
 _CREDENTIAL_ADVICE: Final = (
@@ -300,7 +304,7 @@ class _Connection:
         if endpoint.check is not None:
             endpoint.check(method, timeout_s)
         self._address = address
-        self._http = http_client.HttpConnection(endpoint, timeout_s)
+        self._http = http_client.HttpConnection(endpoint, timeout_s, connect_s=CONNECT_S_MAX)
         self._handshake_failed = http_client.HandshakeFailed
         self._request_failed = http_client.RequestFailed
 

@@ -1,7 +1,7 @@
 """Proof that a caller can write to a node's data directory now.
 
 The caller puts a random secret into a file that is named after the node's challenge, signs one
-request with that secret, and removes the file. A challenge is valid once and for 30 seconds, so no
+request with that secret, and removes the file. A challenge is valid once and for 45 seconds, so no
 copy of the directory holds anything that can be used later.
 """
 

@@ -29,10 +29,14 @@ class HttpConnection:
     running one. Ctrl-C cancels the request and raises KeyboardInterrupt.
     """
 
-    def __init__(self, endpoint: AdminEndpoint, timeout_s: float) -> None:
-        """``timeout_s`` bounds each request, from connecting to the last byte of the response."""
+    def __init__(self, endpoint: AdminEndpoint, timeout_s: float, *, connect_s: float) -> None:
+        """``timeout_s`` bounds each request, from connecting to the last byte of the response.
+
+        ``connect_s`` bounds the part until the connection is open, including TLS.
+        """
         self._endpoint = endpoint
         self._timeout_s = timeout_s
+        self._connect_s = connect_s
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._session: aiohttp.ClientSession | None = None
 
@@ -42,6 +46,8 @@ class HttpConnection:
         """Return the response's status and body. Raises: RequestFailed, HandshakeFailed."""
         try:
             return self._runner.run(self._request(method, path, payload, headers))
+        except aiohttp.ConnectionTimeoutError as error:
+            raise RequestFailed(f"no connection within {self._connect_s:.0f} s") from error
         except TimeoutError as error:
             raise RequestFailed(f"none within {self._timeout_s:.0f} s") from error
         except aiohttp.ClientSSLError as error:
@@ -63,7 +69,7 @@ class HttpConnection:
     ) -> tuple[int, bytes]:
         self._session = self._session or aiohttp.ClientSession(
             trust_env=False,
-            timeout=aiohttp.ClientTimeout(),
+            timeout=aiohttp.ClientTimeout(connect=self._connect_s),
             auto_decompress=False,
             skip_auto_headers=("Accept-Encoding",),
             middlewares=(_without_retry,),

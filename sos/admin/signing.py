@@ -22,6 +22,7 @@ from typing import Final
 from urllib.parse import quote
 
 from sos.base.crypto.cipher import ChaCha20Poly1305, InvalidTag
+from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.timing.clock import Clock, IdSource
 
 CHALLENGE_PATH: Final = "/challenge"
@@ -32,8 +33,9 @@ TOKEN_HEADER: Final = "x-sos-session-token"  # noqa: S105 - a header's name
 RANDOM_BYTES: Final = 16  # the size of a challenge and of a nonce
 _NONCE_HEADER: Final = "x-sos-nonce"
 _CIPHER_NONCE: Final = bytes(12)  # constant, because each key seals only one message
-_CHALLENGE_LIFETIME_S: Final = 30.0
-_CHALLENGES_MAX: Final = 8192  # more than the rate limit allows within one lifetime
+# A disk may spin up before the signed request is checked, as when the caller places a secret on it.
+_CHALLENGE_LIFETIME_S: Final = SPIN_UP_S_MAX + 15.0
+_CHALLENGES_MAX: Final = 16_384  # more than the rate limit allows within one lifetime
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from sos.admin import console_calls
+from sos.admin.client import RESPONSE_S_MAX
 from sos.admin.console_messages import Profile
 from sos.base.names.admin_actions import Admin
 from sos.base.reporting.telemetry import RateLimitedLog, log
@@ -28,7 +29,6 @@ _COOKIE: Final = "sos_console"
 _COOKIE_PATH: Final = "/console/api/"
 _CSRF_HEADER: Final = "X-CSRF-Token"
 _KEY_CHARS_MAX: Final = 1024
-_CHECK_S_MAX: Final = 15.0
 _LOOKUP_S_MAX: Final = 3.0
 _QUICK_CHECK_S_MAX: Final = 0.5
 # No limit and no policy denies this call. The gateway checks its key behind a read barrier.
@@ -108,7 +108,7 @@ class Logins:
 
     async def check_key(self, call: Call) -> None:
         """End the login if its key is no longer valid. Raises: NotSignedIn, NodeUnavailable."""
-        await self._check_key(call, _CHECK_S_MAX)
+        await self._check_key(call, RESPONSE_S_MAX)
 
     async def check_key_if_available(self, call: Call) -> None:
         """Like ``check_key``, but keep the login if the cluster does not answer.
@@ -152,7 +152,7 @@ class Logins:
             if not 0 < len(text) <= _KEY_CHARS_MAX or not text.isprintable():
                 return False
         if not await self._admin.is_root(credentials):
-            return await self._is_valid(caller, _CHECK_S_MAX)
+            return await self._is_valid(caller, RESPONSE_S_MAX)
         try:
             return await self._is_valid(caller, _LOOKUP_S_MAX)
         except NodeUnavailable:

@@ -16,6 +16,7 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
+from sos.admin.client import CONNECT_S_MAX, RESPONSE_S_MAX
 from sos.base.timing.clock import Clock
 from sos.console.backend import S3_HOST
 from sos.console.call import Caller
@@ -26,7 +27,6 @@ from sos.s3.auth.signer import Query, Signer, encode_query, object_path
 from sos.s3.auth.sigv4 import UNSIGNED_PAYLOAD
 
 _SILENCE_S_MAX: Final = 900.0  # a large server-side copy sends nothing until it is complete
-_FETCH_S_MAX: Final = 20.0
 _RESPONSE_HEADERS_MAX: Final = 4096  # each pair of user metadata is a header
 _NO_ANSWER: Final = "This node's S3 service did not answer. Try again, or use another node."
 
@@ -93,7 +93,7 @@ class S3Client:
             auto_decompress=False,
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type"),
             headers={"User-Agent": "sos-console"},
-            timeout=aiohttp.ClientTimeout(connect=_FETCH_S_MAX, sock_read=_SILENCE_S_MAX),
+            timeout=aiohttp.ClientTimeout(connect=CONNECT_S_MAX, sock_read=_SILENCE_S_MAX),
             max_headers=_RESPONSE_HEADERS_MAX,
         )
 
@@ -101,7 +101,7 @@ class S3Client:
         await self._http.close()
 
     async def fetch(
-        self, caller: Caller, request: S3Request, *, timeout_s: float = _FETCH_S_MAX
+        self, caller: Caller, request: S3Request, *, timeout_s: float = RESPONSE_S_MAX
     ) -> S3Reply:
         """Send a request whose response is small. Raises: NodeUnavailable."""
         try:

@@ -12,7 +12,7 @@ from typing import Final
 import click
 from rich.console import Console
 
-from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
+from sos.admin.client import RESPONSE_S_MAX, AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.operations.compaction import (
     COMPACTION_PROGRESS,
     START_COMPACTION,
@@ -29,7 +29,7 @@ from sos.net.address import Address
 
 _POLL_S: Final = 0.2
 _RESEND_S: Final = 2.0
-_SILENT_S_MAX: Final = 20.0  # Enough for an election, or for a node to restart.
+_SILENT_S_MAX: Final = RESPONSE_S_MAX  # Enough for an election, a restart or a disk's spin-up.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

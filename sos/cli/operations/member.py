@@ -41,7 +41,6 @@ from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.net.address import Address
 
 _POLL_INTERVAL_S: Final = 0.5
-_RESPONSE_S_MAX: Final = 10.0
 _UNREACHABLE_S_MAX: Final = 20.0  # enough for the contacted node to restart
 _LEADERLESS_S_MAX: Final = 60.0  # an election takes about a second, and a node's start a few
 _WAIT_S: Final = 15  # enough for a node that was just started to connect
@@ -327,14 +326,12 @@ def poll_change(
 
 def _request(admin: Address, secret: str, data: str | None, change: JsonObject) -> MemberProgress:
     """Send the request once. Raises: CommandFailed, AdminRefused, AdminUnreachable."""
-    response = attempt(admin, secret, CHANGE_MEMBERS, change, _RESPONSE_S_MAX)
+    response = attempt(admin, secret, CHANGE_MEMBERS, change)
     # If the root key is revoked, the node accepts its data directory as the credential.
     if response.status == 403 and (data := data or default_directory()):
         payload, source = json.dumps(change).encode(), partial(placed_secret, data)
         with suppress(OSError):  # the first refusal is the more useful error
-            retry = send_signed(
-                admin, "POST", CHANGE_MEMBERS.path, payload, source, timeout_s=_RESPONSE_S_MAX
-            )
+            retry = send_signed(admin, "POST", CHANGE_MEMBERS.path, payload, source)
             response = response if retry.status == 403 else retry
     if not isinstance(response.body, dict):
         fail(response.describe(admin))

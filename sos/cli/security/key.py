@@ -58,7 +58,6 @@ from sos.net.address import Address
 
 # The flag behind each request field that an older node refuses as unknown.
 _NEWER_FLAGS = {"access": "--access write", "expires_s": "--expires", "access_key": "--access-key"}
-_RESPONSE_S_MAX: Final = 30.0  # the node needs two read barriers and a commit
 _IF_DONE: Final = (
     "if so, DATA/root-keys on each node has the new pair, and this command can be repeated with "
     "--data DIR or the cluster key"
@@ -428,9 +427,7 @@ def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> J
     failures = []
     for name, source in _credentials(data, key_file).items():
         try:
-            response = send_signed(
-                admin, "POST", ROTATE_ROOT_KEY.path, b"{}", source, timeout_s=_RESPONSE_S_MAX
-            )
+            response = send_signed(admin, "POST", ROTATE_ROOT_KEY.path, b"{}", source)
         except ResponseLost as error:
             fail(f"{error}: {_IF_DONE}")
         except OSError as error:

@@ -19,6 +19,7 @@ import click
 from click.core import ParameterSource
 
 from sos.admin.client import (
+    RESPONSE_S_MAX,
     AdminRefused,
     AdminUnreachable,
     CredentialRefused,
@@ -38,7 +39,6 @@ from sos.config.model import ADMIN_DEFAULT
 from sos.config.parsers import parse_token
 from sos.net.address import parse_address, split_scheme
 
-PROBE_S_MAX: Final = 5.0
 _RECHECK_S: Final = 5.0  # Another cluster can take over the address while a command waits.
 
 
@@ -198,7 +198,7 @@ def current_target() -> Target:
     return target
 
 
-def cluster_at(admin: AdminEndpoint, timeout_s: float = PROBE_S_MAX) -> str | None:
+def cluster_at(admin: AdminEndpoint, timeout_s: float = RESPONSE_S_MAX) -> str | None:
     """Return the id of the node's cluster. Raises: AdminUnreachable, AdminRefused.
 
     The result is None if the node has no cluster or accepts none of the endpoint's credentials.

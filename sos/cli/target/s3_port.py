@@ -23,7 +23,6 @@ from sos.cli.options import fail, warn
 from sos.cli.replies import list_all
 from sos.cli.target.directories import cluster_of, is_admin_port, is_listening
 from sos.cli.target.resolver import (
-    PROBE_S_MAX,
     Target,
     cluster_at,
     current_target,
@@ -40,7 +39,7 @@ from sos.tools.transfer.s3_replies import S3Refused, S3Unreachable
 from sos.tools.transfer.s3_settings import NoEndpoint, S3Settings, settings_from_environment
 
 RETRY: Final = RetryPolicy(attempts=12, pause_s_max=2.0)  # This outlasts an election.
-_ONE_CONTACT: Final = replace(RETRY, first_contact_attempts=1, connect_s=PROBE_S_MAX)
+_ONE_CONTACT: Final = replace(RETRY, first_contact_attempts=1, connect_s=5.0)
 
 
 def s3_settings(endpoint: str | None) -> S3Settings:

@@ -8,7 +8,14 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Final
 
-from sos.admin.client import AdminRefused, AdminResponse, AdminUnreachable, attempt, decode
+from sos.admin.client import (
+    RESPONSE_S_MAX,
+    AdminRefused,
+    AdminResponse,
+    AdminUnreachable,
+    attempt,
+    decode,
+)
 from sos.admin.messages import HOLD_LEASE_S
 from sos.admin.operations.backups import (
     BEGIN_HOLD,
@@ -30,7 +37,6 @@ _RENEWALS_PER_LEASE: Final = 10
 _BEGIN_S_MAX: Final = 10.0  # This outlasts an election.
 _REPLACE_S_MAX: Final = 75.0  # This outlasts the restart of a single node.
 _RELEASE_S_MAX: Final = 3.0  # Ctrl-C waits for this. An unreleased hold expires.
-_REQUEST_S_MAX: Final = 10.0
 _RETRY_S: Final = 0.25
 
 
@@ -51,9 +57,17 @@ class _Nodes:
         self._secret = root_secret_key
 
     async def post(
-        self, operation: Operation[Body, Reply], body: Body, *, within_s: float
+        self,
+        operation: Operation[Body, Reply],
+        body: Body,
+        *,
+        within_s: float,
+        response_s: float = RESPONSE_S_MAX,
     ) -> Reply:
         """Retry until ``within_s`` has passed and every node was tried.
+
+        Each attempt may take ``response_s``. A node that waits for a disk thus gets more time than
+        one that refuses the connection.
 
         Raises: AdminRefused; AdminUnreachable, if no node could carry out the request.
         """
@@ -62,7 +76,7 @@ class _Nodes:
         while True:
             for admin in list(self._admins):
                 try:
-                    return await asyncio.to_thread(self._post, admin, operation, body, within_s)
+                    return await asyncio.to_thread(self._post, admin, operation, body, response_s)
                 except AdminUnreachable as error:
                     failure = error
                     self._admins.rotate(-1)
@@ -71,9 +85,8 @@ class _Nodes:
             await asyncio.sleep(_RETRY_S)
 
     def _post(
-        self, admin: Address, operation: Operation[Body, Reply], body: Body, within_s: float
+        self, admin: Address, operation: Operation[Body, Reply], body: Body, timeout_s: float
     ) -> Reply:
-        timeout_s = min(_REQUEST_S_MAX, within_s)
         response = attempt(admin, self._secret, operation, body, timeout_s)
         if response.status != 200:
             raise _error_of(admin, response)
@@ -155,7 +168,10 @@ class Hold:
     async def _abort(self, hold_id: str) -> None:
         with suppress(AdminRefused, AdminUnreachable):
             await self._nodes.post(
-                RELEASE_HOLD, ExistingHold(hold=hold_id), within_s=_RELEASE_S_MAX
+                RELEASE_HOLD,
+                ExistingHold(hold=hold_id),
+                within_s=_RELEASE_S_MAX,
+                response_s=_RELEASE_S_MAX,
             )
 
     async def renew_until_lost(self) -> HoldLost:

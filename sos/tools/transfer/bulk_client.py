@@ -24,6 +24,7 @@ from sos.admin.bulk.frames import (
     decode_message,
 )
 from sos.admin.client import (
+    CONNECT_S_MAX,
     RESPONSE_S_MAX,
     AdminRefused,
     AdminResponse,
@@ -38,6 +39,7 @@ from sos.admin.client import (
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import SosError
+from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.packing import pack
 from sos.base.timing.backoff import Backoff
 from sos.net.address import Address
@@ -47,7 +49,8 @@ T = TypeVar("T")
 RETRY_S_MAX: Final = 60.0  # covers an election, or the restart of a node
 _PAUSE_S_MIN: Final = 0.05
 _PAUSE_S_MAX: Final = 2.0
-_SILENCE_S_MAX: Final = 60.0  # a gateway that is working sends heartbeats
+# A working gateway sends heartbeats, except while its event loop waits for a disk.
+_SILENCE_S_MAX: Final = 2 * SPIN_UP_S_MAX
 _IDLE_S_MAX: Final = STALL_S_MAX / 2
 _ERROR_BYTES_MAX: Final = 64 * 1024
 _STATUS: Final = re.compile(rb"HTTP/1\.[01] (\d{3})")
@@ -228,8 +231,9 @@ class BulkClient:
         try:
             if self.address.check is not None:
                 await asyncio.to_thread(self.address.check, "POST", RESPONSE_S_MAX)
-            async with asyncio.timeout(RESPONSE_S_MAX):
+            async with asyncio.timeout(CONNECT_S_MAX):
                 reader, writer = await self._connect()
+            async with asyncio.timeout(RESPONSE_S_MAX):
                 try:
                     return await self._upgrade(reader, writer)
                 except BaseException:

@@ -194,7 +194,7 @@ def test_eavesdropper_gets_no_key() -> None:
     assert (len(node.core.made), other.core.made) == (1, [])
 
 
-@pytest.mark.parametrize(("held_s", "status"), [(29, 200), (31, 403)])
+@pytest.mark.parametrize(("held_s", "status"), [(44, 200), (46, 403)])
 def test_challenge_expires(held_s: int, status: int) -> None:
     node = Node()
     request = _held_back(node)

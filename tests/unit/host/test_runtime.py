@@ -126,7 +126,10 @@ def test_command_for_a_stopped_node_reports_the_refusal():
     with listen() as listener:
         endpoint = AdminEndpoint(host="127.0.0.1", port=listener.getsockname()[1])
 
-    with closing(HttpConnection(endpoint, 60)) as admin, pytest.raises(RequestFailed) as raised:
+    with (
+        closing(HttpConnection(endpoint, 60, connect_s=60)) as admin,
+        pytest.raises(RequestFailed) as raised,
+    ):
         admin.request("GET", "/status", b"", {})
 
     assert "refused" in str(raised.value)
