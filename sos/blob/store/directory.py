@@ -406,6 +406,22 @@ class BlobDirectory:
         found = (blob_id_of_name(file_name) for file_name in in_range if file_name.endswith(name))
         return SortedIds(b"".join(filter(None, found)))
 
+    async def wrong_sized(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
+        """Return the blobs whose file is present, but is not known to have the given size."""
+        return await self._scanning.submit(
+            lambda: [blob_id for blob_id in sizes if self._is_wrong_sized(blob_id, sizes[blob_id])]
+        )
+
+    def _is_wrong_sized(self, blob_id: BlobId, size_bytes: int) -> bool:
+        try:
+            return self._disk.size(blob_path(self._directory, blob_id)) != size_bytes
+        except FileNotFoundError:
+            return False
+        except OSError as error:
+            if shortage := shortage_of(error):
+                raise shortage from error
+            return True  # A crash can also leave a name whose inode is damaged.
+
     async def scan(self, names: Sequence[str] = FAN_OUT) -> list[SortedIds]:
         """Return the ids in each of the subdirectories ``names``. Each has a durable entry."""
         return await self._scanning.submit(lambda: [self._scan(name) for name in names])

@@ -266,10 +266,25 @@ class BlobFiles:
 
     async def list_ids(
         self, names: Sequence[str], after: bytes, through: bytes
-    ) -> list[tuple[str, SortedIds | OSError]]:
+    ) -> dict[str, list[tuple[str, SortedIds | OSError]]]:
+        """The results are keyed by the path of their disk."""
         await self.attached.refresh()
-        found = await self._each(lambda directory: directory.list_ids(names, after, through))
-        return [result for results in found.values() for result in results]
+        return await self._each(lambda directory: directory.list_ids(names, after, through))
+
+    async def list_on(self, path: str, name: str) -> SortedIds | OSError:
+        """Return the ids in one subdirectory of one disk, or its error. Raises: Unavailable."""
+        ((_, ids),) = await self._directory_at(path).list_ids([name], b"", b"\xff")
+        return ids
+
+    async def wrong_sized_on(self, path: str, sizes: Mapping[BlobId, int]) -> list[BlobId]:
+        """``BlobDirectory.wrong_sized`` for one disk. Raises: Unavailable."""
+        return await self._directory_at(path).wrong_sized(sizes)
+
+    def _directory_at(self, path: str) -> BlobDirectory:
+        for disk in self.disks():
+            if disk.path == path:
+                return disk.directory
+        raise DiskLost(f"{path} has left service")
 
     async def inventory(
         self, after: BlobId | None, limit: int, *, comparison: str = ""

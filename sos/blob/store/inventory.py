@@ -17,6 +17,7 @@ from sos.catalog.schema.model import BlobId
 
 _PAGE_IDS: Final = 4096  # This makes 64 KiB on the wire.
 _COMPARISONS_MAX: Final = 16  # An evicted token only costs another scan.
+_RANDOM_BYTE: Final = 14  # See ``sos.blob.ids``.
 
 
 class SortedIds:
@@ -36,6 +37,17 @@ class SortedIds:
             return False
         index = bisect_right(self, blob_id)
         return index > 0 and self[index - 1] == blob_id
+
+    def __reversed__(self) -> Iterator[BlobId]:
+        return (self[index] for index in reversed(range(len(self))))
+
+    def sample(self, one_in: int) -> Iterator[BlobId]:
+        """Iterate over about one id in ``one_in``, up to 256, chosen by a random byte of the id."""
+        column = self._joined[_RANDOM_BYTE::BLOB_ID_BYTES]
+        for value in range(0, 256, one_in):
+            index = -1
+            while (index := column.find(value, index + 1)) >= 0:
+                yield self[index]
 
     def above(self, after: BlobId | None) -> Iterator[BlobId]:
         """Iterate over the ids greater than ``after``."""

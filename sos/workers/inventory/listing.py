@@ -30,6 +30,7 @@ class Window(NamedTuple):
     ids: Iterator[BlobId]
     through: bytes
     unreadable: dict[int, str]  # The error of each directory whose files are unknown, by number.
+    disks: dict[str, list[SortedIds]]  # The same ids by the path of their disk, if that is known.
 
 
 class Listing(Protocol):
@@ -49,19 +50,22 @@ class LocalListing:
 
     async def window(self, after: bytes, through: bytes, step: DiskStep) -> Window:
         directories: list[SortedIds] = []
+        disks: dict[str, list[SortedIds]] = {}
         unreadable: dict[int, str] = {}
         for start in range(0, len(FAN_OUT), self._step_directories):
             names = FAN_OUT[start : start + self._step_directories]
             async with step():
                 listed = await self._files.list_ids(names, after, through)
-            for name, result in listed:
-                if isinstance(result, OSError):
-                    unreadable[FAN_OUT.index(name)] = str(result)
-                elif result:
-                    directories.append(result)
+            for disk, results in listed.items():
+                for name, result in results:
+                    if isinstance(result, OSError):
+                        unreadable[FAN_OUT.index(name)] = str(result)
+                    elif result:
+                        directories.append(result)
+                        disks.setdefault(disk, []).append(result)
             if sum(map(len, directories)) > _WINDOW_IDS:
                 through = _shorten(directories)
-        return Window(merged_ids(directories, None), through, unreadable)
+        return Window(merged_ids(directories, None), through, unreadable, disks)
 
     async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
         return await self._files.absent(blobs)
@@ -93,7 +97,7 @@ class PeerListing:
         if len(page) == _PAGE_IDS:
             through = min(through, page[-1])
         self._present = set(page)
-        return Window((blob for blob in page if blob <= through), through, {})
+        return Window((blob for blob in page if blob <= through), through, {}, {})
 
     async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
         return [blob for blob in blobs if blob not in self._present]

@@ -16,6 +16,7 @@ from sos.base.timing.ticks import until_tick_s
 from sos.blob.ids import id_prefix
 from sos.workers.inventory.listing import LocalListing
 from sos.workers.inventory.position import Position, load_position, save_position
+from sos.workers.inventory.sizes import SizeCheck
 from sos.workers.inventory.walk import Incomplete, InventoryWalk, Verify
 from sos.workers.repair.messages import Counts
 
@@ -88,7 +89,7 @@ class Inventory:
         self._listeners.append(listener)
 
     def on_incomplete(self, listener: Callable[[], None]) -> None:
-        """Call ``listener`` when a pass could not check some files."""
+        """Call ``listener`` when a pass could not check some files, or has yet to check a disk."""
         self._incomplete_listeners.append(listener)
 
     async def run_now(self, counts: Counts) -> CompletedPass:
@@ -183,6 +184,11 @@ class Inventory:
             verify=self._verify,
             counts=counts,
             step=self._budget.step if current.is_routine else self._budget.urgent_step,
+            sizes=SizeCheck(
+                access=self._access,
+                files=self._files,
+                on_wrong_size=partial(self._on_wrong_size, current),
+            ),
             on_unreferenced=collector.add_orphans if collector else None,
             on_position=partial(self._advance, current) if current.is_routine else None,
         )
@@ -191,6 +197,15 @@ class Inventory:
         if collector and not after:
             collector.end_sweep(watermark)
         return await self._complete(current, counts)
+
+    def _on_wrong_size(self, current: _Pass) -> None:
+        """End the member's kept comparison, so that its replicas stop counting at once.
+
+        The leader then requests a pass at full speed. During a requested pass they do not count
+        anyway, and the report would only cancel that pass.
+        """
+        if current.is_routine:
+            self._report_incomplete()
 
     async def _advance(self, current: _Pass, after: bytes) -> None:
         current.position.after = after

@@ -1,7 +1,7 @@
 """Merges a member's files with the catalog's blob rows in id order, and records the differences.
 
 A listing is older than the rows, so each difference is checked again before it counts. A blob on
-which both agree costs no lookup.
+which both agree costs no lookup, unless ``sizes`` samples it.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from sos.blob.rate_limit import DiskStep
     from sos.service.catalog_client import CatalogClient
     from sos.workers.inventory.listing import Listing, Window
+    from sos.workers.inventory.sizes import SizeCheck
     from sos.workers.repair.messages import Counts
 
 _ROWS: Final = 1024  # A page blocks the gateway for a few milliseconds.
@@ -55,6 +56,7 @@ class InventoryWalk:
     verify: Verify
     counts: Counts
     step: DiskStep = nullcontext
+    sizes: SizeCheck | None = None  # Only a node's own files have known sizes.
     on_unreferenced: Callable[[list[BlobId]], None] | None = None  # Gets the files without a row.
     # Gets an id up to which every difference is recorded.
     on_position: Callable[[bytes], Awaitable[None]] | None = None
@@ -79,6 +81,10 @@ class InventoryWalk:
     async def _merge(self, after: bytes, window: Window) -> bytes:
         for why in window.unreadable.values():
             self._error = f"a blob directory cannot be listed: {why}"
+        if self.sizes:
+            for disk, directories in window.disks.items():
+                await self.sizes.run(disk, directories, self._step, self._correct)
+            self._error = self._error or self.sizes.error
         files: list[BlobId] = []
         page_count = 0
         while after < window.through:
@@ -123,6 +129,10 @@ class InventoryWalk:
         self._disputed += (
             record for record in records if (record.blob in absent) == (self.node in record.holders)
         )
+
+    async def _correct(self, records: Sequence[BlobRecord]) -> None:
+        self._disputed += records
+        await self._record_disputed()
 
     async def _record_disputed(self) -> None:
         while batch := self._disputed[:RESYNC_BATCH_BLOBS]:

@@ -66,6 +66,10 @@ FEATURES: Final = {
         quick="sim/replication/test_compared_members.py::test_elections_*",
         fault="integration/disks/test_clean_restart.py",
     ),
+    "emptied files": Feature(
+        quick="sim/replication/test_emptied_files.py::test_clean_start_*",
+        fault="integration/disks/test_clean_restart.py::test_emptied_*",
+    ),
     "long reads": Feature(
         quick="unit/service/test_long_reads.py",
         fault="integration/replication/test_long_reads.py::test_get_outlasts_a_delete",

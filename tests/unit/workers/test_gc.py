@@ -72,7 +72,11 @@ class FakeFiles:
         return 0
 
     async def list_ids(self, names, after, through):
-        return [("00", SortedIds(b"".join(sorted(b for b in self.here if after < b <= through))))]
+        ids = SortedIds(b"".join(sorted(b for b in self.here if after < b <= through)))
+        return {"": [("00", ids)]}
+
+    async def wrong_sized_on(self, path, sizes):
+        return []
 
 
 async def _nothing() -> None:

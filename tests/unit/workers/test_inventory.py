@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import random
 from contextlib import asynccontextmanager, closing
 from math import inf
@@ -12,11 +13,12 @@ import pytest
 from sos.base.errors import Unavailable
 from sos.blob.rate_limit import DiskBudget
 from sos.blob.store.files import BlobFiles, prepare_directories
+from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import blob_path
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk
 from sos.workers import gc
-from sos.workers.inventory import listing, passes, walk
+from sos.workers.inventory import listing, passes, sizes, walk
 from sos.workers.inventory.position import Position, save_position
 from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.repair.messages import Counts
@@ -33,7 +35,12 @@ def blob(number):
 
 class WatchedDisk(SystemDisk):
     lookup_count = 0
+    size_count = 0
     unreadable = None
+
+    def size(self, path):
+        self.size_count += 1
+        return super().size(path)
 
     def exists(self, path):
         self.lookup_count += 1
@@ -94,6 +101,7 @@ class Bed:
     def write(self, *blobs):
         for name in blobs:
             self.path(name).touch()
+            os.truncate(self.path(name), file_bytes(100_000))
 
     def run_now(self):
         counts = Counts()
@@ -165,6 +173,72 @@ def test_matching_files_cost_no_lookup(bed):
     bed.disk.lookup_count = 0
     bed.run_now()
     assert (bed.disk.lookup_count, bed.verified) == (0, [])
+
+
+@pytest.fixture
+def large_bed(bed, monkeypatch):
+    """A thousand files in one directory, of which about one in twenty is sampled."""
+    monkeypatch.setattr(walk, "_ROWS", 1024)
+    monkeypatch.setattr(listing, "_WINDOW_IDS", 2048)
+    monkeypatch.setattr(sizes, "_NEWEST_FILES", 32)
+    bed.blobs = [BlobId(blob(number)[:-1] + b"\x07") for number in range(1, 1001)]
+    bed.catalog.add(*bed.blobs)
+    bed.write(*bed.blobs)
+    return bed
+
+
+def test_sound_disk_costs_only_a_sample_of_sizes(large_bed):
+    large_bed.run_now()
+    assert (large_bed.disk.size_count, large_bed.verified) == (32 + 15, [])
+
+
+@pytest.mark.parametrize("size_bytes", [0, 4096, 200_000])
+@pytest.mark.parametrize("damaged", [slice(-20, -19), slice(300, 364)], ids=["upload", "repair"])
+def test_one_wrong_size_in_the_sample_exposes_all_others(large_bed, damaged, size_bytes):
+    wrong = [large_bed.blobs[0], *large_bed.blobs[damaged]]
+    for name in wrong:
+        os.truncate(large_bed.path(name), size_bytes)
+
+    large_bed.run_now()
+
+    assert sorted(large_bed.verified) == wrong
+    kept = (large_bed.directory / "quarantine").iterdir()
+    assert [path.stat().st_size for path in kept] == [size_bytes] * len(wrong)
+
+
+def test_files_that_arrive_after_a_crash_do_not_hide_its_last_file(large_bed):
+    os.truncate(large_bed.path(large_bed.blobs[-1]), 0)
+    later = [BlobId(blob(number)[:-1] + b"\x08") for number in range(2000, 2100)]
+    large_bed.catalog.add(*later)
+    large_bed.write(*later)
+    large_bed.run_now()
+    assert large_bed.verified == large_bed.blobs[-1:]
+
+
+def test_interrupted_check_of_a_disk_is_repeated(large_bed):
+    wrong = [*large_bed.blobs[:2], large_bed.blobs[-1]]
+    for name in wrong:
+        os.truncate(large_bed.path(name), 0)
+
+    def repair_or_fail(blobs):
+        if wrong[0] in blobs:
+            raise Unavailable("no leader")
+        large_bed.write(*blobs)
+
+    large_bed.on_verify = repair_or_fail
+    with pytest.raises(Unavailable):
+        large_bed.run_now()
+    large_bed.restart()
+    large_bed.on_verify = lambda _: None
+    large_bed.run_now()
+    assert large_bed.verified == wrong
+
+
+def test_empty_file_without_a_row_does_not_discredit_its_disk(large_bed):
+    large_bed.catalog.delete(large_bed.blobs[-2])
+    os.truncate(large_bed.path(large_bed.blobs[-2]), 0)
+    large_bed.run_now()
+    assert large_bed.disk.size_count < 50
 
 
 def test_window_holds_a_bounded_number_of_files(bed):

@@ -114,7 +114,11 @@ class FakeDisk:
         return [name for name in sorted(self.here) if after is None or name > after][:limit]
 
     async def list_ids(self, names, after, through):
-        return [("00", SortedIds(b"".join(sorted(b for b in self.here if after < b <= through))))]
+        ids = SortedIds(b"".join(sorted(b for b in self.here if after < b <= through)))
+        return {"": [("00", ids)]}
+
+    async def wrong_sized_on(self, path, sizes):
+        return []
 
     async def absent(self, names: Sequence[BlobId]) -> list[BlobId]:
         return [name for name in names if name not in self.here]
