@@ -38,21 +38,29 @@ class DiskWaits:
 
     def measure(self, call: Callable[[], _Result]) -> _Result:
         """Make a blocking call to the disk."""
-        numbers = self._numbers
-        with self._lock:
-            began_at = self._clock.monotonic()
-            self._began_at.append(began_at)
-            numbers[_OLDEST_CALL_AT] = self._began_at[0]
+        began_at = self.begin_call()
         try:
             return call()
         finally:
-            with self._lock:
-                now = self._clock.monotonic()
-                if now - began_at > self.finished_s():
-                    numbers[_PEAK_AT] = now
-                    numbers[_PEAK_S] = min(now - began_at, _PEAK_S_MAX)
-                self._began_at.remove(began_at)
-                numbers[_OLDEST_CALL_AT] = self._began_at[0] if self._began_at else 0.0
+            self.end_call(began_at)
+
+    def begin_call(self) -> float:
+        """Record an unfinished call, and return the time that ``end_call`` needs."""
+        with self._lock:
+            began_at = self._clock.monotonic()
+            self._began_at.append(began_at)
+            self._numbers[_OLDEST_CALL_AT] = self._began_at[0]
+        return began_at
+
+    def end_call(self, began_at: float) -> None:
+        numbers = self._numbers
+        with self._lock:
+            now = self._clock.monotonic()
+            if now - began_at > self.finished_s():
+                numbers[_PEAK_AT] = now
+                numbers[_PEAK_S] = min(now - began_at, _PEAK_S_MAX)
+            self._began_at.remove(began_at)
+            numbers[_OLDEST_CALL_AT] = self._began_at[0] if self._began_at else 0.0
 
     def publish(self, cluster_s: float) -> None:
         """Record the wait for the members' disks that requests cannot avoid."""

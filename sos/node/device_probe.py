@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections.abc import Callable
 from math import inf
 from typing import Final
@@ -39,12 +38,14 @@ class DeviceProbe:
 
     def is_behind(self, seconds: float) -> bool:
         """Return whether a read has been pending for ``seconds``, not counting a spin-up."""
-        return time.monotonic() - self._began_at > seconds + spin_up_s(may_sleep=bool(self._sleep))
+        return self._clock.monotonic() - self._began_at > seconds + spin_up_s(
+            may_sleep=bool(self._sleep)
+        )
 
     async def run_forever(self) -> None:
         while True:
             await asyncio.sleep(until_tick_s(_PROBE_S))
-            self._began_at = time.monotonic()
+            self._began_at = self._clock.monotonic()
             try:
                 await in_thread(self._read_if_due)
             except (OSError, Shortage) as error:  # A missing file says nothing about the device.
@@ -59,6 +60,6 @@ class DeviceProbe:
             read_from_device(self._file)
             return
         self._disks = self._disks or volume_of(self._file).disks
-        if self._sleep.is_due(time.monotonic(), request_count(self._disks)):
+        if self._sleep.is_due(self._clock.monotonic(), request_count(self._disks)):
             read_from_device(self._file)
-            self._sleep.note_check(time.monotonic(), self._clock.wall_ms())
+            self._sleep.note_check(self._clock.monotonic(), self._clock.wall_ms())

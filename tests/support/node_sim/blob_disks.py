@@ -1,7 +1,7 @@
-"""Makes the code for ``--blob-dir`` deterministic.
+"""Makes the code for ``--blob-dir``, and the probes of disks, deterministic.
 
 Blobs are on the machine's simulated disk. Markers and the record of disks are real files, which no
-power cut affects.
+power cut affects. A probe of such a file also waits for the simulated device.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from unittest.mock import patch
 
 from sos.blob.disks import choice
 from sos.cluster.disks import monitor, moves, probe, requests, survey
+from sos.node import device_probe
 
 _BLOCKS: Final = 1 << 24
 _SPACE: Final = os.statvfs_result((4096, 4096, _BLOCKS, _BLOCKS, _BLOCKS, 0, 0, 0, 0, 255))
@@ -53,8 +54,17 @@ def simulating_blob_disks(cluster):
             if path in machine.config.node.blob_dirs:
                 machine.prepare_blob_disk(path)
 
+    def read_from_device(path):
+        for machine in cluster.machines.values():
+            for process in filter(None, (machine.core, *machine.gateways.values())):
+                if process.loop.job_waits is not None:  # This process runs the probe.
+                    process.disk.reach_device(path, is_write=False)
+
+    with_threads = (monitor, moves, requests, survey, device_probe)
     replacements = [
-        *((module, "in_thread", _in_thread) for module in (monitor, moves, requests, survey)),
+        *((module, "in_thread", _in_thread) for module in with_threads),
+        *((module, "read_from_device", read_from_device) for module in (probe, device_probe)),
+        *((module, "request_count", lambda disks: 0) for module in (monitor, device_probe)),
         (monitor, "DiskLock", _Lock),
         (monitor, "mount_point_of", cache(monitor.mount_point_of)),
         (probe, "prepare_directories", prepare),

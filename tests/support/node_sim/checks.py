@@ -186,6 +186,8 @@ class Watch:
         hit = [fault for fault in machine.io_errors if fault.hits]
         if code in (EXIT_DISK, EXIT_GATEWAY) and machine.was_full:
             self._world.count("stopped_when_full")
+        elif code in (EXIT_DISK, EXIT_GATEWAY) and machine.devices[0].returns_errors:
+            self._world.count("stopped_by_dead_disk")
         elif code in (EXIT_DISK, EXIT_GATEWAY) and hit:
             machine.io_errors.remove(hit[0])
         elif code == EXIT_REMOVED and machine.node_id in self._removed:

@@ -98,6 +98,7 @@ class Cluster:
         self.home = home or Path(tempfile.mkdtemp(prefix="sos-sim-", dir=_memory_directory()))
         self.watch = self.watch_type(self.world)
         self._starting: set[str] = set()
+        self.kept_down: set[str] = set()  # The machines that ``keep_up`` does not restart.
         self.machines = {
             name: self.machine_type(
                 world=self.world,
@@ -235,7 +236,8 @@ class Cluster:
 
     def _restart(self, machine: Machine) -> None:
         self._starting.discard(machine.name)
-        if machine.name in self.machines and not machine.is_up and not machine.gateways:
+        is_wanted = machine.name in self.machines and machine.name not in self.kept_down
+        if is_wanted and not machine.is_up and not machine.gateways:
             machine.start()
 
     def heal(self, names: Collection[str] | None = None) -> None:

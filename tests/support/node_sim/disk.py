@@ -7,11 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import NoReturn, Protocol
 
+from sos.blob.store.layout import blob_id_of_name
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.host.storage.disk_interface import FileIdentity
+from sos.host.storage.io_errors import sync_failed
 from tests.support.faults.simdisk import SimDisk, SimFile, SimLock
+from tests.support.node_sim.devices import Device
 from tests.support.node_sim.loop import Death, SimLoop
 from tests.support.raft_sim.workers import DiskThreads, TimedWorker
 
@@ -27,6 +31,9 @@ class Owner(Protocol):
 
     def sync_s(self) -> float:
         """Return the duration of the next sync."""
+
+    def device_of(self, path: str) -> Device:
+        """Return the device that stores ``path``."""
 
     def moves(self, old: str, new: str) -> None:
         """Called before a file is moved to another directory."""
@@ -48,6 +55,7 @@ class ProcessDisk:
     def worker(self, name: str, wake: Callable[[], None]) -> TimedWorker | None:
         if not self._owner.uses_threads:
             return None
+        self._owner.threads.waits = self.times.waits
         return self._owner.threads.worker(name, wake, self._run_in_thread)
 
     def _run_in_thread(self, action: Callable[[], None]) -> bool:
@@ -63,8 +71,26 @@ class ProcessDisk:
             self._owner.is_gone()
         return self._disk
 
-    def synced(self) -> None:
+    def reach_device(self, path: str, *, is_write: bool) -> None:
+        """Wait for the device that stores ``path``. Raises: OSError."""
+        device = self._owner.device_of(path)
+        must_wait = partial(device.delays, is_write=is_write)
+        if must_wait():
+            waits = self.times.waits
+            self._loop.wait_while(must_wait, partial(waits.end_call, waits.begin_call()))
+        device.check()
+
+    def read(self, path: str) -> None:
+        """Read from the device, unless ``path`` is a small file that stays in the page cache."""
+        if blob_id_of_name(path.rpartition("/")[2]) is not None:
+            self.reach_device(path, is_write=False)
+
+    def synced(self, path: str) -> None:
         """Charge the duration of one sync to the process."""
+        try:
+            self.reach_device(path, is_write=True)
+        except OSError as error:
+            raise sync_failed(path, error) from error
         seconds = self._owner.sync_s()
         self._loop.clock.spent_s += seconds
         self.times.note(seconds)
@@ -73,12 +99,12 @@ class ProcessDisk:
         self._owner.changed(self._loop)
 
     def create(self, path: str) -> ProcessFile:
-        file = ProcessFile(self.alive().create(path), self)
+        file = ProcessFile(self.alive().create(path), self, path)
         self.changed()
         return file
 
     def open(self, path: str, *, writable: bool = False) -> ProcessFile:
-        return ProcessFile(self.alive().open(path, writable=writable), self)
+        return ProcessFile(self.alive().open(path, writable=writable), self, path)
 
     def rename(self, old: str, new: str) -> None:
         disk = self.alive()
@@ -105,7 +131,7 @@ class ProcessDisk:
     def fsync_directory(self, path: str) -> None:
         disk = self.alive()
         if disk.has_pending(path):
-            self.synced()
+            self.synced(path)
         disk.fsync_directory(path)
         self.changed()
 
@@ -142,9 +168,10 @@ class ProcessDisk:
 class ProcessFile:
     """A file that one process opened."""
 
-    __slots__ = ("_disk", "_file")
+    __slots__ = ("_disk", "_file", "_path")
 
-    def __init__(self, file: SimFile, disk: ProcessDisk) -> None:
+    def __init__(self, file: SimFile, disk: ProcessDisk, path: str) -> None:
+        self._path = path
         self._file = file
         self._disk = disk
 
@@ -155,17 +182,18 @@ class ProcessFile:
 
     def pread(self, count: int, offset: int) -> bytes:
         self._disk.alive()
+        self._disk.read(self._path)
         return self._file.pread(count, offset)
 
     def fsync(self) -> None:
         self._disk.alive()
-        self._disk.synced()
+        self._disk.synced(self._path)
         self._file.fsync()
         self._disk.changed()
 
     def fdatasync(self) -> None:
         self._disk.alive()
-        self._disk.synced()
+        self._disk.synced(self._path)
         self._file.fdatasync()
         self._disk.changed()
 

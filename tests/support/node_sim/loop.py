@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from concurrent.futures import Executor, ThreadPoolExecutor
 from contextvars import Context
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from tests.support.raft_sim.world import SimClock, World
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 # Each iteration takes time, or a task that never waits would stop the clock forever.
 _TURN_S = 2e-6
 _DEFAULT_THREADS = 6
+_DEVICE_POLL_S = 0.05
 _HAND_OVER_S = (0.00002, 0.0003)  # the delay between a loop and its threads
 
 
@@ -50,6 +52,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.unhandled_errors: list[dict[str, Any]] = []  # contexts passed to the exception handler
         self.transports: dict[Transport, None] = {}
         self.death_callbacks: dict[int, Callable[[], None]] = {}  # called when the process dies
+        self.is_blocked = False  # A callback waits for a device, so nothing is run or sent.
+        # While a job runs in a thread, this collects the waits that will delay its result.
+        self.job_waits: list[Callable[[], bool]] | None = None
         self._is_paused = False
         self._ready: deque[asyncio.Handle] = deque()
         self._is_turn_due = False
@@ -69,6 +74,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         if not self._is_paused:
             return
         self._is_paused = False
+        self._continue()
+
+    def _continue(self) -> None:
         held, self._held = self._held, []
         for job in held:
             self.world.at(0.0, job)
@@ -76,7 +84,36 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     @property
     def runs(self) -> bool:
-        return not self.is_dead and not self._is_paused
+        return not (self.is_dead or self._is_paused or self.is_blocked)
+
+    def wait_while(self, must_wait: Callable[[], bool], then: Callable[[], None]) -> None:
+        """Make the running job or callback wait for a device, and call ``then`` afterwards.
+
+        The caller cannot be suspended, so it runs to its end now. Its effects are hidden instead:
+        a job delivers its result late, and a loop stops and sends nothing.
+        """
+        if self.job_waits is not None:
+            self.job_waits.append(must_wait)
+            then()
+        elif self.is_blocked:
+            then()
+        else:
+            self.world.count("loop_blocked_by_disk")
+            self.is_blocked = True
+            self._after([must_wait], lambda: (then(), self._unblock()))
+
+    def _after(self, waits: list[Callable[[], bool]], action: Callable[[], object]) -> None:
+        if self.is_dead:
+            return
+        if any(must_wait() for must_wait in waits):
+            self.world.at(_DEVICE_POLL_S, lambda: self._after(waits, action))
+        else:
+            action()
+
+    def _unblock(self) -> None:
+        self.is_blocked = False
+        self.streams.release_held()
+        self._continue()
 
     def die(self) -> None:
         """Kill the process. ``finally`` blocks have no effect: its disk and sockets are dead."""
@@ -92,6 +129,8 @@ class SimLoop(asyncio.AbstractEventLoop):
             current._log_destroy_pending = False  # type: ignore[attr-defined]
         self._ready.clear()
         self._held.clear()
+        if self.is_blocked:
+            self._unblock()
         for notify in list(self.death_callbacks.values()):
             notify()
 
@@ -108,7 +147,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     # --- iterations -------------------------------------------------------------------------------
     def _schedule(self) -> None:
-        if self._ready and not self._is_turn_due and not (self.is_dead or self._is_paused):
+        if self._ready and not self._is_turn_due and self.runs:
             self._is_turn_due = True
             self.world.at(max(self._busy_until - self.world.now, 0.0) + _TURN_S, self._turn)
 
@@ -127,7 +166,7 @@ class SimLoop(asyncio.AbstractEventLoop):
                 handle = self._ready.popleft()
                 if not handle._cancelled:
                     handle._run()
-                if self.is_dead:
+                if self.is_dead or self.is_blocked:
                     return
         except Death:
             assert self.is_dead, "Death was raised in a live process"
@@ -244,6 +283,7 @@ class SimLoop(asyncio.AbstractEventLoop):
             return
         result: Any = None
         error: BaseException | None = None
+        waits = self.job_waits = []
         try:
             result = func(*args)
         except Death:
@@ -252,9 +292,11 @@ class SimLoop(asyncio.AbstractEventLoop):
         except BaseException as raised:  # noqa: BLE001 - as concurrent.futures does
             error = raised
         finally:
+            self.job_waits = None
             took_s, self.clock.spent_s = self.clock.spent_s, 0.0
         delay_s = took_s + self.world.process.uniform(*_HAND_OVER_S)
-        self.world.at(delay_s, lambda: self._done(pool, future, result, error))
+        done = partial(self._done, pool, future, result, error)
+        self._after(waits, partial(self.world.at, delay_s, done))
 
     def _done(
         self, pool: _Pool, future: asyncio.Future[Any], result: Any, error: BaseException | None
@@ -274,7 +316,7 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     def _waits(self, job: Callable[[], None]) -> bool:
         """Return whether ``job`` cannot run now. A paused process keeps the job for later."""
-        if self._is_paused and not self.is_dead:
+        if not self.runs and not self.is_dead:
             self._held.append(job)
         return not self.runs
 

@@ -8,6 +8,8 @@ import shutil
 import signal
 import socket
 import weakref
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn, Protocol, cast
 from unittest.mock import patch
@@ -27,6 +29,7 @@ from sos.raft.api import NodeId
 from sos.raft.log.journal import FileJournal
 from tests.support.faults.simdisk import Inode, PlannedFault, SimDisk
 from tests.support.node_sim.catalog import NodeCatalog, ObservedStore
+from tests.support.node_sim.devices import Device
 from tests.support.node_sim.disk import ProcessDisk
 from tests.support.node_sim.loop import Death, SimLoop
 from tests.support.node_sim.processes import TOKEN, SimCore, SimGateway
@@ -80,6 +83,11 @@ class Machine:
         self.sync_range_s = SYNC_S
         self.uses_threads = uses_threads
         self.threads = DiskThreads(world, self.clock, self.name, lambda: self.sync_range_s[1])
+        # The data directory's device comes first.
+        self.devices = [Device(world, path) for path in (config.node.data, *config.node.blob_dirs)]
+        self.threads.is_device_stalled = partial(self.devices[0].delays, is_write=True)
+        self.threads.block_loop = self._block_core
+        self.probes_device = False  # Whether the gateways run their idle probe.
         self.crash_in: int | None = None  # The number of disk changes until a process crashes.
         self._durable_index = 0
         self.crash_takes_power: bool | None = None  # None means that it is chosen at random.
@@ -253,6 +261,8 @@ class Machine:
         self.crash_in = None
         self.sync_range_s = SYNC_S
         self.threads.hang(0.0)
+        for device in self.devices:
+            device.repair()
         self.disk.planned.clear()
         self.disk.is_full = False
         self.clock.set_rate(1.0)
@@ -308,6 +318,17 @@ class Machine:
         is_core = self.core is not None and asyncio._get_running_loop() is self.core.loop
         hang_s = self.threads.hang_left_s if is_core else 0.0
         return hang_s + self.world.disk.uniform(*self.sync_range_s)
+
+    def device_of(self, path: str) -> Device:
+        for device in self.devices[1:]:
+            if f"{path}/".startswith(f"{device.path}/"):
+                return device
+        return self.devices[0]
+
+    def _block_core(self) -> None:
+        """Make the core's loop wait for a call of a worker, which reports any error itself."""
+        with suppress(OSError):
+            self.core.disk.reach_device(self.config.node.data, is_write=True)
 
     def moves(self, old: str, new: str) -> None:
         data = self.config.node.data

@@ -29,6 +29,8 @@ from sos.link import CoreLink
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
 from sos.node.core.state import CoreState
+from sos.node.device_probe import DeviceProbe
+from sos.node.gateway import _watch_disk
 from sos.node.gateway_jobs import open_jobs
 from sos.node.gateway_services import Gateway, GatewayPlatform, open_gateway, open_services
 from sos.raft.api import NodeId
@@ -227,6 +229,9 @@ class SimGateway:
         self.parts = gateway
         self.loop.death_callbacks[id(gateway)] = gateway.siblings.close
         link.set_serving()
+        if machine.probes_device:
+            probe = DeviceProbe(machine.config, machine.clock, self._die)
+            _watch_disk(gateway, probe, link, None, stack)
         machine.world.note(f"{machine.name} gateway {self.number} serves")
 
     async def stop(self) -> None:

@@ -205,7 +205,8 @@ class Streams:
         if source.segment is segment:
             source.segment = None
         route = (source.machine, source.peer.machine)
-        if route in self.cut or any(held is source for held, _ in self._held):
+        is_blocked = source.owner is not None and source.owner.loop.is_blocked
+        if route in self.cut or is_blocked or any(held is source for held, _ in self._held):
             self._held.append((source, segment))
         else:
             self._deliver(source, segment)
@@ -292,6 +293,10 @@ class Streams:
     def heal_pairs(self, pairs: set[tuple[str, str]]) -> None:
         """End these partitions, and deliver the bytes that they held back."""
         self.cut -= pairs
+        self.release_held()
+
+    def release_held(self) -> None:
+        """Deliver the bytes that no partition and no blocked loop holds back any longer."""
         held, self._held = self._held, []
         for source, segment in held:
             self._arrive(source, segment)
@@ -323,7 +328,7 @@ class Transport(asyncio.Transport):
     ) -> None:
         super().__init__()
         self._streams = streams
-        self._loop = loop
+        self.loop = loop
         self._end = end
         self._protocol = protocol
         self._is_reading = True
@@ -343,7 +348,7 @@ class Transport(asyncio.Transport):
     def wake(self) -> None:
         if not self._is_waking:
             self._is_waking = True
-            self._loop.call_soon(self._read)
+            self.loop.call_soon(self._read)
 
     def _read(self) -> None:
         self._is_waking = False
@@ -389,7 +394,7 @@ class Transport(asyncio.Transport):
     def write(self, data: Any) -> None:
         if self._is_closing or not self._end.is_open or not len(data):
             return
-        self._streams.send(self._end, bytes(data), self._loop.clock.spent_s)
+        self._streams.send(self._end, bytes(data), self.loop.clock.spent_s)
         if not self._is_paused and self.get_write_buffer_size() > self._high:
             self._is_paused = True
             self._protocol.pause_writing()
@@ -401,7 +406,7 @@ class Transport(asyncio.Transport):
         """Resume writing if the peer has read enough."""
         if self._is_paused and self.get_write_buffer_size() <= self._high // 4:
             self._is_paused = False
-            self._loop.call_soon(self._protocol.resume_writing)
+            self.loop.call_soon(self._protocol.resume_writing)
 
     def get_write_buffer_size(self) -> int:
         return max(self._end.unread - _SOCKET_BYTES, 0)
@@ -423,10 +428,10 @@ class Transport(asyncio.Transport):
         if self._is_closing:
             return
         self._is_closing = True
-        self._loop.transports.pop(self, None)
+        self.loop.transports.pop(self, None)
         self._end.owner = None
         self._streams.finish(self._end)
-        self._loop.call_soon(self._protocol.connection_lost, error)
+        self.loop.call_soon(self._protocol.connection_lost, error)
 
     def die(self) -> None:
         """Close the connection as the kernel does when its process dies."""

@@ -15,6 +15,7 @@ from random import Random
 from typing import Final
 from unittest.mock import patch
 
+from sos.link.disk_waits import DiskWaits
 from sos.raft.steps import Step
 from tests.support.faults.simdisk import SimDisk
 from tests.support.raft_sim.world import SimClock, World
@@ -40,6 +41,7 @@ class Call:
         self._error: Exception | None = None
         self.has_run = False
         self.has_ended = False
+        self.on_end: Callable[[], None] = lambda: None
 
     def run(self) -> None:
         """Take effect, without the loop knowing."""
@@ -54,6 +56,7 @@ class Call:
     def end(self) -> None:
         self.run()
         self.has_ended = True
+        self.on_end()
 
     def interrupt(self, disk: SimDisk, change_count: int) -> None:
         """Make only the first ``change_count`` changes, because the process dies."""
@@ -117,6 +120,10 @@ class DiskThreads:
         self.fast_share = 0.2  # Of the time, in which the disk counts as fast.
         self.current = LOOP  # The thread that is running.
         self.workers: dict[str, TimedWorker] = {}
+        # A whole node sets these three: the record of its calls, and the hooks of its device.
+        self.waits: DiskWaits | None = None
+        self.is_device_stalled: Callable[[], bool] = lambda: False
+        self.block_loop: Callable[[], None] = lambda: None
         self._sync_s = sync_s
         self._hung_until_s = 0.0
 
@@ -134,6 +141,9 @@ class DiskThreads:
     @property
     def hang_left_s(self) -> float:
         return max(self._hung_until_s - self.world.now - self.clock.spent_s, 0.0)
+
+    def must_wait(self) -> bool:
+        return self.is_device_stalled() or self.hang_left_s > 0
 
     def draw_delay_s(self) -> float:
         if self.random.random() < 0.7:
@@ -182,7 +192,7 @@ class TimedWorker(ManualWorker):
     def submit(self, step: Step) -> Call:
         assert self.call.has_ended or self._name == "prefetch", "two writes run at a time"
         call = Call(partial(self._in_thread, step), self._block)
-        is_free = self.call.has_ended and not self._threads.hang_left_s
+        is_free = self.call.has_ended and not self._threads.must_wait()
         if is_free and not self.is_disk_slow():
             call.end()
             return call
@@ -196,6 +206,8 @@ class TimedWorker(ManualWorker):
     def _start_next(self) -> None:
         if self.call.has_ended and self._queue:
             self.call = self._queue.popleft()
+            if (waits := self._threads.waits) is not None:
+                self.call.on_end = partial(waits.end_call, waits.begin_call())
             self._advance_in(self._threads.draw_delay_s())
 
     def _in_thread(self, step: Step) -> object:
@@ -209,6 +221,7 @@ class TimedWorker(ManualWorker):
         threads = self._threads
         self._world.count("loop_waited_for_call")
         threads.clock.spent_s += max(self._due_at_s - self._world.now, threads.hang_left_s)
+        threads.block_loop()
         self._wake()
 
     def _advance_in(self, delay_s: float) -> None:
@@ -219,7 +232,7 @@ class TimedWorker(ManualWorker):
         threads = self._threads
         if call.has_ended or threads.workers.get(self._name) is not self:
             return
-        if threads.hang_left_s or not self._enter(self._advance):
+        if threads.must_wait() or not self._enter(self._advance):
             self._advance_in(threads.random.uniform(0.0, _PAUSE_POLL_S))
 
     def _advance(self) -> None:
