@@ -66,6 +66,7 @@ SETTINGS = (
     ("--single-process", "SOS_SINGLE_PROCESS", "node.single_process", True),
     ("--allow-two-drives", "SOS_ALLOW_TWO_DRIVES", "node.allow_two_drives", True),
     ("--allow-shared-disks", "SOS_ALLOW_SHARED_DISKS", "node.allow_shared_disks", True),
+    ("--let-disks-sleep", "SOS_LET_DISKS_SLEEP", "node.let_disks_sleep", True),
     ("--website", "SOS_WEBSITE", "s3.website", "127.0.0.1:7013"),
     ("--website-domain", "SOS_WEBSITE_DOMAIN", "s3.website_domain", "sites.example.com"),
     (None, "SOS_TLS_KEY_PASSWORD", "secrets.tls_key_password", "test-key-password"),

@@ -87,6 +87,9 @@ def _settings(admin):
     admin.json("bucket quota", BUCKET, "--bytes=2GiB")
     admin.json("bucket erasure", BUCKET, "off")
     admin.call("POST /buckets/erasure", name=BUCKET, enabled=True)
+    for verb in ("enable", "show", "disable"):
+        admin.json(f"bucket drop-leading-slash {verb}", BUCKET)
+    admin.call("GET /buckets/settings", name=BUCKET)
     admin.json("bucket info", BUCKET)
     admin.json("bucket show", BUCKET)
     admin.call("GET /buckets/info", name=BUCKET)

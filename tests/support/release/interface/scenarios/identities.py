@@ -84,7 +84,8 @@ def run(observer):
             "Certificate": certificate.read_text(),
         }
         _actions(admin, CREATIONS, arguments)
-        _actions(admin, "Put{}Access", arguments | {"Access": "read", "Buckets": ["pinned"]})
+        grant = arguments | {"Access": "read", "Buckets": ["pinned"]}
+        _actions(admin, "Add{}Access Remove{}Access Put{}Access", grant)
         _actions(admin, "UpdateAssumeRolePolicy", arguments | {"PolicyDocument": trust})
         _actions(admin, READS, arguments)
         _actions(admin, "ListUsers ListPolicies", {"MaxItems": 1})
@@ -130,6 +131,8 @@ def _reading_commands(admin, url):
     admin.json("issuer check", url, case="no sign-in page", code=1)
     admin.call("POST /iam/check-issuer", url=url)
     admin.call("POST /iam/rights", kind="user", names=["full"])
+    admin.call("GET /buckets/access", name="pinned")
+    admin.json("bucket show", "pinned")
     admin.json("user key list", "full")
     admin.json("key list")
     admin.call("GET /keys")
@@ -154,6 +157,7 @@ def _present_token(admin, issuer):
 
 def _changing_commands(admin, trust):
     policy = admin.observer.file("policy.json", POLICY)
+    admin.s3.create_bucket(Bucket="second")
     admin.json("policy create", "new", policy, "--description=text")
     admin.json("policy update", "new", policy)
     admin.json("policy set", "new", policy)
@@ -176,6 +180,8 @@ def _changing_commands(admin, trust):
         admin.json(f"{kind} attach", "new", "new")
         admin.json(f"{kind} detach", "new", "new")
         admin.json(f"{kind} set-access", "new", "--bucket=pinned", "--access=write")
+        admin.json(f"{kind} add-access", "new", "--bucket=second", "--access=read", "--prefix=a/")
+        admin.json(f"{kind} remove-access", "new", "--bucket=pinned")
         admin.json(f"{kind} set-policy", "new", "inline", policy)
         admin.json(f"{kind} put-policy", "new", "inline", policy)
         admin.json(f"{kind} delete-policy", "new", "inline")

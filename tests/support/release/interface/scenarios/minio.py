@@ -1,6 +1,8 @@
-"""`sos minio server`, and MinIO's admin API on its S3 port."""
+"""`sos minio server`, MinIO's admin API on its S3 port, and the conversion of a volume."""
 
 import json
+import os
+from contextlib import contextmanager
 
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -53,27 +55,55 @@ CALLS = (
 
 def run(observer):
     with Cluster(observer.directory, count=1) as cluster:  # It only supplies the addresses.
-        (node,) = cluster.nodes
-        with observer.running(
-            "minio server --json",
-            node.data,
-            f"--address={node.host}:{node.s3_port}",
-            f"--console-address={node.host}:{node.admin_port}",
-            MINIO_ROOT_USER=ROOT_ACCESS_KEY,
-            MINIO_ROOT_PASSWORD=ROOT_SECRET_KEY,
-            SOS_LISTEN=f"{node.host}:{node.node_port}",
-            SOS_GATEWAYS="1",
-        ) as log:
-            admin = Operator(observer, cluster, node)
-            admin.wait(node.is_ready, "the node is ready")
-            admin.s3.create_bucket(Bucket="pinned")
-            for call, form, body in CALLS:
-                _call(admin, call, form, body)
-            unknown = _send(node, "GET", f"{MINIO_PREFIX}user-info?accessKey=unknown", b"")
-            observer.record_reply(f"GET {MINIO_PREFIX}user-info", "unknown user", unknown)
-        records = json_lines(log.read_text())
-        formed = next(record for record in records if record["event"] == "formation.formed")
-        observer.record("sos minio server --json", formed)
+        admin = Operator(observer, cluster, cluster.nodes[0])
+        _admin_api(admin)
+        _conversion(admin)
+
+
+@contextmanager
+def _serving(admin, drive):
+    """Run the server during the block, and yield the file with its log."""
+    node = admin.node
+    with admin.observer.running(
+        "minio server --json",
+        drive,
+        f"--address={node.host}:{node.s3_port}",
+        f"--console-address={node.host}:{node.admin_port}",
+        MINIO_ROOT_USER=ROOT_ACCESS_KEY,
+        MINIO_ROOT_PASSWORD=ROOT_SECRET_KEY,
+        SOS_LISTEN=f"{node.host}:{node.node_port}",
+        SOS_GATEWAYS="1",
+    ) as log:
+        admin.wait(node.is_ready, "the node is ready")
+        yield log
+
+
+def _admin_api(admin):
+    observer, node = admin.observer, admin.node
+    with _serving(admin, node.data) as log:
+        admin.s3.create_bucket(Bucket="pinned")
+        for call, form, body in CALLS:
+            _call(admin, call, form, body)
+        unknown = _send(node, "GET", f"{MINIO_PREFIX}user-info?accessKey=unknown", b"")
+        observer.record_reply(f"GET {MINIO_PREFIX}user-info", "unknown user", unknown)
+    records = json_lines(log.read_text())
+    formed = next(record for record in records if record["event"] == "formation.formed")
+    observer.record("sos minio server --json", formed)
+
+
+def _conversion(admin):
+    """Convert a volume in FS mode, which can be written without MinIO."""
+    observer = admin.observer
+    drive = observer.directory / "volume"
+    for name in (".minio.sys/format.json", "texts/carried.txt", "foreign.txt"):
+        (drive / name).parent.mkdir(parents=True, exist_ok=True)
+        (drive / name).write_text('{"version": "1", "format": "fs"}')
+        os.utime(drive / name, (1e9, 1e9))
+    observer.json("minio plan", drive)
+    observer.run("minio cleanup", drive, "--yes", case="not converted", code=2)
+    with _serving(admin, drive):
+        observer.run("minio cleanup", drive, "--dry-run", case="a dry run")
+        observer.run("minio cleanup", drive, "--yes")
 
 
 def _call(admin, call, form, document):

@@ -118,6 +118,7 @@ def _backup_routes(admin):
     admin.call("POST /backup/abort", hold=admin.call("POST /backup/begin")["hold"])
     begun = admin.call("POST /backup/begin", lease_s=600)
     admin.call("POST /backup/renew", hold=begun["hold"])
+    admin.call("POST /backup/narrow", hold=begun["hold"], index=begun["index"])
     admin.call("POST /backup/end", hold=begun["hold"], index=begun["index"], size_bytes=1)
     admin.status_field("last_backup")
     admin.metrics("sos_backup_last_success_", "bytes", "timestamp_seconds")
