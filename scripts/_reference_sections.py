@@ -24,6 +24,7 @@ from sos.admin.operations.codes import COMMON_CODES
 from sos.admin.operations.declaration import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
+from sos.base.features import LIMITS_BELOW
 from sos.cli.commands import _TASKS, sos
 from sos.cli.minio import other_flags
 from sos.cli.options import NodeCommand
@@ -291,6 +292,10 @@ def _feature_levels() -> str:
     return _table(("Level", "Raised by"), rows)
 
 
+def _level_limits() -> str:
+    return _table(("Below", "Limit"), ((str(level), text) for level, text in LIMITS_BELOW.items()))
+
+
 def _moves() -> str:
     blocks = [_table(("Aspect", *MOVES, "When the bucket is deleted"), move_rows())]
     for move in MOVES:
@@ -305,6 +310,7 @@ SECTIONS = {
     "reference/policies.md": _iam_actions,
     "reference/metrics.md": _metrics,
     "operating/recovery.md": _exit_codes,
+    "operating/upgrades.md": _level_limits,
     "reference/moves.md": _moves,
     "internals/formats.md": _feature_levels,
 }

@@ -55,6 +55,18 @@ LEVEL_TRUSTED_TIME: Final = 21
 LEVEL: Final = LEVEL_TRUSTED_TIME  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
+# What an upgraded cluster lacks while it is below a level, beyond the actions that raise the level.
+# `sos doctor` and the page on upgrades show these texts.
+LIMITS_BELOW: Final = {
+    LEVEL_TRUSTED_TIME: "A wrong clock can expire objects and end locks early.",
+    LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
+    "failover carried. A website records no releases, and a key no creator.",
+    LEVEL_LARGE_STORES: "A backup also holds the space of objects that are written while it runs.",
+    LEVEL_CHECKPOINTS: "Reads on slow disks wait for writes.",
+    LEVEL_ENCODED_BODIES: "Erasure coding writes each upload twice, and `erasure-after 10m` is not "
+    "recorded.",
+}
+
 
 class StorageClassNotEnabled(FeatureNotEnabled):
     """A write names a storage class other than STANDARD, and a member is below level 7."""

@@ -101,6 +101,16 @@ class FeatureGate:
             return False
         return self.awaits_reports() or self.level_to_adopt() is not None
 
+    def raisable_level(self) -> int | None:
+        """Return the level that `sos cluster raise-level` would activate, if it is needed.
+
+        That command proposes this release's level, which the leader accepts only up to
+        ``supported_level``. A new cluster does not need the command.
+        """
+        if self.applied_level() < LEVEL <= self.supported_level() and not self.is_adopting():
+            return LEVEL
+        return None
+
     def can_count_parts(self) -> bool:
         """Return whether level 8 is inactive, although all members are connected and support it.
 

@@ -16,6 +16,7 @@ from typing import Any, Final
 from sos.base.errors import StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
 from sos.base.text.text_input import trim
+from sos.base.text.units import format_bytes
 from sos.config.admin_token import read_token
 from sos.config.blob_dirs import check_blob_dirs
 from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
@@ -80,6 +81,7 @@ class Draft:
 
 def build_config(draft: Draft, *, cores: int) -> Config | None:
     """Build the configuration. Returns None if ``draft.problems`` is not empty afterwards."""
+    requested_memory_bytes = _limit_memory(draft)
     node = _assemble_node(draft, cores=cores)
     # A cluster of one needs no cluster key until another node joins it.
     is_alone = node is None or (not node.join and len(node.seeds) <= 1)
@@ -103,7 +105,26 @@ def build_config(draft: Draft, *, cores: int) -> Config | None:
         log=LogConfig(**draft.given["log"]),
         test=test,
         warnings=tuple(draft.warnings),
+        requested_memory_bytes=requested_memory_bytes,
     )
+
+
+def _limit_memory(draft: Draft) -> int | None:
+    """Keep the memory budget within the real limit. Return the given budget if it was larger.
+
+    With larger budgets, the kernel would kill the node under a load that it should refuse.
+    """
+    limit_bytes = memory_bytes()
+    given_bytes: int = draft.given["node"].get("memory_bytes") or limit_bytes
+    draft.given["node"]["memory_bytes"] = min(given_bytes, limit_bytes)
+    if given_bytes <= limit_bytes:
+        return None
+    draft.warnings.append(
+        f"--memory-bytes is {format_bytes(given_bytes)}, but the machine or its cgroup allows only "
+        f"{format_bytes(limit_bytes)}, so the node uses that budget: raise the memory limit, or "
+        "lower --memory-bytes"
+    )
+    return given_bytes
 
 
 def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
@@ -140,7 +161,7 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
     if listen is None or listen.host in ANY_HOSTS:
         address = next((seed.address for seed in seeds if seed.name == name), address)
     listen = listen or address
-    memory = given.get("memory_bytes") or memory_bytes()
+    memory = given["memory_bytes"]
     # Seeds on loopback share this machine. More gateways than CPUs only split the batches.
     local_nodes = max(1, sum(is_loopback(str(seed.address)) for seed in seeds))
     computed = {
@@ -152,7 +173,6 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
         "listen": listen,
         "blob_listen": given.get("blob_listen") or Address(host=listen.host, port=listen.port + 1),
         "gateways": given.get("gateways") or gateways_for(memory, cores // local_nodes),
-        "memory_bytes": memory,
     }
     return NodeConfig(**(given | computed))
 

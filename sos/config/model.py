@@ -128,7 +128,8 @@ class NodeConfig:
         Option(
             "--memory-bytes",
             parsers.SIZE,
-            "The memory budget of all processes of the node, such as 1GiB.",
+            "The memory budget of all processes of the node, such as 1GiB. A value above the "
+            "default is lowered to it, with a warning.",
             default_text="the machine's or cgroup's limit",
         ),
     ] = 4 * limits.GIB
@@ -778,6 +779,8 @@ class Config:
     log: LogConfig
     test: TestConfig
     warnings: tuple[str, ...] = ()  # The supervisor logs these when the node starts.
+    # The given --memory-bytes, if ``node.memory_bytes`` had to be lowered to the real memory.
+    requested_memory_bytes: int | None = None
     demo_directory: str = ""  # Set only by `sos demo`, whose control socket is in it.
     provisioning: Provisioning | None = None  # Set only by `sos minio server`.
     is_converting: bool = False  # Set only for the store into which a MinIO volume is copied.

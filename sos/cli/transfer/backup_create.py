@@ -21,6 +21,7 @@ from sos.cli.transfer.backup_options import (
     PASSPHRASE_VARIABLE,
     destination_options,
     read_passphrase,
+    warn_if_memory_is_short,
 )
 from sos.net.address import Address
 from sos.tools.backup.create import BackupRequest, BackupResult, create_backup
@@ -74,6 +75,7 @@ def create(
             with TransferProgress() as meter:
                 return await create_backup(destination, request, meter, warn)
 
+    warn_if_memory_is_short()
     started = time.monotonic()
     result = run_tool(back_up(), interrupted="interrupted: run the backup again to resume it")
     elapsed_s = time.monotonic() - started

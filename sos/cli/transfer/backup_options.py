@@ -10,8 +10,9 @@ import click
 
 from sos.base.text.text_input import decode_text
 from sos.cli.credentials import from_environment
-from sos.cli.options import TRIMMED, UserPath, fail
+from sos.cli.options import TRIMMED, UserPath, fail, warn
 from sos.host.filesystem.user_files import read_file
+from sos.tools.backup.memory import shortage_warning
 from sos.tools.backup.repository import Repository
 from sos.tools.transfer.locations import open_destination
 
@@ -54,10 +55,16 @@ def read_passphrase(path: str | None) -> str | None:
     return text
 
 
+def warn_if_memory_is_short() -> None:
+    if warning := shortage_warning():
+        warn(warning)
+
+
 @asynccontextmanager
 async def open_repository(
     location: str, endpoint: str | None, passphrase: str | None
 ) -> AsyncIterator[Repository]:
     """Open the existing backups that a command's arguments name."""
+    warn_if_memory_is_short()
     async with open_destination(location, endpoint=endpoint) as destination:
         yield await Repository.open(destination, passphrase)

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.base.text.durations import approximate_duration
-from sos.catalog.schema.replicas.placement import ERASURE_AFTER_DEFAULT_S
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import writable_members
 from sos.cluster.doctor.runbooks import Runbook
@@ -116,16 +114,6 @@ def _check_erasure(status: ClusterStatus, replication: ReplicationStatus) -> Ite
             f"{terms.member}s with room, and the cluster has {able}",
             do=f"start the others, make room or add a {terms.node}, or change the scheme with "
             "`sos cluster set erasure`",
-        )
-    supported = min((row.level or 0 for row in status.members if row.is_listed), default=0)
-    wants_arrival = scheme is not None and replication.erasure_after_s == ERASURE_AFTER_DEFAULT_S
-    if wants_arrival and status.level and status.level < LEVEL_ENCODED_BODIES <= supported:
-        yield Finding(
-            severity=Severity.NOTE,
-            runbook=Runbook.UPGRADE_UNFINISHED,
-            what=f"uploads cannot be encoded on arrival at feature level {status.level}, so they "
-            "are written as replicas first",
-            do="run `sos cluster raise-level` once you no longer need to downgrade",
         )
 
 

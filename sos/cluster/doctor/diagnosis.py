@@ -9,14 +9,15 @@ from typing import Any, Final
 from sos import __version__
 from sos.base.reporting.status_warnings import WarningCode
 from sos.cluster.doctor.capacity import check_capacity, repair_advice
-from sos.cluster.doctor.catalog_memory import check_catalog_memory
 from sos.cluster.doctor.disks import check_disks
 from sos.cluster.doctor.drives import for_drives, is_effect
 from sos.cluster.doctor.encryption import check_master_keys, check_node_tls
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.members import check_cluster_size, check_members, own_name
+from sos.cluster.doctor.memory import check_memory
 from sos.cluster.doctor.mirrors import check_mirrors, check_remote_mirrors
 from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.doctor.upgrade import check_level
 from sos.cluster.doctor.webhooks import check_webhooks
 from sos.cluster.health.status_types import (
     ClusterStatus,
@@ -93,12 +94,13 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *check_cluster_size(status),
         *_check_replicas(status),
         *check_disks(status),
-        *check_catalog_memory(status),
+        *check_memory(status),
         *check_capacity(status),
     ]
     findings = [
         *for_drives(status, about_members),
         *_check_versions(status),
+        *check_level(status),
         *_check_settings(status),
         *check_master_keys(status.master_key),
         *_check_backups(status),

@@ -26,6 +26,7 @@ class Runbook(Enum):
     DISK_LOW = "disk-is-low"
     DISK_FULL = "disk-is-full"
     DISK_SLOW = "disk-is-slow"
+    MEMORY_BUDGET = "memory-budget-is-too-large"
     CATALOG_TOO_LARGE = "catalog-has-outgrown-memory"
     DISK_ROLLED_BACK = "disk-was-rolled-back"
     BLOB_DISK_FAILED = "blob-disk-has-failed"

@@ -76,6 +76,7 @@ class StorageReport(Struct, frozen=True, kw_only=True):
     is_drive: bool = False  # All members with this flag run on one machine.
     allows_shared_disks: bool = False
     cache: CatalogCache | None = None
+    requested_memory_bytes: int | None = None  # --memory-bytes, if it exceeds the real memory.
 
     @property
     def file_systems(self) -> list[BlobDisk]:

@@ -352,6 +352,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     without_data: dict[str, str] = {}
     version: str = ""
     level: int | None = None
+    raisable_level: int | None = None  # Set while `sos cluster raise-level` would raise the level.
     disk: DiskStatus | None = None
     buckets: int = 0
     objects: int = 0

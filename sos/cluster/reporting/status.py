@@ -120,6 +120,7 @@ def formed_status(
         without_data=member.membership.discovery.without_data(),
         version=__version__,
         level=member.consensus.feature_gate.applied_level(),
+        raisable_level=member.consensus.feature_gate.raisable_level(),
         disk=DiskStatus(
             free_bytes=member.storage.disk.free_bytes,
             total_bytes=member.storage.disk.total_bytes,

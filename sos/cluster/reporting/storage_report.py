@@ -30,6 +30,7 @@ def own_storage(member: LocalMember, config: Config) -> StorageReport:
         journal_bytes=journal.retained_bytes,
         preallocated_bytes=journal.preallocated_bytes + member.store.preallocated_bytes,
         cache=_catalog_cache(member, disks[0], space.live_bytes),
+        requested_memory_bytes=config.requested_memory_bytes,
     )
 
 

@@ -10,14 +10,14 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.base.errors import QueueFull
-from sos.base.limits import MIB, READ_AHEAD_BYTES_MAX, STREAMED_BYTES_MAX
+from sos.base.limits import KIB, MIB, READ_AHEAD_BYTES_MAX, STREAMED_BYTES_MAX
 from sos.base.values import value
+from sos.host.memory.control_groups import GROUPS, OWN_GROUPS, group_limits, read_counters
 from sos.host.resources import physical_memory_bytes
 
 # The idle size of the supervisor, the core and the admin process together, and of each gateway.
 _CORE_BYTES: Final = 80 * MIB
 _GATEWAY_BYTES: Final = 48 * MIB
-_GROUPS: Final = "/sys/fs/cgroup"
 
 
 class MemoryBudget:
@@ -90,35 +90,17 @@ def gateways_for(memory_bytes: int, cores: int) -> int:
     return max(1, min(cores, 4, (memory_bytes - _CORE_BYTES) // (2 * _GATEWAY_BYTES)))
 
 
-def memory_bytes(groups: str = _GROUPS, own_groups: str = "/proc/self/cgroup") -> int:
+def memory_bytes(groups: str = GROUPS, own_groups: str = OWN_GROUPS) -> int:
     """Return the machine's memory, or the lowest limit of this process's control groups."""
-    limits = [physical_memory_bytes()]
-    try:
-        with open(own_groups) as file:
-            lines = file.read().splitlines()
-    except OSError:
-        return limits[0]
-    for line in lines:
-        _, controllers, path = line.split(":", 2)
-        if not controllers:
-            limits += _limits_up(groups, path, "memory.max")
-            # The kernel throttles a group above this.
-            limits += _limits_up(groups, path, "memory.high")
-        elif "memory" in controllers.split(","):
-            limits += _limits_up(f"{groups}/memory", path, "memory.limit_in_bytes")
-    return min(limits)
+    limits = [group.limit_bytes for group in group_limits(groups, own_groups)]
+    return min([physical_memory_bytes(), *limits])
 
 
-def _limits_up(root: str, path: str, name: str) -> list[int]:
-    """Return the limits of a group and its ancestors. A container sees its group as the root."""
-    found = []
-    parts = path.strip("/").split("/")
-    for count in range(len(parts) + 1):
-        try:
-            with open("/".join([root, *parts[:count], name])) as file:
-                text = file.read().strip()
-        except OSError:
-            continue
-        if text.isdecimal():
-            found.append(int(text))
-    return found
+def spare_memory_bytes(
+    groups: str = GROUPS, own_groups: str = OWN_GROUPS, machine: str = "/proc/meminfo"
+) -> int:
+    """Return how much more this process can allocate before its group or the machine runs out."""
+    available_kib = read_counters(machine).get("MemAvailable:")
+    machine_bytes = physical_memory_bytes() if available_kib is None else available_kib * KIB
+    spare = [group.limit_bytes - group.used_bytes for group in group_limits(groups, own_groups)]
+    return max(0, min([machine_bytes, *spare]))

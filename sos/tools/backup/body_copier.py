@@ -16,6 +16,7 @@ from sos.blob.rate_limit import Throttle
 from sos.catalog.schema.model import BlobId
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.errors import BackupError
+from sos.tools.backup.memory import parallel_tasks
 from sos.tools.backup.packs import PIECE_BYTES, PackWriter, Piece, piece_bytes
 from sos.tools.backup.repository import Repository
 from sos.tools.backup.uploads import Uploads
@@ -23,7 +24,7 @@ from sos.tools.transfer.export_client import BodyPiece, Export, MissingBody
 from sos.tools.transfer.locks import Lock
 from sos.tools.transfer.meter import Meter
 
-_STREAMS: Final = 3
+_STREAMS_MAX: Final = 3
 _REQUEST_BODIES_MAX: Final = 4096
 _REQUEST_BYTES: Final = 64 * MIB
 
@@ -68,9 +69,10 @@ class BodyCopier:
         count, size_bytes = self._index.queued_totals()
         self._meter.begin("copying data", total_bytes=size_bytes, total_count=count, unit="blobs")
         requests = self._requests()
+        stream_count = parallel_tasks(_STREAMS_MAX)
         async with Uploads() as uploads:
             writer = PackWriter(self._repository, uploads)
-            await for_each(requests, lambda request: self._copy(request, writer), _STREAMS)
+            await for_each(requests, lambda request: self._copy(request, writer), stream_count)
             await writer.finish()
 
     def _requests(self) -> Iterator[_Request]:

@@ -7,6 +7,7 @@ pieces, so the packs of an interrupted backup can be used without an index file.
 from __future__ import annotations
 
 import asyncio
+import io
 import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -148,13 +149,16 @@ class PackWriter:
 
 def _encode_pack(sealer: Sealer, pieces: list[Piece]) -> tuple[bytes, bytes]:
     """Return the content of a pack, and its trailer before sealing. Empties ``pieces``."""
-    blocks, entries, offset = [], [], 0
+    content = io.BytesIO()  # Unlike a join, this does not hold the pack twice.
+    entries = []
     pieces.reverse()
     while pieces:
         piece = pieces.pop()  # This frees each piece once it is sealed.
-        blocks.append(sealer.seal(offset, piece.data))
+        offset = content.tell()
+        content.write(sealer.seal(offset, piece.data))
         number = piece.offset // PIECE_BYTES
         entries.append(_ENTRY.pack(piece.blob, piece.size_bytes, number, offset))
-        offset += len(blocks[-1])
     trailer = b"".join(entries)
-    return b"".join([*blocks, sealer.seal(offset, trailer), _FOOTER.pack(offset)]), trailer
+    offset = content.tell()
+    content.write(sealer.seal(offset, trailer) + _FOOTER.pack(offset))
+    return content.getvalue(), trailer

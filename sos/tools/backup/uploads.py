@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Final, Self
 
+from sos.tools.backup.memory import parallel_tasks
+
 _RUNNING_MAX: Final = 4
 
 
@@ -17,6 +19,7 @@ class Uploads:
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[None]] = set()
+        self._running_max = parallel_tasks(_RUNNING_MAX)
 
     async def __aenter__(self) -> Self:
         return self
@@ -28,7 +31,7 @@ class Uploads:
 
     async def start(self, write: Callable[[], Coroutine[None, None, None]]) -> None:
         """Start ``write`` as soon as there is room for it."""
-        await self._wait_until_at_most(_RUNNING_MAX - 1)
+        await self._wait_until_at_most(self._running_max - 1)
         self._tasks.add(asyncio.create_task(write()))
 
     async def drain(self) -> None:

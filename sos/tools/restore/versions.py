@@ -34,6 +34,7 @@ from sos.service.ingest.messages import (
 from sos.service.ingest.records import version_of
 from sos.tools.backup.body_index import BodyIndex
 from sos.tools.backup.body_reader import Unreadable, read_bodies, whole_body
+from sos.tools.backup.memory import parallel_tasks
 from sos.tools.backup.repository import Repository
 from sos.tools.restore.staging import (
     DAMAGED,
@@ -119,7 +120,7 @@ class VersionRestore:
         copy = await self._ingest.protection(self._into)
         self._lacking_restriction = lacking_restriction(self._protection, copy)
         async with self._reader.serving(
-            self._bodies, parallel=_READS_MAX, count_max=_READ_BODIES_MAX
+            self._bodies, parallel=parallel_tasks(_READS_MAX), count_max=_READ_BODIES_MAX
         ):
             await self._copier.run(
                 self._pending_keys(prefix, selected), self._copy_key, batches_max=_BATCHES_MAX

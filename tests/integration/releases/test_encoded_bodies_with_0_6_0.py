@@ -43,7 +43,7 @@ def is_encoded_on_arrival(s3, node):
 
 
 def is_reminded(node):
-    return "sos cluster raise-level" in run(node, "doctor").output
+    return "writes each upload twice" in run(node, "doctor").output
 
 
 def set_erasure(node, *words):
@@ -83,6 +83,7 @@ def test_scheme_enables_encoding_on_arrival_only_once_all_members_are_upgraded(t
         assert set_erasure(follower, "2+1")
         assert follower.status()["level"] == 16
         assert not is_reminded(follower)
+        assert "sos cluster raise-level" in run(follower, "doctor").output  # Higher levels remain.
         until(lambda: is_encoded_on_arrival(s3, first), "uploads are encoded", WAIT_S)
 
 
@@ -97,9 +98,6 @@ def test_upgraded_drives_can_go_back_until_the_level_is_raised(machine, old):
             assert not is_encoded_on_arrival(s3, node)
     with running_drives(machine, REPOSITORY):
         until(lambda: is_reminded(node), "the doctor names the step", WAIT_S)
-        run_json(node, "cluster", "set", "erasure-after", "1h")
-        until(lambda: not is_reminded(node), "the step would change nothing", WAIT_S)
-        run_json(node, "cluster", "set", "erasure-after", "default")
         level = node.status()["level"]
         assert level in (13, 14)  # 0.6.0 may have been stopped before it adopted 14.
         assert run_json(node, "cluster", "raise-level", "--yes") == {"previous": level, "level": 21}

@@ -28,6 +28,7 @@ from typing import Final
 
 import pytest
 
+from tests.support.faults.control_groups import memory_limit
 from tests.support.faults.cpu_quota import cpu_quota
 from tests.support.faults.drives import FILE_SYSTEMS
 from tests.support.faults.links import between
@@ -142,6 +143,11 @@ def _try_clock() -> None:
     _succeeds("unshare", "--time", "--monotonic", "1000", "true")
 
 
+def _try_memory() -> None:
+    with memory_limit(64 * _MIB) as prefix:
+        _succeeds(*prefix, "true")
+
+
 def _try_cpu() -> None:
     """Check that a quota throttles a process that computes for several times as long."""
     program = "import time\nwhile time.process_time() < 0.05: pass"
@@ -194,6 +200,7 @@ CAPABILITIES: Final = {
     "strace": Capability(what="system calls that fail or stall", probe=_try_strace),
     "clock": Capability(what="a shifted monotonic clock", probe=_try_clock),
     "cpu": Capability(what="a control group with a CPU quota", probe=_try_cpu),
+    "memory": Capability(what="a control group with a memory limit", probe=_try_memory),
 }  # fmt: skip
 _probed: dict[str, str | None] = {}
 

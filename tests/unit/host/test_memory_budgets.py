@@ -16,7 +16,7 @@ from sos.blob.store.buffers import Buffer, aligned_buffer, held_bytes
 from sos.blob.store.writer import StoredBlob
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import NodeId
-from sos.host.memory.memory_budget import gateways_for, memory_bytes, sizes_for
+from sos.host.memory.memory_budget import gateways_for, memory_bytes, sizes_for, spare_memory_bytes
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.service import server_side_copy
@@ -56,6 +56,30 @@ def test_the_tightest_control_group_counts(
 
     assert memory_bytes(str(tmp_path), str(own)) == expected
     assert memory_bytes(str(tmp_path / "none"), str(own)) > GIB // 4  # The machine's memory.
+
+
+@pytest.mark.parametrize(
+    ("groups", "files", "expected"),
+    [
+        ("0::/\n", {"memory.max": "9000", "memory.stat": "anon 3000\nfile 5000\nshmem 500"}, 5500),
+        ("0::/a\n", {"a/memory.max": "900", "memory.max": "1000", "memory.stat": "anon 600"}, 400),
+        ("0::/\n", {"memory.high": "100", "memory.stat": "anon 600"}, 0),
+        (
+            "4:memory:/\n",
+            {"memory/memory.limit_in_bytes": "900", "memory/memory.stat": "rss 1\ntotal_rss 200"},
+            700,
+        ),
+        ("0::/\n", {"memory.max": "max"}, 64 * KIB),
+    ],
+)
+def test_spare_memory_counts_other_processes_but_not_the_page_cache(
+    tmp_path, groups, files, expected
+):
+    for name, text in (files | {"own": groups, "meminfo": "MemAvailable:  64 kB"}).items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+
+    assert spare_memory_bytes(str(tmp_path), f"{tmp_path}/own", f"{tmp_path}/meminfo") == expected
 
 
 def test_buffers_count_until_their_last_view_is_gone() -> None:

@@ -28,7 +28,7 @@ SETTINGS = (
     ("--listen", "SOS_LISTEN", "node.listen", "127.0.0.1:7003"),
     ("--blob-listen", "SOS_BLOB_LISTEN", "node.blob_listen", "127.0.0.1:7005"),
     ("--gateways", "SOS_GATEWAYS", "node.gateways", 5),
-    ("--memory-bytes", "SOS_MEMORY_BYTES", "node.memory_bytes", 3_000_000_000),
+    ("--memory-bytes", "SOS_MEMORY_BYTES", "node.memory_bytes", 300_000_000),
     ("--scrub-bytes-s", "SOS_SCRUB_BYTES_S", "node.scrub_bytes_s", 5_000_000),
     ("--s3", "SOS_S3", "s3.listen", "127.0.0.1:7007"),
     ("--region", "SOS_REGION", "s3.region", "eu-west-1"),

@@ -1,4 +1,4 @@
-"""The finding about catalogs that have outgrown memory on slow disks."""
+"""Findings about memory: a budget above the limit, and catalogs that have outgrown the cache."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from sos.base.limits import GIB
 from sos.base.text.units import format_bytes
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.capacity_types import CatalogCache
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 from sos.cluster.health.terms import Terms
 
 _CACHE_SHARE: Final = 0.75  # Of the memory. The processes and the kernel need the rest.
 
 
-def check_catalog_memory(status: ClusterStatus) -> Iterator[Finding]:
+def check_memory(status: ClusterStatus) -> Iterator[Finding]:
     terms = Terms(status.drives)
     drives = []
     for row in status.members:
@@ -28,6 +29,31 @@ def check_catalog_memory(status: ClusterStatus) -> Iterator[Finding]:
 
 
 def _check_machine(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
+    yield from _check_budget(rows, terms)
+    yield from _check_catalogs(rows, terms)
+
+
+def _check_budget(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
+    """All drives of a machine report the same setting and the same limit."""
+    for row in rows:
+        if row.storage and row.storage.requested_memory_bytes and (machine := row.storage.cache):
+            requested = format_bytes(row.storage.requested_memory_bytes)
+            owner = "" if row.storage.is_drive else f" of {terms.name(row.name)}"
+            yield Finding(
+                severity=Severity.NOTE,
+                runbook=Runbook.MEMORY_BUDGET,
+                what=f"--memory-bytes{owner} is {requested}, but the {_limit_name(machine)} is "
+                f"only {format_bytes(machine.memory_bytes)}, so that is the budget",
+                do=f"raise the {_limit_name(machine)} and restart SOS, or lower --memory-bytes",
+            )
+            return
+
+
+def _limit_name(machine: CatalogCache) -> str:
+    return "cgroup's memory limit" if machine.has_memory_limit else "machine's memory"
+
+
+def _check_catalogs(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
     """All catalogs of a machine share its page cache, also those on fast disks."""
     caches = {row.name: cache for row in rows if row.storage and (cache := row.storage.cache)}
     slow = [
@@ -46,7 +72,7 @@ def _check_machine(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
     if len(rows) > 1:
         catalogs = f"the catalogs of {len(caches)} drives take"
         move = "replace the slow drives with SSDs, one at a time"
-    memory = "cgroup's memory limit" if machine.has_memory_limit else "machine's memory"
+    memory = _limit_name(machine)
     needed_gib = ceil(size_bytes / _CACHE_SHARE / GIB)
     yield Finding(
         severity=Severity.NOTE,

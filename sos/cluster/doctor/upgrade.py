@@ -1,0 +1,29 @@
+"""The reminder to raise the feature level after an upgrade."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from sos.base.features import LIMITS_BELOW
+from sos.cluster.doctor.findings import Finding, Severity
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.status_types import ClusterStatus
+
+
+def check_level(status: ClusterStatus) -> Iterator[Finding]:
+    """The note passes --strict, because an operator may keep the way back on purpose."""
+    if status.level is None or status.raisable_level is None:
+        return
+    limits = [
+        text
+        for level, text in LIMITS_BELOW.items()
+        if status.level < level <= status.raisable_level
+    ]
+    meanwhile = f". These limits apply meanwhile: {' '.join(limits)}" if limits else ""
+    yield Finding(
+        severity=Severity.NOTE,
+        runbook=Runbook.UPGRADE_UNFINISHED,
+        what=f"the feature level is {status.level}, but can be raised to {status.raisable_level}"
+        + meanwhile.removesuffix("."),
+        do="run `sos cluster raise-level` once you no longer need to downgrade",
+    )
