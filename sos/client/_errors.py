@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from botocore.exceptions import ClientError
+
+if TYPE_CHECKING:
+    from sos.client._snapshots import Task
 
 
 class _Error(ClientError):  # type: ignore[misc]  # botocore has no types
@@ -41,6 +44,16 @@ class ChangeFeedNotEnabled(_Error):
 
 class TaskRefused(_Error):
     """SOS refused a rollback or a fork after checking its objects, so it changed nothing."""
+
+
+class RollbackIncomplete(_Error):
+    """A rollback has finished, but the data of some objects in the snapshot is lost."""
+
+    @property
+    def task(self) -> Task:
+        """The finished rollback, with its ``lost_objects`` and its ``undo_snapshot``."""
+        task: Task = self.response["Task"]
+        return task
 
 
 class UnexpectedResponse(_Error):

@@ -6,13 +6,13 @@ import math
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal, TypeAlias
 
 from botocore.exceptions import ClientError
 
-from sos.client._errors import TaskRefused
+from sos.client._errors import RollbackIncomplete, TaskRefused
 from sos.client._transport import Request, Transport
 
 _Json: TypeAlias = Mapping[str, Any]
@@ -52,6 +52,16 @@ class Difference:
     key: str
     change: Literal["added", "changed", "deleted"]
     size: int  # The size in the second state, or that of the deleted object.
+    is_lost: bool = False  # The data of the first state's object is known to be lost.
+    is_kept: bool = False  # A rollback would therefore keep the second state's object.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LostObject:
+    """A key whose data in the snapshot is lost."""
+
+    key: str
+    is_kept: bool  # The rollback has left the key's readable object. Otherwise it is unreadable.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,6 +87,8 @@ class Task:
     deleted: int
     id: str = ""
     protection_differences: tuple[ProtectionDifference, ...] = ()  # Known once the task is done.
+    lost_count: int = 0
+    lost_objects: tuple[LostObject, ...] = ()  # Known once the task is done.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,7 +136,13 @@ class Snapshots:
         """Yield the differences from the snapshot ``old`` to ``new`` or the present, unsorted."""
         arguments = {"from": old, "to": new, "prefix": prefix}
         for row in self._rows("DiffSnapshots", arguments, "changes"):
-            yield Difference(key=row["key"], change=row["change"], size=row["size"])
+            yield Difference(
+                key=row["key"],
+                change=row["change"],
+                size=row["size"],
+                is_lost=row.get("is_lost", False),
+                is_kept=row.get("is_kept", False),
+            )
 
     def rollback(
         self,
@@ -134,13 +152,26 @@ class Snapshots:
         keep_encryption: bool = False,
         progress: _Progress = None,
     ) -> Task:
-        """Return the keys under ``prefix`` to a snapshot, and wait. Raises: TaskRefused.
+        """Return the keys under ``prefix`` to a snapshot, and wait.
 
         ``keep_encryption`` accepts objects that are older than the default encryption.
+
+        Raises: TaskRefused, RollbackIncomplete.
         """
         keeps = "true" if keep_encryption else None
         arguments = {"snapshot": name, "prefix": prefix, "keep-encryption": keeps}
-        return self._run_task("RollbackBucket", arguments, progress)
+        task = self._run_task("RollbackBucket", arguments, progress)
+        if not task.lost_count:
+            return task
+        found = {lost.key: lost for lost in task.lost_objects}
+        if len(found) < task.lost_count:  # A task names only its first lost objects.
+            for entry in self.diff(name, task.undo_snapshot, prefix=prefix):
+                if entry.is_lost:
+                    found.setdefault(entry.key, LostObject(key=entry.key, is_kept=entry.is_kept))
+        task = replace(task, lost_objects=tuple(found[key] for key in sorted(found)))
+        message = f"The data of {task.lost_count:,} object(s) in the snapshot is lost."
+        error = {"Code": "RollbackIncomplete", "Message": message}
+        raise RollbackIncomplete({"Error": error, "Task": task}, "RollbackBucket")
 
     def fork(
         self,
@@ -226,7 +257,15 @@ def _parse_task(row: _Json) -> Task:
         )
         for item in row.get("protection_differences", ())
     )
-    row = {**row, "protection_differences": differences}
+    lost_objects = tuple(
+        LostObject(key=item["key"], is_kept=item["is_kept"]) for item in row.get("lost_objects", ())
+    )
+    row = {
+        "lost_count": 0,  # An older release omits it.
+        **row,
+        "protection_differences": differences,
+        "lost_objects": lost_objects,
+    }
     return Task(**{field.name: row[field.name] for field in fields(Task)})
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.console.objects_page import click, confirm, contents, names, open_object, put
 from tests.support.browser import visit
+from tests.support.cluster.losses import lose_objects
 from tests.support.console_client import ConsoleClient
 
 MARKUP = "desk/<img src=x> +&.txt"
@@ -84,6 +86,22 @@ def test_rollback_of_a_folder_shows_its_changes_first_and_can_be_undone(page, s3
 
 
 @pytest.mark.long
+def test_a_rollback_names_the_objects_whose_data_is_lost(page, node, s3, bucket):
+    s3.put_object(Bucket=bucket, Key=MARKUP, Body=b"o" * 20_000)
+    client = ConsoleClient(node).sign_in()
+    assert client.s3("PUT", bucket, query="sos-snapshots&name=good").status == 200
+    put(s3, bucket, MARKUP)
+    with ThreadPoolExecutor(1) as thread:  # Playwright occupies this thread's event loop.
+        thread.submit(lose_objects, node, bucket, MARKUP, snapshot="good").result()
+    visit(page, f"/buckets/{bucket}/objects?snapshot=good&prefix=desk/")
+    click(page, "Roll back folder")
+    shows(page, "0 will be replaced, 0 will be deleted, 1 will be kept")
+    shows(page, "lost in the snapshot")
+    confirm(page, "Roll back")
+    shows(page, f"{MARKUP} (the current object was kept)")
+    assert contents(s3, bucket) == {MARKUP: MARKUP}
+
+
 def test_a_refused_rollback_says_why(page, s3, admin, spoiled):
     admin("POST", "/buckets/quota", {"name": spoiled, "objects": 2})
     visit(page, f"/buckets/{spoiled}/snapshots")

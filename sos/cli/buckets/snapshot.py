@@ -39,6 +39,7 @@ class Output(NamedTuple):
     document: object
     lines: list[str]
     differences: Sequence[JsonObject] | None = ()  # None if the node is too old to report them.
+    failure: str = ""  # Why the command exits with 1 after it has printed its result.
 
 
 def on_bucket(function: Callable[..., Output]) -> Callable[..., None]:
@@ -52,13 +53,15 @@ def on_bucket(function: Callable[..., Output]) -> Callable[..., None]:
         bucket: str, endpoint: str | None, as_json: bool, strict: bool = False, **flags: object
     ) -> None:
         with connect(s3_settings(endpoint), bucket) as api:
-            document, lines, differences = function(api, **flags)
+            document, lines, differences, failure = function(api, **flags)
         text = json.dumps(document, indent=2) if as_json else "\n".join(map(for_terminal, lines))
         click.echo(text)
         if differences is None:
             (fail if strict else warn)("the node's release cannot report differences in protection")
         found = map(ProtectionDifference.from_json, differences or ())
         report_differences(found, strict=strict, as_json=as_json)
+        if failure:
+            fail(failure)
 
     return command
 
@@ -162,7 +165,11 @@ def delete(api: SnapshotApi, name: str) -> Output:
 def diff(api: SnapshotApi, old: str, new: str | None, prefix: str | None) -> Output:
     """Show the keys that differ between the snapshot OLD and the snapshot NEW, or the present."""
     changes = sorted(_changes(api, old, new, prefix), key=itemgetter("key"))
-    lines = [f"{row['change']:7}  {format_bytes(row['size']):>10}  {row['key']}" for row in changes]
+    lines = [
+        f"{row['change']:7}  {format_bytes(row['size']):>10}  {row['key']}"
+        + (f"  (its data in {old} is lost)" if row.get("is_lost") else "")
+        for row in changes
+    ]
     return Output(changes, lines or [f"no differences{_under(prefix)}"])
 
 
@@ -181,13 +188,20 @@ def rollback(
     SOS first takes a snapshot with which the rollback can be undone. Readers see the old state or
     the new one, and writes to the affected range get 503 meanwhile. Lifecycle rules that would
     delete restored objects again are paused, if the caller may change them.
+
+    A readable object is kept if its data in the snapshot is known to be lost. The command names
+    each key whose data is lost, and then exits with 1.
     """
     scope = f"{api.bucket}{_under(prefix)}"
     if not yes:
         given = click.get_current_context().params
         if given["as_json"]:
             raise click.UsageError("--json needs --yes")
-        counts = Counter(row["change"] for row in _changes(api, name, None, prefix))
+        counts: Counter[str] = Counter()
+        for row in _changes(api, name, None, prefix):
+            counts["kept" if row.get("is_kept") else row["change"]] += 1
+            if row.get("is_lost"):
+                warn(for_terminal(_describe_lost(row)))
         if not counts and not given["strict"]:
             same = f"nothing to roll back: {scope} does not differ from {name} in content"
             advice = "locks and ACLs were not compared: --yes restores or reports them"
@@ -205,7 +219,30 @@ def rollback(
     lines = [f"rolled back {scope} to {name}: {effect}", f"undo: {undo}"]
     if pin := api.overview().get("website_pin"):
         lines.append(f"the website is unchanged: it is pinned to the snapshot {pin}")
-    return Output(task, lines, task.get("protection_differences"))
+    failure = ""
+    if lost_count := task.get("lost_count"):
+        task["lost_objects"] = _lost_objects(api, task)
+        lines += map(_describe_lost, task["lost_objects"])
+        failure = (
+            f"the data of {lost_count:,} object(s) in {name} is lost: get it back from a backup "
+            "with `sos restore --missing`, and then repeat the rollback"
+        )
+    return Output(task, lines, task.get("protection_differences"), failure)
+
+
+def _lost_objects(api: SnapshotApi, task: JsonObject) -> list[JsonObject]:
+    """A task names only its first lost objects. The others are in the diff that it has undone."""
+    found = {row["key"]: row["is_kept"] for row in task["lost_objects"]}
+    if len(found) < task["lost_count"]:
+        for row in _changes(api, task["snapshot"], task["undo_snapshot"], task["prefix"] or None):
+            if row.get("is_lost"):
+                found.setdefault(row["key"], row["is_kept"])
+    return [{"key": key, "is_kept": is_kept} for key, is_kept in sorted(found.items())]
+
+
+def _describe_lost(row: JsonObject) -> str:
+    outcome = "the current object is kept" if row["is_kept"] else "the key is unreadable"
+    return f"lost in the snapshot, so {outcome}: {row['key']}"
 
 
 @snapshot.command()

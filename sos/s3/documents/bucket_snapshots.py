@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
@@ -11,12 +11,12 @@ from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.history import ReleaseState
 from sos.s3.error_map import Subject, s3_error_for
-from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error
+from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error, SnapshotDataLost
 from sos.s3.protocol.dates import format_iso
 from sos.s3.protocol.xml import document, element, render_owner
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
+    from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject
     from sos.catalog.schema.snapshots.history import BucketSnapshot
     from sos.catalog.store.list_past import PastPage
     from sos.service.bucket_snapshots import SnapshotPage
@@ -78,13 +78,15 @@ def page_json(page: SnapshotPage) -> Json:
     }
 
 
-def diff_json(page: DiffPage) -> Json:
-    changes = []
+def diff_json(page: DiffPage, lost_objects: Mapping[str, LostObject]) -> Json:
+    changes: list[Json] = []
     for key, old, new in page.differences:
         record = new or old
         assert record is not None
         change = "added" if old is None else "deleted" if new is None else "changed"
         changes.append({"key": key, "change": change, "size": record.size_bytes})
+        if lost := lost_objects.get(key):
+            changes[-1] |= {"is_lost": True, "is_kept": lost.is_kept}
     return {"changes": changes, "next": None if page.cursor is None else page.cursor.hex()}
 
 
@@ -114,7 +116,21 @@ def task_error(task: BucketTask) -> S3Error | None:
     return s3_error_for(task.refusal, Subject(bucket=task.target, key=task.refused_key))
 
 
-def task_json(task: BucketTask, differences: Sequence[ProtectionDifference] = ()) -> Json:
+def lost_data_error(key: str) -> S3Error:
+    """Return the refusal of a rollback that would replace the readable object ``key``."""
+    return SnapshotDataLost(
+        message=f"Nothing was changed: the snapshot's data of {key!r} is lost, and the rollback "
+        "would replace a readable object with it. `sos snapshot diff` marks all such keys. Get the "
+        "data back with `sos restore --missing`, or upgrade every node and run `sos cluster "
+        "raise-level`, after which a rollback keeps these objects."
+    )
+
+
+def task_json(
+    task: BucketTask, differences: Sequence[ProtectionDifference] = (), *, may_list: bool = False
+) -> Json:
+    """Only a caller who ``may_list`` the bucket gets the keys of lost objects."""
+    lost_objects = task.lost_objects if may_list else ()
     error = None
     if cause := task_error(task):
         error = {"code": cause.code, "message": cause.message, "key": task.refused_key}
@@ -123,7 +139,8 @@ def task_json(task: BucketTask, differences: Sequence[ProtectionDifference] = ()
         "kind": task.kind.name.lower(),
         "state": task.phase.name.lower(),
         **_fields(task, "bucket", "target", "snapshot", "undo_snapshot", "prefix"),
-        **_fields(task, "total", "restored", "deleted"),
+        **_fields(task, "total", "restored", "deleted", "lost_count"),
+        "lost_objects": [_fields(lost, "key", "is_kept") for lost in lost_objects],
         "error": error,
         "protection_differences": [each.as_json() for each in differences],
     }

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind, TaskOptions, TaskPhase
+from sos.s3.access.actions import LIST
 from sos.s3.access.bucket_snapshots import PAUSE_LIFECYCLE, check_bucket_action, check_cancellation
 from sos.s3.access.limited_keys import check_bucket
 from sos.s3.documents import bucket_snapshots as documents
@@ -20,6 +21,7 @@ from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing import operations as ops
 from sos.service.bucket_snapshots import BucketCall
+from sos.service.lost_objects import find_unprotected_key, lost_in_diff
 
 if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
@@ -80,7 +82,8 @@ class SnapshotHandlers:
         result = await self._service.diff(
             call, *names, prefix=operation.prefix, cursor=cursor, limit=operation.limit
         )
-        return _json(documents.diff_json(_accepted(result, exchange, operation.bucket, *names)))
+        page = _accepted(result, exchange, operation.bucket, *names)
+        return _json(documents.diff_json(page, await lost_in_diff(call, page)))
 
     @handles(ops.ListPastObjects)
     async def list_past(self, exchange: Exchange, operation: ops.ListPastObjects) -> Response:
@@ -92,6 +95,8 @@ class SnapshotHandlers:
     @handles(ops.RollbackBucket)
     async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:
         call, name = await self._call(exchange, operation), operation.snapshot
+        if key := await find_unprotected_key(self._service, call, name, operation.prefix):
+            raise documents.lost_data_error(key)
         access = exchange.authorization
         may_pause = await call.session.read(lambda _: access.allows(PAUSE_LIFECYCLE))
         if may_pause:  # The right must still hold when the command is applied.
@@ -195,7 +200,8 @@ def _task_response(exchange: Exchange, task: BucketTask) -> Response:
         return _json(documents.task_json(task))
     caller = exchange.authorization.caller
     differences = exchange.session.peek(lambda view: task_differences(view, task, caller))
-    return _json(documents.task_json(task, differences))
+    may_list = exchange.authorization.allows(LIST)
+    return _json(documents.task_json(task, differences, may_list=may_list))
 
 
 def _json(document: documents.Json) -> Response:

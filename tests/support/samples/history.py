@@ -14,6 +14,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     AdvanceTask,
     BucketTask,
     CancelTask,
+    LostObject,
     RunSchedule,
     SetSnapshotSchedule,
     SnapshotSchedule,
@@ -133,6 +134,11 @@ HISTORY_ROWS = {
             effects=tuple((TaskEffect(number), 3) for number in range(1, 9)),
             cancelled_at=11,
         ),
+    ),
+    "task_with_lost_objects": (
+        FINISHED_TASKS,
+        9,
+        replace(_TASK, lost_count=2, lost_objects=(LostObject(key="k", is_kept=True),)),
     ),
     "finished_task": (FINISHED_TASKS, 9, _TASK),
     "snapshot_schedule": (

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from sos.base.features import LEVEL_TEAMS, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.history import schedules, task_steps, tasks
 from sos.catalog.rules.history.reads import find_snapshot, histories, snapshots_of
 from sos.catalog.rules.task_state import find_task, running_tasks
@@ -24,6 +25,8 @@ from sos.catalog.schema.commands import (
     PutBucketSetting,
     PutObjectLock,
     PutObjectTags,
+    RaiseLevel,
+    ReportHolders,
     ResumeLifecycle,
     SetDefaultEncryption,
     SetVersioning,
@@ -43,6 +46,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     TASK_KEPT_MS,
     AdvanceTask,
     CancelTask,
+    LostObject,
     RunSchedule,
     SetSnapshotSchedule,
     StartFork,
@@ -60,7 +64,7 @@ from sos.catalog.schema.snapshots.history import (
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
 from sos.catalog.store import list_versions
 from sos.catalog.store.changes import read_changes
-from tests.support.samples.catalog import ROOT, create_bucket, delete, put, put_key, transact
+from tests.support.samples.catalog import NODES, ROOT, create_bucket, delete, put, put_key, transact
 from tests.support.samples.uploads import NOW, open_catalog
 
 OWN = {"access_key": ROOT, "bucket": "bucket"}
@@ -634,3 +638,54 @@ def test_schedule_is_deleted_with_its_bucket(catalog):
     catalog.do(DeleteBucket(**OWN))
     catalog.do(create_bucket())
     assert run_schedule(catalog, 60) == []
+
+
+def lose(catalog, blob, nodes=NODES[:3]):
+    for node in nodes:
+        catalog.do(ReportHolders(node=node, sequence=catalog.log.index, gained=(), lost=(blob,)))
+
+
+@pytest.mark.parametrize("level", [LEVEL_TEAMS, LEVEL_TRUSTED_TIME])
+def test_rollback_keeps_an_object_whose_predecessor_is_lost_after_the_check(catalog, level):
+    catalog.do(RaiseLevel(level=level))
+    blobs = {}
+    for key in ("both lost", "lost", "one replica left"):
+        catalog.put(key, 10)
+        blobs[key] = record_of(catalog, key).blob
+    snapshot(catalog, "good")
+    for key in blobs:
+        catalog.put(key, 20)
+    started = catalog.do(ROLLBACK)
+    while task_of(catalog, started).phase is TaskPhase.CHECKING:
+        catalog.do(AdvanceTask(target="bucket", now_ms=NOW))
+    for blob in (blobs["lost"], blobs["both lost"], record_of(catalog, "both lost").blob):
+        lose(catalog, blob)
+    lose(catalog, blobs["one replica left"], NODES[:2])
+    list(steps(catalog))
+
+    task = task_of(catalog, started)
+    if level < LEVEL_TRUSTED_TIME:  # A released log must give the same rows.
+        assert (set(sizes(catalog).values()), task.lost_count) == ({10}, 0)
+        return
+    assert sizes(catalog) == {"both lost": 10, "lost": 20, "one replica left": 10}
+    assert (task.restored, task.total, task.lost_count) == (2, 2, 2)
+    assert task.lost_objects == (
+        LostObject(key="both lost", is_kept=False),
+        LostObject(key="lost", is_kept=True),
+    )
+
+
+def test_a_step_examines_a_limited_number_of_parts(catalog, monkeypatch):
+    monkeypatch.setattr(task_steps, "STEP_PARTS_MAX", 1)
+    catalog.do(RaiseLevel(level=LEVEL_TRUSTED_TIME))
+    for key in "abc":
+        upload = catalog.create(key)
+        catalog.part(upload, 1, catalog.body(10), key)
+        catalog.complete(upload, 1, key=key)
+    snapshot(catalog, "good")
+    for key in "abc":
+        remove(catalog, key)
+    started = catalog.do(ROLLBACK)
+
+    assert {task_of(catalog, started).restored for _ in steps(catalog)} >= {0, 1, 2}
+    assert sizes(catalog) == dict.fromkeys("abc", 10)

@@ -6,7 +6,7 @@ metadata and tags are already right.
 
 A restored object has a new Last-Modified, no ACL and the bucket's default retention. If versioning
 is enabled or suspended, a rollback adds only numbered versions and delete markers, so it never
-meets a lock.
+meets a lock. From feature level 21 on, it never replaces a readable object with a lost one.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from dataclasses import replace
 from itertools import islice, takewhile
 from typing import Final
 
+from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.catalog.rules.history.lost_objects import Losses
 from sos.catalog.rules.history.reads import Difference, spans_after
 from sos.catalog.rules.history.task_protection import (
     count_effects,
@@ -30,15 +32,22 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, Versioning
-from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    LOST_NAMED_MAX,
+    BucketTask,
+    LostObject,
+    TaskKind,
+)
 
 STEP_ROWS_MAX: Final = 256  # The keys or before-images that one command examines.
+STEP_PARTS_MAX: Final = 1024  # A search for lost objects ends its batch after this many parts.
 
 
 def next_batch(view: CatalogView, task: BucketTask) -> tuple[list[Difference], bytes]:
     """Return the next keys that may differ, and the cursor after them, or b"" at the end."""
     if task.kind is TaskKind.ROLLBACK:
-        return _changed_keys(view, task, since=task.number, until=task.task_id)
+        parts_max = STEP_PARTS_MAX if _knows_losses(view, task) else NUMBER_MAX
+        return _changed_keys(view, task, since=task.number, until=task.task_id, parts_max=parts_max)
     if task.kind is TaskKind.FORK:
         rows, cursor = _objects(view, task.bucket_id, task.number, task.cursor)
         return [Difference(key, None, new) for key, new in rows if new is not None], cursor
@@ -55,25 +64,51 @@ def _objects(
 
 
 def _changed_keys(
-    view: CatalogView, task: BucketTask, *, since: int, until: int
+    view: CatalogView, task: BucketTask, *, since: int, until: int, parts_max: int = NUMBER_MAX
 ) -> tuple[list[Difference], bytes]:
     """Find the prefix's keys that changed between two numbers. ``new`` is the earlier record."""
     bucket_id = task.bucket_id
     log = islice(spans_after(view, bucket_id, since, task.cursor), STEP_ROWS_MAX)
     spans = list(takewhile(lambda row: row[1].until <= until, log))
-    first_changes = (span.key for _, span in spans if span.since <= since)
-    batch = [
-        Difference(key, view.object(bucket_id, key), view.object_at(bucket_id, key, since))
-        for key in first_changes
-        if key.startswith(task.prefix)
-    ]
+    batch = []
+    part_count = 0
+    for cursor, span in spans:
+        if span.since > since or not span.key.startswith(task.prefix):
+            continue
+        records = view.object(bucket_id, span.key), view.object_at(bucket_id, span.key, since)
+        batch.append(Difference(span.key, *records))
+        part_count += sum(record.part_count for record in records if record is not None)
+        if part_count >= parts_max:
+            return batch, cursor
     return batch, spans[-1][0] if len(spans) == STEP_ROWS_MAX else b""
+
+
+def _knows_losses(view: CatalogView, task: BucketTask) -> bool:
+    return task.kind is TaskKind.ROLLBACK and view.level() >= LEVEL_TRUSTED_TIME
+
+
+def _without_kept(
+    view: CatalogView, task: BucketTask, target: BucketRecord, batch: list[Difference]
+) -> tuple[list[Difference], list[LostObject]]:
+    """Return the batch without the keys that keep their readable object, and its lost objects."""
+    if not _knows_losses(view, task):
+        return batch, []
+    losses = Losses(view)
+    found = (
+        losses.of_rollback(difference.key, current=difference.old, restored=difference.new)
+        for difference in batch
+        if needs_write(view, task, target, difference)
+    )
+    lost_objects = [lost for lost in found if lost is not None]
+    kept = {lost.key for lost in lost_objects if lost.is_kept}
+    return [difference for difference in batch if difference.key not in kept], lost_objects
 
 
 def check_batch(
     view: CatalogView, task: BucketTask, target: BucketRecord, batch: list[Difference]
 ) -> BucketTask:
     """Return the task with the batch added to its totals, or with a refusal."""
+    batch, _ = _without_kept(view, task, target, batch)
     batch = [one for one in batch if needs_write(view, task, target, one)]
     if task.options is None or not task.options.keeps_encryption:
         for key, _, new in batch:
@@ -90,6 +125,13 @@ def apply_batch(
     position: Position,
 ) -> tuple[BucketTask, BucketRecord, list[Write]]:
     """Return the task's and the target's new rows, which the caller stores, and other writes."""
+    # A blob may have been lost or restored since the check.
+    batch, lost_objects = _without_kept(view, task, target, batch)
+    task = replace(
+        task,
+        lost_count=task.lost_count + len(lost_objects),
+        lost_objects=(*task.lost_objects, *lost_objects)[:LOST_NAMED_MAX],
+    )
     task = count_effects(view, task, target, batch)
     batch = [one for one in batch if needs_write(view, task, target, one)]
     if not batch:

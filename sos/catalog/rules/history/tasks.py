@@ -341,6 +341,7 @@ def _record_outcome(view: CatalogView, task: BucketTask) -> list[Write]:
         return [DeleteRow(RUNNING_TASKS, task.target)]
     if task.phase is TaskPhase.REFUSED:
         task = replace(task, undo_snapshot="", restored=0, deleted=0, effects=())
+        task = replace(task, lost_count=0, lost_objects=())
     writes: list[Write] = [
         DeleteRow(RUNNING_TASKS, task.target),
         PutRow(FINISHED_TASKS, task.task_id, task),

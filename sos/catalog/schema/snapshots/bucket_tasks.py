@@ -10,13 +10,22 @@ from enum import Enum
 from typing import Annotated, Final
 
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, key_text, number, refuse
+from sos.catalog.schema.fields import (
+    SINCE_V2,
+    SINCE_V3,
+    BucketName,
+    Codec,
+    key_text,
+    number,
+    refuse,
+)
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.history import SnapshotName
 
 TASKS_MAX: Final = 64  # The tasks that can run at once in a cluster.
 TASK_KEPT_MS: Final = 86_400_000  # The outcome of a task can be read for at least this long.
+LOST_NAMED_MAX: Final = 100  # Each step rewrites the task's row with these keys.
 EVERY_MAX_S: Final = 366 * 86_400
 SCHEDULE_KEEP_MAX: Final = 1000
 # Starts the name of an unfinished fork. No command or request can hold a bucket name this long.
@@ -68,6 +77,14 @@ class TaskOptions:
 
 
 @value()
+class LostObject:
+    """A key whose object in the snapshot has lost its data."""
+
+    key: str
+    is_kept: bool  # The rollback leaves the key's readable object. Otherwise it is unreadable.
+
+
+@value()
 class BucketTask:
     """A running or finished task, with all that the next step needs."""
 
@@ -99,6 +116,9 @@ class BucketTask:
     options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
     effects: tuple[tuple[TaskEffect, int], ...] = field(default=(), metadata=SINCE_V2)  # In keys.
     cancelled_at: int = field(default=0, metadata=SINCE_V2)  # A ``Position.number``.
+    # From level 21 on, a rollback counts its lost objects, and names the first ``LOST_NAMED_MAX``.
+    lost_count: int = field(default=0, metadata=SINCE_V3)
+    lost_objects: tuple[LostObject, ...] = field(default=(), metadata=SINCE_V3)
 
     @property
     def is_running(self) -> bool:

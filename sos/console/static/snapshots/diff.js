@@ -2,7 +2,7 @@
 
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
-import { formatBytes, formatCount, visible } from "../lib/format.js";
+import { formatBytes, formatCount, plural, visible } from "../lib/format.js";
 import { badge, field, load, notice } from "../lib/ui.js";
 import { compareKeys } from "../objects/keys.js";
 import { filteredTable } from "../pages/shared/filtered-table.js";
@@ -20,6 +20,7 @@ export const ROLLBACK = {
   deleted: ["will be restored", "ok"],
   changed: ["will be replaced", "warning"],
   added: ["will be deleted", "danger"],
+  kept: ["will be kept", "warning"],
 };
 const COLUMNS = [
   { label: "Key", class: "grow", cell: ({ key }) => h("span", { class: "exact" }, visible(key)) },
@@ -41,7 +42,11 @@ export function diffDialog({ bucket, name: from }, snapshots) {
 
 /** Returns an element that loads the diff of {from, to, prefix} while it is in the document. */
 export function changeList(bucket, range, labels = SINCE) {
-  const cell = ({ change }) => badge(labels[change][0], labels[change][1]);
+  const kindOf = (row) => (row.is_kept && labels.kept ? "kept" : row.change);
+  const cell = (row) => [
+    badge(...labels[kindOf(row)]),
+    row.is_lost && [" ", badge("lost in the snapshot", "danger")],
+  ];
   const columns = [{ label: "Change", cell }, ...COLUMNS];
   const element = h("div", { class: "stack" });
   load(element, async () => {
@@ -53,10 +58,14 @@ export function changeList(bucket, range, labels = SINCE) {
     } while (page.next && rows.length < CHANGES_MAX && element.isConnected);
     if (rows.length === 0) return notice("ok", "No object differs.");
     rows.sort((a, b) => compareKeys(a.key, b.key));
-    const count = (kind) => formatCount(rows.filter(({ change }) => change === kind).length);
+    const count = (kind) => rows.filter((row) => kindOf(row) === kind).length;
+    const kinds = Object.keys(labels).filter((kind) => kind !== "kept" || count(kind));
+    const lostCount = rows.filter((row) => row.is_lost).length;
     return [
       page.next && notice("warning", "This list is incomplete. “sos snapshot diff” shows all keys."),
-      h("b", {}, Object.keys(labels).map((kind) => `${count(kind)} ${labels[kind][0]}`).join(", ")),
+      lostCount > 0 &&
+        notice("danger", `The data of ${plural(lostCount, "object")} in ${range.from} is lost.`),
+      h("b", {}, kinds.map((kind) => `${formatCount(count(kind))} ${labels[kind][0]}`).join(", ")),
       filteredTable({ noun: "changes", columns, rows, searchText: ({ key }) => key }),
     ];
   });

@@ -85,7 +85,7 @@ export async function followTask(element, bucket, id, signal) {
   try {
     for (;;) {
       const task = await request("GET", bucket, "task", { id }, signal);
-      fill(progress, taskState(task), differences(task.protection_differences ?? []));
+      fill(progress, taskState(task), lostObjects(task), differences(task.protection_differences ?? []));
       if (task.state !== "checking" && task.state !== "applying") cancel.remove();
       else if (!cancel.isConnected) element.append(cancel);
       if (task.state === "done" || task.state === "refused") return;
@@ -103,6 +103,18 @@ function cancelDialog(bucket, id) {
     submitLabel: "Stop",
     submit: () => request("POST", bucket, "cancel", { id }),
   });
+}
+
+function lostObjects({ lost_count: count, lost_objects: named, snapshot, state }) {
+  if (!count || state !== "done") return null;
+  const items = named.map(({ key, is_kept: isKept }) =>
+    h("li", {}, `${visible(key)} (${isKept ? "the current object was kept" : "unreadable"})`),
+  );
+  const text =
+    `The data of ${plural(count, "object")} in ${snapshot} is lost. ` +
+    "Get it back with “sos restore --missing”, and then repeat the rollback.";
+  const rest = count > named.length && `To see all, compare ${snapshot} with the undo snapshot.`;
+  return notice("danger", text, h("ul", {}, items), rest);
 }
 
 function differences(found) {
@@ -132,5 +144,6 @@ function taskState(task) {
   }
   const onclick = () => rollbackDialog({ bucket, name: task.undo_snapshot }, prefix);
   const counts = `restored ${plural(restored, "object")} and deleted ${plural(deleted, "object")}`;
-  return notice("ok", `${label} ${counts}. `, button("Undo", { kind: "small", onclick }));
+  const tone = task.lost_count ? "warning" : "ok";
+  return notice(tone, `${label} ${counts}. `, button("Undo", { kind: "small", onclick }));
 }
