@@ -11,6 +11,7 @@ from sos.admin.authentication import Caller
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Body, Empty, Operation, Reply
+from sos.admin.operations.public import NAME_SEGMENT
 from sos.admin.operations.resources import OnBuckets
 from sos.admin.signing import Challenges
 
@@ -72,6 +73,9 @@ class AdminBackend(Protocol):
     async def status(self) -> JsonObject:
         """Return the document of `GET /status`."""
 
+    async def reasons_not_to_stop(self, name: str) -> list[str]:
+        """Return why the cluster needs the member ``name`` now, after test writes on the others."""
+
     async def scrape(self) -> bytes:
         """Return the node's metrics in the Prometheus text format."""
 
@@ -88,6 +92,7 @@ class PublicCall:
 
     backend: AdminBackend
     challenges: Challenges
+    path: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -214,8 +219,10 @@ class RouteTable:
         """Return the route of a request. For an unknown request, the route answers 404 or 405."""
         if route := self._routes.get((method, path)):
             return route
-        if method in READ_METHODS and path in self._public:
-            return self._public[path]
+        with_name = f"{path.rpartition('/')[0]}/{NAME_SEGMENT}"
+        public = self._public.get(path) or self._public.get(with_name)
+        if method in READ_METHODS and public is not None:
+            return public
         # Below a resource that only root may read, even a 404 requires the credential.
         if any(verb == "GET" and path.startswith(prefix) for verb, prefix in self._routes):
             return _UNKNOWN_PROTECTED

@@ -79,7 +79,7 @@ class AdminServer:
         return await self._map_errors(request, work)
 
     async def _handle_public(self, route: PublicRoute, request: Request) -> Response:
-        call = PublicCall(backend=self._backend, challenges=self._challenges)
+        call = PublicCall(backend=self._backend, challenges=self._challenges, path=request.path)
         is_open = not (self._protects_reads and route.reveals_state)
         if is_open or request.is_console_call or has_token(request, self._token):
             return await route.handler(call)

@@ -66,6 +66,8 @@ _REPLICA_LAG_SHARE: Final = 0.25
 # Reads prefer peers to the local disk. The value is well above a peer's response deadline: if all
 # disks are merely busy, asking peers would only get them marked as down.
 READ_ELSEWHERE_S: Final = 2.5 * STALLED_S
+# A member stops counting as a spare. The time before that lets the leader ask for a synced write.
+_SPARE_SILENT_S_MAX: Final = 2.5 * STALLED_S
 # A blocked core cannot tell whether the other disks pause too. After this time, which covers a
 # spin-up, its gateways assume that they do not.
 COMMON_PAUSE_S_MAX: Final = 12.0
@@ -103,6 +105,25 @@ def classify(
 def is_stalled(unfinished_s: float, cluster_s: float) -> bool:
     """Whether a member with a disk call of this age should be bypassed like one that is down."""
     return unfinished_s >= max(STALLED_S, _CLEAR_RATIO * cluster_s)
+
+
+def spare_silent_s_max(usual_s: float = 0.0) -> float:
+    """Return how long a member counts as a spare while its disk has work and completes no sync.
+
+    ``usual_s`` is the length of that disk's own recent calls. The other disks are no measure here,
+    because most or all of them may have stalled together.
+    """
+    return min(max(_SPARE_SILENT_S_MAX, _CLEAR_RATIO * usual_s), HUNG_S)
+
+
+def needs_test_write(silent_s: float, usual_s: float) -> bool:
+    """Whether to give such a disk a log entry, with which it can show in time that it works."""
+    return 2 * silent_s >= spare_silent_s_max(usual_s)
+
+
+def write_check_s_max(*, may_sleep: bool) -> float:
+    """Return how long `may-stop` waits for a test write, which any disk short of hung completes."""
+    return HUNG_S + spin_up_s(may_sleep=may_sleep)
 
 
 def spin_up_s(*, may_sleep: bool) -> float:

@@ -27,6 +27,7 @@ from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
 from sos.cluster.trace_relay import TraceRelay
+from sos.cluster.write_checks import WriteChecks
 from sos.raft.node import RaftNode
 
 _Message = TypeVar("_Message", bound=m.Message)
@@ -52,6 +53,7 @@ class Inbox:
         compaction_turns: CompactionTurns,
         traces: TraceRelay,
         drive_scrape: DriveScrape,
+        write_checks: WriteChecks,
     ) -> None:
         self._raft = raft
         self._peers = peers
@@ -95,6 +97,8 @@ class Inbox:
         on(m.TraceBatch, lambda peer, sent: traces.take_batch(peer, sent.batch))
         on(m.MetricsQuestion, drive_scrape.take_question)
         on(m.MetricsAnswer, drive_scrape.take_answer)
+        on(m.WriteCheck, write_checks.take_request)
+        on(m.WriteChecked, write_checks.take_answer)
         assert len(self._handlers) == len(m.KINDS), "a message has no handler"
 
     def _register(self, kind: type[_Message], handler: Callable[[NodeId, _Message], None]) -> None:
@@ -125,6 +129,7 @@ class Inbox:
 
     def _take_log_end(self, peer: NodeId, end: m.LogEnd) -> None:
         self._peers.take_log_end(peer, end)
+        self._peers.take_synced_index(peer, end.last_index)
         self._check_for_rollback(peer, end.last_index, end.last_term)
 
     def _check_for_rollback(self, peer: NodeId, index: int, term: int) -> None:

@@ -34,6 +34,7 @@ class DiskReport:
     - ``is_hung``: a gateway's disk I/O has outlasted its deadline, whatever ``sync_s`` says.
     - ``wait_s``: the longest recent or unfinished call of the core or a gateway, or 0 if short.
     - ``unfinished_s``: the age of the core's oldest unfinished call, or 0 if short.
+    - ``finished_s``: the core's longest recent finished call, or 0 if short or before 0.9.0.
     """
 
     sync_s: float | None
@@ -43,6 +44,12 @@ class DiskReport:
     is_hung: bool = False
     wait_s: float = 0.0
     unfinished_s: float = 0.0
+    finished_s: float = 0.0
+
+    @property
+    def usual_s(self) -> float:
+        """How long a call to this disk can be expected to take."""
+        return max(self.finished_s, self.sync_s or 0.0)
 
 
 @value()

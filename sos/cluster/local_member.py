@@ -59,6 +59,7 @@ from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch
 from sos.cluster.ticker import Ticker
 from sos.cluster.trace_relay import TraceRelay
+from sos.cluster.write_checks import WriteChecks
 from sos.link.server import LinkServer
 from sos.raft.api import BarrierDone
 from sos.raft.log.journal import FileJournal
@@ -168,6 +169,7 @@ class LocalMember:
     traces: TraceRelay
     drives: Callable[[], list[DriveStatus]]  # As the supervisor of several drives sees them.
     drive_scrape: DriveScrape
+    write_checks: WriteChecks
 
     @property
     def node(self) -> NodeId:

@@ -159,6 +159,7 @@ class Disk(Message, frozen=True, tag=16):
     is_hung: object = False
     wait_ms: object = 0
     unfinished_ms: object = 0
+    finished_ms: object = 0
 
     @classmethod
     def of(cls, disk: DiskReport) -> Disk:
@@ -171,9 +172,12 @@ class Disk(Message, frozen=True, tag=16):
             disk.is_hung,
             round(disk.wait_s * 1000),
             round(disk.unfinished_s * 1000),
+            round(disk.finished_s * 1000),
         )
 
     def encode(self) -> bytes:
+        if self.finished_ms:
+            return wire.encode(self)
         return self._encode_through("unfinished_ms" if self.wait_ms else "is_hung")
 
     def report(self) -> DiskReport:
@@ -185,6 +189,7 @@ class Disk(Message, frozen=True, tag=16):
             is_hung=self.is_hung is True,
             wait_s=_seconds(self.wait_ms),
             unfinished_s=_seconds(self.unfinished_ms),
+            finished_s=_seconds(self.finished_ms),
         )
 
 
@@ -517,6 +522,18 @@ class MetricsQuestion(Message, frozen=True, tag=90):
 class MetricsAnswer(Message, frozen=True, tag=91):
     number: int
     page: bytes  # Compressed with zlib.
+
+
+# --- Test writes ----------------------------------------------------------------------------------
+class WriteCheck(Message, frozen=True, tag=100):
+    """A request to make a synced write in each blob directory now."""
+
+    request: Annotated[bytes, Meta(max_length=32)]
+
+
+class WriteChecked(Message, frozen=True, tag=101):
+    request: bytes
+    has_succeeded: bool
 
 
 # --- Decoding -------------------------------------------------------------------------------------

@@ -3,11 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from math import inf
 from typing import Final, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from sos.base.disk_health import DiskClass, classify, cluster_wait_s, is_stalled
+from sos.base.disk_health import (
+    DiskClass,
+    classify,
+    cluster_wait_s,
+    is_stalled,
+    needs_test_write,
+    spare_silent_s_max,
+    spin_up_s,
+)
 from sos.base.errors import MajorityLostWrites
 from sos.base.features import LEVEL
 from sos.base.limits import PEER_DEAD_S
@@ -115,6 +124,8 @@ class PeerState:
             NodeId, int
         ] = {}  # The highest committed index that each peer is known to have stored durably.
         self._log_ends: _LatestByPeer[LogEnd] = _LatestByPeer(clock)
+        # The end of each peer's durable log, and when it was last seen to move.
+        self._synced: dict[NodeId, tuple[int, float]] = {}
         self._intact: set[NodeId] = set()  # The connected peers whose logs still reach that index.
 
     def take_report(self, peer: NodeId, report: NodeReport, *, commit_index: int) -> None:
@@ -133,6 +144,12 @@ class PeerState:
 
     def take_log_end(self, peer: NodeId, end: LogEnd) -> None:
         self._log_ends.take(peer, end)
+
+    def take_synced_index(self, peer: NodeId, index: int) -> None:
+        """Record the end of the peer's durable log. A change proves that its disk has worked."""
+        known_index, _ = self._synced.setdefault(peer, (index, -inf))
+        if index != known_index:
+            self._synced[peer] = (index, self._clock.monotonic())
 
     def have_applied_more(self, members: Collection[str], *, index: int, term: int) -> bool:
         """Return whether a member recently reported applied entries beyond the given log end.
@@ -193,6 +210,7 @@ class PeerState:
         self._intact.discard(peer)
         self._reports.pop(peer, None)
         self._disks.forget(peer)
+        self._synced.pop(peer, None)
         self._storage.forget(peer)
         self._tls.forget(peer)
         self._clocks.pop(peer, None)
@@ -224,14 +242,42 @@ class PeerState:
     def hung_s(self) -> dict[NodeId, float]:
         """Return the nodes that count as unreachable because their disks hang, and for how long.
 
-        A node that keeps up with the log is only slow, as during a long checkpoint.
+        A node that syncs and applies new entries is only slow, as during a long checkpoint. Being
+        up to date is not enough: when a majority hangs, nothing commits, and nobody falls behind.
         """
         return {
             peer: disk.unfinished_s
             for peer, disk in self._disks.all_fresh().items()
             if classify(unfinished_s=disk.unfinished_s) is DiskClass.HUNG
-            and not self.is_up_to_date(peer)
+            if not self.is_up_to_date(peer)
+            or classify(unfinished_s=self._silent_s(peer, disk.unfinished_s)) is DiskClass.HUNG
         }
+
+    def has_stalled_disk(self, peer: NodeId) -> bool:
+        """Return whether the peer lacks evidence that its disk works, and so is no spare."""
+        disk = self.disk(peer)
+        if disk is None:
+            return False
+        silent_s = self._silent_s(peer, disk.unfinished_s)
+        return disk.is_hung or silent_s >= spare_silent_s_max(disk.usual_s) or peer in self.hung_s()
+
+    def needs_test_write(self, peer: NodeId) -> bool:
+        """Return whether only a new log entry can tell if the peer's disk works.
+
+        In an idle cluster, a long checkpoint looks like a hang. A real hang may show only in a read
+        of a gateway, which a busy disk delays too.
+        """
+        disk = self.disk(peer)
+        if disk is None:
+            return False
+        return needs_test_write(self._silent_s(peer, disk.wait_s), disk.usual_s)
+
+    def _silent_s(self, peer: NodeId, waited_s: float) -> float:
+        """Return the part of a wait in which the peer synced no entry, less a possible spin-up."""
+        _, synced_at = self._synced.get(peer, (0, -inf))
+        storage = self.storage(peer)
+        silent_s = min(waited_s, self._clock.monotonic() - synced_at)
+        return silent_s - spin_up_s(may_sleep=storage is not None and storage.may_sleep)
 
     def take_storage(self, peer: NodeId, storage: StorageReport) -> None:
         self._storage.take(peer, storage)

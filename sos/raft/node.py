@@ -623,7 +623,7 @@ class RaftNode:
             stretch=stretched(1.0),
         ):
             self._step_down_at_s = inf
-            if others_index:
+            if others_index or self._is_probe_requested:
                 self._probe_if_needed(now)
         elif self._step_down_at_s == inf:
             self.listener.on_disk_overdue()

@@ -7,12 +7,14 @@ import os
 from importlib import import_module
 from typing import Final
 
-from sos.admin.messages import Response, json_response
+from sos.admin.messages import Response, error_response, json_response
 from sos.admin.operations import monitoring as ops
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.public import (
     DRIVE_METRICS_PATH,
     LIVENESS_PATH,
+    MAY_STOP_PATH,
     METRICS_PATH,
     READINESS_PATH,
     STATUS_PATH,
@@ -49,6 +51,22 @@ async def readiness(call: PublicCall) -> Response:
 async def status(call: PublicCall) -> Response:
     """Return the state of the cluster as this node sees it. `sos status` shows this document."""
     return json_response(await call.backend.status())
+
+
+@ROUTES.public_get(MAY_STOP_PATH)
+async def may_stop(call: PublicCall) -> Response:
+    """Return whether the member NAME `may_stop` now, and else the `reasons`.
+
+    Each other member makes a synced write on all its disks first, which wakes them. The answer
+    takes up to 30 s, or 60 s if disks may sleep. A name that no member has gives 404.
+    """
+    name = call.path.rpartition("/")[2]
+    reasons = await call.backend.reasons_not_to_stop(name)
+    if not reasons and name not in {
+        row["name"] for row in (await call.backend.status())["members"]
+    }:
+        return error_response(404, "no member has that name", Code.NOT_FOUND)
+    return json_response({"may_stop": not reasons, "reasons": reasons})
 
 
 @ROUTES.public_get(METRICS_PATH, Scheduling.COALESCED)

@@ -5,7 +5,7 @@
   ``tmp/TOKEN.lock`` while it lives.
 - ``begun/``: partial downloads (``partial``).
 - ``quarantine/``: corrupt replicas (``quarantine``).
-- ``pins/``: the pins of readers (``sos.blob.rpc.pins``).
+- ``pins/``: the pins of readers (``sos.blob.rpc.pins``), and the file ``probe`` of test writes.
 
 The 256 directories are created at formation, because creating one on demand would add an fsync of
 its parent to a write. Two levels (65,536 directories) would cost seconds and 258 MiB.
@@ -13,12 +13,15 @@ its parent to a write. Two levels (65,536 directories) would cost seconds and 25
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Final
 
+from sos.base.errors import FatalStop
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.disk_interface import Disk
+from sos.host.storage.io_errors import is_no_space
 
 TEMPORARY: Final = "tmp"
 QUARANTINE: Final = "quarantine"
@@ -39,6 +42,22 @@ def prepare_directories(directory: str, disk: Disk | None = None) -> None:
         if not disk.exists(path):
             disk.mkdir(path)
     disk.fsync_directory(directory)
+
+
+def write_test_file(disk: Disk, path: str) -> None:
+    """Make a synced write in the blob directory ``path``. Raises: OSError, FatalStop.
+
+    The file is in a subdirectory, which an empty mount point lacks. A full disk is not a failure.
+    """
+    name = f"{path}/{PINS}/probe"
+    try:
+        file = disk.open(name, writable=True) if disk.exists(name) else disk.create(name)
+        with closing(file):
+            file.pwrite(b"\n", 0)
+            file.fsync()
+    except (OSError, FatalStop) as error:
+        if not is_no_space(error) and not is_no_space(error.__cause__):
+            raise
 
 
 def blob_directory(directory: str, blob_id: BlobId) -> str:

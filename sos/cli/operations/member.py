@@ -19,10 +19,22 @@ from rich.console import Console
 from rich.markup import escape
 from rich.table import Table
 
-from sos.admin.client import AdminUnreachable, attempt, decode, send_signed
+from sos.admin.client import (
+    RESPONSE_S_MAX,
+    AdminRefused,
+    AdminUnreachable,
+    attempt,
+    decode,
+    for_terminal,
+    request_json,
+    send_signed,
+)
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
+from sos.admin.operations.codes import Code
 from sos.admin.operations.members import CHANGE_MEMBERS, MemberProgress
+from sos.admin.operations.public import MAY_STOP_PATH, NAME_SEGMENT
+from sos.base.disk_health import write_check_s_max
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
@@ -143,18 +155,38 @@ def may_stop(admin: Address, data: str | None, as_json: bool, name: str) -> None
     """Say whether all data stays readable and writable if the member NAME stops now.
 
     The exit code is 0 if it does, and 1 if it does not or that is unknown. The answer reserves
-    nothing, so stop one member at a time.
+    nothing, so stop one member at a time. Each other member first makes a synced write on its
+    disks, which wakes them.
     """
     status = parse_status(fetch(admin))
     reasons = reasons_not_to_stop(status, name)
     if not reasons and all(row.name != name for row in status.members):
         fail(f"no member is named {name!r}: `sos member list` shows the names", 2)
+    reasons = reasons or _reasons_after_test_writes(admin, name)
     if as_json:
         click.echo(json.dumps({"may_stop": not reasons, "reasons": reasons}, indent=2))
     else:
         click.echo(f"{name} must not stop: {'; '.join(reasons)}" if reasons else f"{name} may stop")
     if reasons:
         raise SystemExit(1)
+
+
+def _reasons_after_test_writes(admin: Address, name: str) -> list[str]:
+    """Raises: AdminUnreachable, AdminRefused."""
+    path = MAY_STOP_PATH.replace(NAME_SEGMENT, name)
+    timeout_s = write_check_s_max(may_sleep=True) + RESPONSE_S_MAX
+    try:
+        answer = request_json(admin, "GET", path, has="may_stop", timeout_s=timeout_s)
+    except AdminRefused as error:
+        if error.code != Code.UNKNOWN_OPERATION:
+            raise
+        click.echo(
+            f"the node at {admin} runs an older release, which cannot test the disks: this answer "
+            "rests on its status alone; ask an upgraded node if there is one",
+            err=True,
+        )
+        return []
+    return [for_terminal(reason) for reason in decode(answer.get("reasons"), list[str])]
 
 
 @member.command()

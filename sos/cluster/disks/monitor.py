@@ -78,7 +78,7 @@ class DiskMonitor:
         self._unflagged: set[str] = set()
         self._watches: defaultdict[str, _Watch] = defaultdict(_Watch)
         self._checking: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tasks: dict[str, asyncio.Task[bool]] = {}
 
     async def open(self) -> None:
         """Apply ``--blob-dir`` and probe every disk, before the gateways open any.
@@ -173,31 +173,41 @@ class DiskMonitor:
                 task = self._tasks[disk.disk_id] = asyncio.create_task(self.check(disk.disk_id))
                 task.add_done_callback(partial(self._tasks.pop, disk.disk_id))
 
-    async def check(self, disk_id: str) -> None:
-        """Probe one disk, and record whether it is lost or has returned."""
-        async with self._checking[disk_id]:  # Two probes would compete for the disk's lock.
-            await self._check(disk_id)
-            self._release_if_unused(disk_id)
+    async def check_writes(self) -> bool:
+        """Return whether a synced write succeeds on each disk in service. This wakes them."""
+        in_service = [disk.disk_id for disk in self.record.disks if disk.state.is_read]
+        checks = (self.check(disk_id, tests_write=True) for disk_id in in_service)
+        return all(await asyncio.gather(*checks))
 
-    async def _check(self, disk_id: str) -> None:
+    async def check(self, disk_id: str, *, tests_write: bool = False) -> bool:
+        """Probe one disk, record whether it is lost or has returned, and return if it works."""
+        async with self._checking[disk_id]:  # Two probes would compete for the disk's lock.
+            works = await self._check(disk_id, tests_write=tests_write)
+            self._release_if_unused(disk_id)
+            return works
+
+    async def _check(self, disk_id: str, *, tests_write: bool) -> bool:
         disk, watch = self.find(disk_id), self._watches[disk_id]
         if disk is None:
-            return
+            return False
         try:
-            usage = await self._probe(disk, watch)
+            usage = await self._probe(disk, watch, tests_write=tests_write)
             async with self.changing:
                 if self.find(disk_id) == disk:  # An operator may have changed the disk meanwhile.
                     await self._judge(disk, watch, usage)
         except (Shortage, OSError) as error:  # The next probe tries again.
             if not is_shortage(error) and not isinstance(error, DiskFull):
                 raise
+            return False
+        judged = self.find(disk_id)
+        return not usage.state.is_lost and judged is not None and judged.fault is None
 
-    async def _probe(self, disk: KnownDisk, watch: _Watch) -> DiskUsage:
+    async def _probe(self, disk: KnownDisk, watch: _Watch, *, tests_write: bool) -> DiskUsage:
         now, hung_s = asyncio.get_running_loop().time(), self._config.test.disk_hung_s
         may_sleep = self._config.node.let_disks_sleep
         may_wake = False
         if watch.running is None or watch.running.done():
-            prepares = disk.fault is not None or watch.usage is None
+            prepares = tests_write or disk.fault is not None or watch.usage is None
             is_thorough = prepares or now >= watch.thorough_at
             watch.thorough_at = now + _THOROUGH_S if is_thorough else watch.thorough_at
             if disk.fault is DiskState.FAILED and not watch.backoff.is_due(now):

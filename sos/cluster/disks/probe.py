@@ -7,7 +7,7 @@ import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final, TypeVar
@@ -16,15 +16,14 @@ from sos.base.errors import Corruption, FatalStop, Shortage, is_shortage
 from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.base.values import value
 from sos.blob.disks.record import MARKER_NAME, Marker, read_marker, write_marker
-from sos.blob.store.layout import PINS, prepare_directories
+from sos.blob.store.layout import prepare_directories, write_test_file
 from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
 from sos.host.filesystem import files
-from sos.host.filesystem.anchor import anchored
 from sos.host.storage.disk import SystemDisk, free_bytes
 from sos.host.storage.disk_usage import DiskState, DiskUsage
-from sos.host.storage.io_errors import is_caused_by_full_disk, is_no_space
+from sos.host.storage.io_errors import is_caused_by_full_disk
 from sos.host.storage.volumes import Volume, volume_of
 
 _T = TypeVar("_T")
@@ -113,7 +112,7 @@ def probe(
             return lost(DiskState.MISSING, obstacle)
         if prepares:
             prepare_directories(path)
-            _test_write(path)
+            write_test_file(SystemDisk(), path)
         if is_thorough:
             if may_wake:
                 read_from_device(os.path.join(path, MARKER_NAME))
@@ -164,18 +163,3 @@ def read_from_device(path: str) -> None:
     with closing(SystemDisk().open(path)) as file:
         file.drop_cache()
         file.pread(1, 0)
-
-
-def _test_write(path: str) -> None:
-    """Write in a subdirectory, which an empty mount point lacks. A full disk is not a failure."""
-    try:
-        descriptor = files.open_file(anchored(f"{path}/{PINS}/probe"), os.O_WRONLY | os.O_CREAT)
-        try:
-            os.write(descriptor, b"\n")
-            files.sync(descriptor)
-        finally:
-            with suppress(OSError):
-                os.close(descriptor)
-    except OSError as error:
-        if not is_no_space(error):
-            raise

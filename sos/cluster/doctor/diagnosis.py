@@ -19,6 +19,7 @@ from sos.cluster.doctor.mirrors import check_mirrors, check_remote_mirrors
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.doctor.upgrade import check_level
 from sos.cluster.doctor.webhooks import check_webhooks
+from sos.cluster.health.spares import disks_blocking_writes
 from sos.cluster.health.status_types import (
     ClusterStatus,
     UnformedStatus,
@@ -157,7 +158,15 @@ def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
     make_room = (
         f"first make room on {full}, as a full disk can cause this; otherwise: " if full else ""
     )
-    if status.quorum_impossible:
+    if stalled := disks_blocking_writes(status.members):
+        yield Finding(
+            severity=Severity.BROKEN,
+            runbook=Runbook.WRITES_STALL,
+            what=f"no write can complete while the disks of {terms.names(stalled)} do not respond",
+            do="check `dmesg`, the cables and the power of those disks; writes continue by "
+            f"themselves once a majority responds, so {terms.stop} no other {terms.node}",
+        )
+    elif status.quorum_impossible:
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.NO_LEADER,

@@ -11,6 +11,8 @@ from sos.base.text.units import format_bytes
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
 from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.health.capacity_types import ReplicationStatus
+from sos.cluster.health.spares import only_working
 from sos.cluster.health.status_types import (
     ClusterStatus,
     MemberStatus,
@@ -26,7 +28,7 @@ def own_name(status: ClusterStatus | UnformedStatus) -> str:
 def check_members(status: ClusterStatus) -> Iterator[Finding]:
     terms = Terms(status.drives)
     for row in status.members:
-        if not row.reachable and row.has_slow_disk:  # Only a connected member reports its disk.
+        if row.has_stalled_disk:
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.MEMBER_UNREACHABLE,
@@ -75,7 +77,7 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
 def _margin(status: ClusterStatus) -> str:
     """Say how many more nodes may fail before requests do, whichever nodes those are."""
     terms = Terms(status.drives)
-    voters = [row for row in status.members if row.voter]
+    voters = [row for row in _working_rows(status) if row.voter]
     spare = (len(voters) - 1) // 2 - sum(not r.reachable or r.is_short_of_space for r in voters)
     blobs = None if status.tolerance is None else status.tolerance.blobs
     if blobs is not None:
@@ -126,8 +128,12 @@ def check_cluster_size(status: ClusterStatus) -> Iterator[Finding]:
 
 def writable_members(status: ClusterStatus) -> int:
     """Return how many members accept new blobs. A leaving member does not."""
-    staying = [row for row in status.members if row.is_listed and not row.leaving]
+    staying = [row for row in _working_rows(status) if row.is_listed and not row.leaving]
     return sum(row.reachable and not row.is_short_of_space for row in staying)
+
+
+def _working_rows(status: ClusterStatus) -> list[MemberStatus]:
+    return only_working(status.members, status.replication or ReplicationStatus())[0]
 
 
 def _write_quorum(status: ClusterStatus) -> int:
@@ -250,7 +256,7 @@ def _check_disk_health(row: MemberStatus, status: ClusterStatus) -> Iterator[Fin
             do=f"it rebuilds as an empty {terms.member} automatically once the others have a "
             "quorum without it: stop none of them until then",
         )
-    if row.has_slow_disk and row.reachable:
+    if row.has_slow_disk and row.reachable and not row.has_stalled_disk:
         has_other_nodes = len(status.members) > 1 and not status.drives
         effect = "delays its own clients" if has_other_nodes else "can delay requests"
         meanwhile = "; send clients to other nodes meanwhile" if has_other_nodes else ""

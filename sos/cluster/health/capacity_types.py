@@ -79,6 +79,11 @@ class StorageReport(Struct, frozen=True, kw_only=True):
     requested_memory_bytes: int | None = None  # --memory-bytes, if it exceeds the real memory.
 
     @property
+    def may_sleep(self) -> bool:
+        """Whether the node runs with ``--let-disks-sleep``, the only case with a time of check."""
+        return any(disk.checked_at_ms for disk in self.disks)
+
+    @property
     def file_systems(self) -> list[BlobDisk]:
         """One disk for each file system that accepts new blobs."""
         active = (disk for disk in self.disks if disk.state == "active")

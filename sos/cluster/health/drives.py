@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from sos.base.reporting.log_text import printable
 from sos.base.text.durations import approximate_duration
 from sos.base.text.units import format_bytes
-from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.drive_types import DriveState, DriveStatus
+from sos.cluster.health.spares import has_drive_failed
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, UnformedStatus
 
 _Status = TypeVar("_Status", ClusterStatus, UnformedStatus)
@@ -58,31 +58,6 @@ def with_drives(
     return replace(status, drives=drives, advice=advice)
 
 
-def without_failed_drives(
-    rows: Sequence[MemberStatus], replication: ReplicationStatus, seen: Sequence[DriveStatus]
-) -> tuple[list[MemberStatus], ReplicationStatus]:
-    """Correct the leader's counts, which include a hung drive while its node is connected."""
-    drives = {drive.name: drive for drive in seen}
-    failed = {
-        row.node
-        for row in rows
-        if row.reachable and row.name in drives and _has_failed(drives[row.name], row)
-    }
-    if (fewest := replication.fewest_replicas) is not None:
-        replication = replace(replication, fewest_replicas=max(fewest - len(failed), 0))
-    return [_as_unreachable(row) if row.node in failed else row for row in rows], replication
-
-
-def _as_unreachable(row: MemberStatus) -> MemberStatus:
-    return replace(row, reachable=False, storage=None, free_bytes=None)
-
-
-def _has_failed(drive: DriveStatus, row: MemberStatus) -> bool:
-    # A drive that is full or catching up fails its health checks too.
-    is_explained = drive.state == DriveState.HUNG and (row.disk_full or row.catalog_copy)
-    return drive.has_failed and not is_explained
-
-
 def urgency(drive: DriveStatus) -> tuple[bool, bool, bool]:
     return drive.is_needed, drive.has_failed and bool(drive.name), not drive.is_settled
 
@@ -100,9 +75,9 @@ def _as_outsider(drive: DriveStatus, *, is_retired: bool, is_known: bool) -> Dri
 
 def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> DriveStatus:
     is_emptied = drive.state == DriveState.HUNG and row.name in status.without_data
-    if _has_failed(drive, row) and not is_emptied:
+    if has_drive_failed(drive, row) and not is_emptied:
         return drive
-    if not row.reachable:
+    if not row.reachable or row.has_stalled_disk:
         if row.name in status.without_data:
             return replace(drive, state=DriveState.WAITING, reason="waits to join")
         if drive.state == DriveState.OK:

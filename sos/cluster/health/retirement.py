@@ -13,8 +13,8 @@ from sos.base.values import value
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme, promotions
-from sos.cluster.health.drives import without_failed_drives
 from sos.cluster.health.shared_disks import room_by_member
+from sos.cluster.health.spares import only_working
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 
 
@@ -28,7 +28,7 @@ class Retirement:
 def plan_retirement(status: ClusterStatus, drive: MemberStatus, erasure: str | None) -> Retirement:
     """``erasure`` is the operator's choice, if any. Raises: Conflict."""
     assert status.replication is not None
-    rows, _ = without_failed_drives(status.members, status.replication, status.drives)
+    rows, _ = only_working(status.members, status.replication, status.drives)
     drive = rows[status.members.index(drive)]
     rest = [one for one in rows if one.is_listed and one.name != drive.name]
     working = [one for one in rest if one.reachable]

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from sos.base.disk_health import DiskClass, classify
+from sos.base.disk_health import DiskClass, classify, spare_silent_s_max
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.reporting.status_warnings import StatusWarning, from_released_text
 from sos.base.text.durations import describe_duration
@@ -39,6 +39,7 @@ _ROW_FIELDS_SINCE_0_5_0: Final = (
     "rebuild_bytes",
     "comparison_steps",
     "compared_at_ms",
+    "disk_stalled",
 )
 
 
@@ -108,6 +109,19 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     rebuild_bytes: int = 0  # An estimate of the lost files that repair will put on the member.
     compared_at_ms: int | None = None  # A file that has vanished since then may still be counted.
     comparison_steps: int = 0  # Rises while the member's files are compared with the catalog.
+    disk_stalled: bool | None = None  # See ``has_stalled_disk``. An older leader omits it.
+
+    @property
+    def has_stalled_disk(self) -> bool:
+        """Whether the member is connected, but lacks evidence that its disk works."""
+        if self.disk_stalled is not None:
+            return self.disk_stalled
+        # An older leader gives the age of a sync that does not end in place of the typical length.
+        return (self.sync_ms or 0.0) / 1000 >= spare_silent_s_max()
+
+    @property
+    def may_sleep(self) -> bool:
+        return self.storage is not None and self.storage.may_sleep
 
     @property
     def has_log_and_replicas(self) -> bool:

@@ -2,23 +2,54 @@
 
 from __future__ import annotations
 
-from sos.cluster.health.drives import without_failed_drives
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from sos.cluster.health.spares import only_working
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus, UnformedStatus
 
+NOT_SERVING: Final = "the node that was asked does not serve, so it cannot tell"
 
-def reasons_not_to_stop(status: ClusterStatus | UnformedStatus, name: str) -> list[str]:
-    """Return why the cluster needs the node ``name`` now. What is unknown counts as a reason."""
+
+def reasons_not_to_stop(
+    status: ClusterStatus | UnformedStatus, name: str, *, unproven: Collection[str] = ()
+) -> list[str]:
+    """Return why the cluster needs the node ``name`` now. What is unknown counts as a reason.
+
+    ``unproven`` names the members that have not confirmed a test write. The Helm chart's jobs of
+    other releases import this function.
+    """
+    reasons = _shortfalls(status, name, unproven)
+    in_doubt = [
+        row.name
+        for row in status.members
+        if row.name != name and (row.has_stalled_disk or row.name in unproven)
+    ]
+    if reasons and in_doubt:
+        reasons.append(f"there is no evidence that the disks of {', '.join(in_doubt)} work")
+    return reasons
+
+
+def is_down(rows: Sequence[MemberStatus], name: str) -> bool:
+    """Whether the cluster already does without the node ``name``, whose stop changes nothing."""
+    return not any(row.name == name and row.is_listed and row.reachable for row in rows)
+
+
+def _shortfalls(
+    status: ClusterStatus | UnformedStatus, name: str, unproven: Collection[str]
+) -> list[str]:
     if not (isinstance(status, ClusterStatus) and status.ready):
-        return ["the node that was asked does not serve, so it cannot tell"]
+        return [NOT_SERVING]
     tolerance, replication = status.tolerance, status.replication
     if tolerance is None or tolerance.catalog is None or replication is None:
         return ["the node that was asked has no replica counts from a leader"]
-    # A drive whose blob directory has failed may still be needed for its vote.
-    other_drives = [drive for drive in status.drives if drive.name != name]
-    rows, replication = without_failed_drives(status.members, replication, other_drives)
-    members = [row for row in rows if row.is_listed]
-    if not any(row.name == name and row.reachable for row in members):
+    if is_down(status.members, name):
         return []
+    # A drive whose blob directory has failed may still be needed for its vote.
+    rows, replication = only_working(
+        status.members, replication, status.drives, unproven=unproven, assumed_working=name
+    )
+    members = [row for row in rows if row.is_listed]
 
     reasons = []
     others = [
@@ -35,9 +66,11 @@ def reasons_not_to_stop(status: ClusterStatus | UnformedStatus, name: str) -> li
             f"{replication.write_quorum}"
         )
     # The census does not say which member has a blob's last replica, so it could be this one.
+    fewest = replication.fewest_replicas
     if tolerance.blobs is None:
         reasons.append("the leader has not finished counting the replicas")
-    elif tolerance.blobs < 1 and (replication.fewest_replicas or 0) < 2:  # Not for a shared disk.
+    # The tolerance is lower than the count where drives share a disk, which a stop does not affect.
+    elif (tolerance.blobs + 1 if fewest is None else fewest) < 2:
         reasons.append(replication.describe_no_spare())
     return reasons
 

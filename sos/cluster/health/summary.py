@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
+from sos.cluster.health.spares import disks_blocking_writes
 from sos.cluster.health.status_types import ClusterStatus
 
 Health = Literal["healthy", "degraded", "unavailable"]
@@ -11,7 +12,7 @@ Health = Literal["healthy", "degraded", "unavailable"]
 
 def health_of(status: ClusterStatus) -> Health:
     """Whether the node serves requests, and if so, whether anything needs attention."""
-    if not status.ready:
+    if not status.ready or disks_blocking_writes(status.members):
         return "unavailable"
     # A member is not in sync until its inventory is compared. That is moot without peers and blobs.
     needs_comparison = len(status.members) > 1 or status.blobs > 0
@@ -19,7 +20,7 @@ def health_of(status: ClusterStatus) -> Health:
     problems = (
         is_behind,
         _may_lack_replicas(status),
-        any(row.broken_disks for row in status.members),
+        any(row.broken_disks or row.has_stalled_disk for row in status.members),
         any(not row.reachable or row.is_short_of_space for row in status.members),
         not all(drive.is_settled for drive in status.drives),
         status.blobs_at_risk,

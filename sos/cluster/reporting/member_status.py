@@ -52,14 +52,17 @@ def member_views(member: LocalMember) -> list[MemberView]:
             report = member.peers.report(node)
             counts = view.member_replicas(node)
             applied = -1 if report is None else report.applied_index
+            has_stalled_disk = member.peers.has_stalled_disk(node)
+            # The only member has no other to fall behind.
+            keeps_up = listed == [node] or member.peers.is_up_to_date(node)
             views.append(
                 MemberView(
                     node=node,
                     is_connected=node in connected,
                     is_fit=report is not None and report.is_fit,
                     is_caught_up=applied >= 0 and commit - applied <= _CAUGHT_UP_ENTRIES,
-                    # The only member has no other to fall behind.
-                    is_up_to_date=listed == [node] or member.peers.is_up_to_date(node),
+                    is_up_to_date=keeps_up and not has_stalled_disk,
+                    has_stalled_disk=has_stalled_disk,
                     inventory_generation=-1 if report is None else report.inventory_generation,
                     blobs_missing=0 if counts is None else counts.blobs_missing,
                     bytes_missing=0 if counts is None else counts.bytes_missing,
@@ -162,6 +165,7 @@ def _member_row(
         free_bytes=None if report is None else report.free_bytes,
         disk_full=disk is not None and disk.is_full,
         disk_old=disk is not None and disk.is_rolled_back,
+        disk_stalled=view.has_stalled_disk,
         sync_ms=None if disk is None else _sync_ms(disk, storage),
         version=None if report is None else report.version,
         level=None if report is None else report.level,
@@ -191,7 +195,7 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
 
 def _sync_ms(disk: DiskReport, storage: StorageReport | None) -> float | None:
     """Return the typical length of a sync, or the age of one that does not end."""
-    may_sleep = storage is not None and any(blob_disk.checked_at_ms for blob_disk in storage.disks)
+    may_sleep = storage is not None and storage.may_sleep
     if (
         classify(unfinished_s=disk.unfinished_s - spin_up_s(may_sleep=may_sleep))
         >= DiskClass.STALLED

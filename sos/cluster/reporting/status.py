@@ -20,8 +20,9 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RETIREMENTS, WHOLE_CLUST
 from sos.cluster.health.capacity import raw_space, usable_bytes
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.drives import with_drives, without_failed_drives
+from sos.cluster.health.drives import with_drives
 from sos.cluster.health.shared_disks import shared_disk_warnings
+from sos.cluster.health.spares import only_working
 from sos.cluster.health.status_types import (
     BackupStatus,
     ClusterStatus,
@@ -189,7 +190,10 @@ def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
         views = member_views(member)
         member.replication.under_replication.refresh(views)
         return member_rows(member, views)
-    return _table(member).members
+    if (rows := _table(member).members) is None:
+        return None
+    # An older leader calls a member with a stalled disk in sync for as long as nothing commits.
+    return [replace(row, in_sync=False) if row.has_stalled_disk else row for row in rows]
 
 
 def under_replication(member: LocalMember) -> UnderReplication:
@@ -212,7 +216,7 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
         replication = _table(member).replication or replication_from_rows(member, rows)
     else:
         replication = configured_replication(member)
-    working, counts = without_failed_drives(rows, replication, member.drives())
+    working, counts = only_working(rows, replication, member.drives())
     raw_bytes, raw_used_bytes = raw_space(working)
     reserve_bytes = member.storage.disk.reserve_bytes
     return CapacitySummary(

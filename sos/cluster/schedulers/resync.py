@@ -90,7 +90,7 @@ class MemberView:
     # The node reports that gateway 0 runs, and that no corrupt inline bodies await repair.
     is_fit: bool
     is_caught_up: bool  # The node is close enough to the end of the log to start a resync.
-    is_up_to_date: bool
+    is_up_to_date: bool  # False also while its disk has stalled.
     inventory_generation: int  # The inventory generation. A change invalidates the last comparison.
     blobs_missing: int  # The missing replicas. There are none while the replica count is a number.
     bytes_missing: int
@@ -107,6 +107,7 @@ class MemberView:
     epoch: int = 0  # `sos recover` raises it, and may have dropped replica reports.
     comparison: Comparison | None = None  # As in ``NodeReport``.
     is_comparison_on_hold: bool = False
+    has_stalled_disk: bool = False
 
     @property
     def scope(self) -> tuple[int, ...]:

@@ -27,7 +27,9 @@ from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.health.drive_types import DriveStatus
+from sos.cluster.health.stop_check import NOT_SERVING
 from sos.cluster.local_member import LocalMember
+from sos.cluster.may_stop import StopChecks
 from sos.cluster.recovery import rebuild
 from sos.cluster.reporting.metrics import CoreMetrics
 from sos.cluster.reporting.status import formed_status, waiting_status
@@ -81,6 +83,7 @@ class CoreAdminBackend:
         self._drives = drives
         self._stop = stop
         self._stores: Stores | None = None
+        self._stop_checks: StopChecks | None = None
         self._certificates = [
             CertificateWarnings(
                 section.tls_cert, section.tls_key, clock, port, config.secrets.tls_key_password
@@ -97,6 +100,7 @@ class CoreAdminBackend:
         indexer = cache(_new_indexer)
         is_open = self._config.s3.new_bucket_acl == "open"
         exemptions = Exemptions(member)
+        self._stop_checks = StopChecks(member, self.status)
         self._stores = Stores(
             member=member,
             master_key=replica.master_key,
@@ -147,6 +151,11 @@ class CoreAdminBackend:
             return formed_status(member, is_ready=is_ready, warnings=warnings, now_ms=now_ms)
         except Corruption as error:
             self._stop(error)
+
+    async def reasons_not_to_stop(self, name: str) -> list[str]:
+        if self._stop_checks is None:
+            return [NOT_SERVING]
+        return await self._stop_checks.reasons_not_to_stop(name)
 
     async def scrape(self) -> bytes:
         return await self._metrics.scrape(self._link.connections)

@@ -243,10 +243,12 @@ class LeaderTasks:
         ]
 
     def _probe_suspect_disks(self, views: list[MemberView]) -> None:
-        """In an idle cluster, only a gateway waits for a hung disk, and its core keeps up."""
-        disks = (self._member.peers.disk(view.node) for view in views if view.is_up_to_date)
-        if any(disk is not None and disk.is_hung for disk in disks):
-            self._member.raft.probe_disks()
+        """Add an entry for a member that waits for its disk, unless it still has one to sync."""
+        raft, peers = self._member.raft, self._member.peers
+        for node in (view.node for view in views if view.is_connected):
+            synced_index = raft.log_end[0] if node == self._member.node else raft.match_index(node)
+            if synced_index >= raft.commit_index and peers.needs_test_write(node):
+                raft.probe_disks()
 
     def _schedule_resyncs(self, views: list[MemberView]) -> None:
         raft = self._member.raft

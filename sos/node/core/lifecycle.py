@@ -267,6 +267,7 @@ class CoreProcess:
             ids=self._ids,
             disk=self._disk,
             blob_disks=disks.usage,
+            check_blob_disks=disks.check_writes,
             drives=self._inheritance.seen_drives,
             scrape=self._admin_backend.scrape,
             is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),

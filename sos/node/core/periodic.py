@@ -163,8 +163,9 @@ class Reporter:
         member = self.member
         waits = member.storage.sync_times.waits
         unfinished_s = waits.unfinished_s()
+        finished_s = waits.finished_s()
         of_gateways = (gateway.disk_wait_s for gateway in member.link.connections)
-        wait_s = max(unfinished_s, waits.finished_s(), *of_gateways)
+        wait_s = max(unfinished_s, finished_s, *of_gateways)
         return DiskReport(
             sync_s=member.storage.sync_times.typical_s(),
             is_full=member.storage.disk.is_full,
@@ -173,6 +174,7 @@ class Reporter:
             is_hung=any(gateway.is_disk_hung for gateway in member.link.connections),
             wait_s=wait_s if stretches_deadlines(wait_s) else 0.0,
             unfinished_s=unfinished_s if stretches_deadlines(unfinished_s) else 0.0,
+            finished_s=finished_s if stretches_deadlines(finished_s) else 0.0,
         )
 
     def _send(self, peers: Sequence[str], message: messages.Message) -> None:
@@ -186,6 +188,7 @@ class Reporter:
         wall_ms = self._clock.wall_ms()
         member.peers.take_report(member.node, report, commit_index=raft.commit_index)
         member.peers.take_disk(member.node, disk)
+        member.peers.take_synced_index(member.node, raft.log_end[0])
         member.storage.sync_times.waits.publish(member.peers.disk_wait_s(raft.members))
         member.peers.take_storage(member.node, storage)
         member.peers.take_clock(member.node, wall_ms)

@@ -72,6 +72,8 @@ from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.ticker import Ticker
 from sos.cluster.trace_relay import TraceRelay
+from sos.cluster.write_checks import WriteChecks
+from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.master_key import MasterKeys
@@ -117,6 +119,7 @@ class CoreResources:
     ids: IdSource
     disk: MeasuredDisk
     blob_disks: Callable[[], Sequence[DiskUsage]]
+    check_blob_disks: Callable[[], Awaitable[bool]]
     drives: Callable[[], list[DriveStatus]]
     scrape: Callable[[], Awaitable[bytes]]
     is_new_cluster: bool
@@ -165,6 +168,14 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
         mirrors=MirrorMonitor(given.store.view, given.clock),
         drives=given.drives,
         drive_scrape=DriveScrape(consensus.raft, given.scrape),
+        write_checks=WriteChecks(
+            consensus.raft,
+            ids=given.ids,
+            disk=given.disk,
+            home=home_directory(config.node.data),
+            check_blob_disks=given.check_blob_disks,
+            stop=given.stop,
+        ),
         traces=TraceRelay(
             node=consensus.node, raft=consensus.raft, peers=consensus.peers, link=given.link
         ),
@@ -481,6 +492,7 @@ def _build_drivers(
             compaction_turns=member.storage.compaction_turns,
             traces=member.traces,
             drive_scrape=member.drive_scrape,
+            write_checks=member.write_checks,
         ),
         member_list=member_list,
         gateway_state=gateway_state,

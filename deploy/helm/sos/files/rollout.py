@@ -18,6 +18,7 @@ from pathlib import Path
 
 import click
 
+from sos.admin.client import send_request
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError
 from sos.cli.operations.status import fetch
@@ -28,6 +29,7 @@ from sos.net.address import Address
 
 POLL_INTERVAL_S = 2
 RESPONSE_S_MAX = 10
+TEST_WRITES_S_MAX = 90  # A node waits up to a minute for disks that sleep.
 
 
 class NotYet(Exception):
@@ -112,19 +114,44 @@ class Kubernetes:
 
 
 def require_may_stop(pod: Pod, admins: Sequence[Address]) -> None:
-    """Ask the first voter that serves, as `sos member may-stop` does. Raises: NotYet."""
+    """Ask the first voter that serves, as `sos member may-stop` does. Raises: NotYet.
+
+    A voter of an older release cannot test the disks. Its status decides only if no other can.
+    """
     reasons = ["no voter serves"]
+    is_allowed_by_status = False
     for admin in admins:
         try:
             status = parse_status(fetch(admin, timeout_s=RESPONSE_S_MAX))
         except SosError as error:
             reasons.append(str(error))
             continue
-        if status.ready:
-            reasons = reasons_not_to_stop(status, pod.member)
+        if not status.ready:
+            continue
+        answer = reasons_not_to_stop(status, pod.member) or ask_with_test_writes(pod, admin)
+        if answer is not None:
+            reasons = answer
             break
+        is_allowed_by_status = True
+    else:
+        if is_allowed_by_status:
+            return
     if reasons:
         raise NotYet(f"{pod.name} must not stop: {'; '.join(reasons)}")
+
+
+def ask_with_test_writes(pod: Pod, admin: Address) -> list[str] | None:
+    """Return the node's reasons, or None if it knows no such route or no such member."""
+    # This job may run in the image of an older release, which has no name for the route.
+    path = f"/may-stop/{pod.member}"
+    try:
+        response = send_request(admin, "GET", path, timeout_s=TEST_WRITES_S_MAX)
+    except SosError as error:
+        return [str(error)]
+    if response.status == HTTPStatus.NOT_FOUND:
+        return None
+    reasons = response.field("reasons") if response.status == HTTPStatus.OK else None
+    return reasons if isinstance(reasons, list) else [f"{admin} answers HTTP {response.status}"]
 
 
 def next_pod(pods: Sequence[Pod], admins: Sequence[Address]) -> Pod | None:

@@ -1,0 +1,114 @@
+"""Answers `sos member may-stop` on fresh evidence that the disks of the other members work.
+
+A status cannot give that evidence: a disk may have failed a moment ago, or hours ago in its sleep.
+Each remaining member must therefore complete two kinds of synced writes that began after the
+question:
+
+- It applies a new log entry that changes nothing. A member of any release does that, and only
+  after it has synced the entry.
+- From feature level 21 on, it also writes to each of its blob directories (``write_checks``).
+
+Neither raises the cluster's level. The pure ``reasons_not_to_stop`` then decides, and treats the
+members without evidence as failed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final
+
+from sos.base.disk_health import write_check_s_max
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.timing.shared_runs import SharedRuns
+from sos.catalog.schema.commands import RaiseGcWatermark
+from sos.catalog.schema.model import NodeId
+from sos.cluster.health.status_types import MemberStatus, parse_status
+from sos.cluster.health.stop_check import is_down, reasons_not_to_stop
+from sos.cluster.local_member import LocalMember
+from sos.cluster.write_checks import CHECK_PAUSE_S
+
+_STATUS_PAUSE_S: Final = 0.1  # A status is built on Raft's event loop.
+_NO_CHANGE: Final = RaiseGcWatermark(watermark_index=0)
+_NOT_COMMITTED: Final = "no majority has synced a test write to the log"
+
+
+class StopChecks:
+    """Concurrent questions share their log entries and their reads of the status."""
+
+    def __init__(
+        self, member: LocalMember, status: Callable[[], Awaitable[dict[str, Any]]]
+    ) -> None:
+        self._member = member
+        self._statuses = SharedRuns(status, pause_s=_STATUS_PAUSE_S)
+        self._entries = SharedRuns(self._try_commit, pause_s=CHECK_PAUSE_S)
+
+    async def reasons_not_to_stop(self, name: str) -> list[str]:
+        """Return why the cluster needs the member ``name`` now, within ``write_check_s_max``.
+
+        No disk is woken if the status alone decides.
+        """
+        status = parse_status(await self._statuses.next_result())
+        if (reasons := reasons_not_to_stop(status, name)) or is_down(status.members, name):
+            return reasons
+        loop, checks = asyncio.get_running_loop(), self._member.write_checks
+        may_sleep = any(row.may_sleep for row in status.members)
+        deadline = loop.time() + write_check_s_max(may_sleep=may_sleep)
+        entry = asyncio.create_task(self._commit())
+        writes = {
+            row.node: asyncio.create_task(checks.ask(NodeId(row.node)))
+            for row in _remaining(status.members, name)
+            if _takes_write_checks(row)
+        }
+        try:
+            # The writes themselves can put a member behind for a moment, as while its disk spins
+            # up. So a refusal is final only at the deadline, or once a write has failed.
+            while True:
+                status = parse_status(await self._statuses.next_result())
+                index = entry.result() if entry.done() else None
+                results = {node: write.result() for node, write in writes.items() if write.done()}
+                unproven = [
+                    row.name
+                    for row in _remaining(status.members, name)
+                    if not _has_evidence(row, index, results)
+                ]
+                reasons = reasons_not_to_stop(status, name, unproven=unproven)
+                failed = [row.name for row in status.members if results.get(row.node) is False]
+                is_final = bool(failed) and unproven == failed
+                if index is not None and (is_final or not reasons):
+                    return reasons
+                if loop.time() >= deadline:
+                    return [*reasons, _NOT_COMMITTED] if index is None else reasons
+        finally:
+            for task in (entry, *writes.values()):
+                task.cancel()
+
+    async def _commit(self) -> int:
+        """Commit a new entry, and return an index at or after it."""
+        while (index := await self._entries.next_result()) is None:
+            pass  # A disk that spins up can outlast a commit's deadline, or cause an election.
+        return index
+
+    async def _try_commit(self) -> int | None:
+        try:
+            await self._member.propose(_NO_CHANGE)
+        except (Unavailable, OutcomeUnknown):
+            return None
+        return self._member.raft.applied_index if await self._member.passes_barrier() else None
+
+
+def _remaining(rows: list[MemberStatus], name: str) -> list[MemberStatus]:
+    return [row for row in rows if row.is_listed and row.reachable and row.name != name]
+
+
+def _takes_write_checks(row: MemberStatus) -> bool:
+    return row.level is None or row.level >= LEVEL_TRUSTED_TIME
+
+
+def _has_evidence(row: MemberStatus, index: int | None, results: Mapping[str, bool]) -> bool:
+    """``index`` is None until the entry commits, for which a working member is not to blame."""
+    has_written = results.get(row.node, False)
+    if index is None:
+        return has_written
+    return (row.applied_index or 0) >= index and (has_written or not _takes_write_checks(row))

@@ -1,0 +1,100 @@
+"""Has members prove with a synced write that each of their blob directories works."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from sos.base.disk_health import write_check_s_max
+from sos.base.errors import FatalStop, Shortage
+from sos.base.timing.clock import IdSource
+from sos.base.timing.shared_runs import SharedRuns
+from sos.blob.store.layout import write_test_file
+from sos.catalog.schema.model import NodeId
+from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.messages import WriteCheck, WriteChecked
+from sos.host.storage.io_errors import is_disk_fault
+from sos.raft.node import RaftNode
+
+# A client needs no credential to request a check, so this pause limits the writes that it causes.
+CHECK_PAUSE_S: Final = 0.5
+_REQUEST_BYTES: Final = 8
+
+
+class WriteChecks:
+    """Asks members for a test write, and answers their requests."""
+
+    def __init__(
+        self,
+        raft: RaftNode,
+        *,
+        ids: IdSource,
+        disk: MeasuredDisk,
+        home: str,
+        check_blob_disks: Callable[[], Awaitable[bool]],
+        stop: Callable[[BaseException], None],
+    ) -> None:
+        """``home`` is the blob directory on ``disk``. ``check_blob_disks`` tests the others."""
+        self._raft = raft
+        self._ids = ids
+        self._write_home = partial(write_test_file, disk, home)
+        self._has_worker_ended = asyncio.Event()
+        self._worker = disk.worker("check", self._has_worker_ended.set)
+        self._check_blob_disks = check_blob_disks
+        self._stop = stop
+        self._own = SharedRuns(self._check_own_disks, pause_s=CHECK_PAUSE_S)
+        self._waiting: dict[tuple[NodeId, bytes], asyncio.Future[bool]] = {}
+        self._answering: set[asyncio.Task[None]] = set()
+
+    async def ask(self, node: NodeId) -> bool:
+        """Return whether every write succeeded on ``node``. The caller needs a deadline."""
+        if node == self._raft.self_id:
+            return await self._own.next_result()
+        # The id is random, so that an answer to this node's previous process cannot match it.
+        request = self._ids.random_bytes(_REQUEST_BYTES)
+        answer: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._waiting[node, request] = answer
+        try:
+            self._raft.send_app(node, WriteCheck(request).encode())
+            return await answer
+        finally:
+            del self._waiting[node, request]
+
+    def take_answer(self, peer: NodeId, sent: WriteChecked) -> None:
+        if (answer := self._waiting.get((peer, sent.request))) is not None and not answer.done():
+            answer.set_result(sent.has_succeeded)
+
+    def take_request(self, peer: NodeId, sent: WriteCheck) -> None:
+        task = asyncio.create_task(self._answer(peer, sent.request))
+        self._answering.add(task)
+        task.add_done_callback(self._answering.discard)
+
+    async def _answer(self, peer: NodeId, request: bytes) -> None:
+        with suppress(TimeoutError):  # The peer has stopped waiting.
+            async with asyncio.timeout(write_check_s_max(may_sleep=True)):
+                has_succeeded = await self._own.next_result()
+            self._raft.send_app(peer, WriteChecked(request, has_succeeded).encode())
+
+    async def _check_own_disks(self) -> bool:
+        """Write to all disks at once, so that sleeping ones spin up together."""
+        return all(await asyncio.gather(self._check_home(), self._check_blob_disks()))
+
+    async def _check_home(self) -> bool:
+        try:
+            if self._worker is None:
+                self._write_home()
+                return True
+            write = self._worker.submit(self._write_home)
+            while not write.done():
+                await self._has_worker_ended.wait()
+                self._has_worker_ended.clear()
+            write.result()
+        except (OSError, Shortage, FatalStop) as error:
+            # As after any failed write to the data directory, nothing more may be acknowledged.
+            if isinstance(error, FatalStop) or is_disk_fault(error):
+                self._stop(error)
+            return False
+        return True
