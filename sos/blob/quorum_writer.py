@@ -37,6 +37,7 @@ from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.slow_peers import SlowPeers
+from sos.blob.store.buffer_ledger import NO_HOLD, UNCOUNTED, BufferLedger
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, is_aligned
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import Buffer
@@ -156,12 +157,13 @@ class BlobWriter:
         quorum: int,
     ) -> None:
         for member in self._choose_members(members, quorum):
-            upload.streams.append(self._open_stream(member, upload.blob_id, upload.moved))
+            upload.streams.append(
+                self._open_stream(member, upload.blob_id, upload.moved, self._room.ledger)
+            )
         async with aclosing(to_pieces(chunks, self._clock)) as pieces:
             async for piece in pieces:
                 await upload.push(piece, self._window_bytes())
-                # Otherwise all uploads could wait for memory that they hold themselves.
-                del piece
+                del piece  # The wait for memory or for the client may be long.
                 await self._room.wait(self._slow_peers.shed_load)
 
     async def _has_room_for_whole(self, size_bytes: int) -> bool:
@@ -172,13 +174,15 @@ class BlobWriter:
 
     async def _receive(self, chunks: AsyncIterator[Buffer], size_bytes: int) -> Piece:
         with self._room.small_bodies.admit(size_bytes, "upload"):
-            return await _one_piece(chunks, size_bytes)
+            return await _one_piece(chunks, size_bytes, self._room.ledger)
 
     async def _send_whole(
         self, upload: FanOut, piece: Piece, members: Sequence[PeerAddress], quorum: int
     ) -> None:
         for member in self._choose_members(members, quorum):
-            upload.streams.append(self._open_small(member, upload.blob_id, upload.moved))
+            upload.streams.append(
+                self._open_small(member, upload.blob_id, upload.moved, self._room.ledger)
+            )
         await upload.push(piece, SMALL_BLOB_BYTES_MAX)
 
     async def drop(
@@ -224,18 +228,25 @@ class BlobWriter:
     def open_fragment(
         self, member: PeerAddress, blob_id: BlobId, size_bytes: int, changed: Callable[[], None]
     ) -> ReplicaStream:
-        """Start a stream that takes up to ``size_bytes`` in whole blocks."""
+        """Start a stream that takes up to ``size_bytes`` in whole blocks.
+
+        The caller has reserved their memory, so the stream does not count it.
+        """
         if size_bytes <= BLOCK_BYTES:
-            return self._open_small(member, blob_id, changed)
-        return self._open_stream(member, blob_id, changed, Claim(size_bytes=size_bytes))
+            return self._open_small(member, blob_id, changed, UNCOUNTED)
+        return self._open_stream(member, blob_id, changed, UNCOUNTED, Claim(size_bytes=size_bytes))
 
     def _open_small(
-        self, member: PeerAddress, blob_id: BlobId, changed: Callable[[], None]
+        self,
+        member: PeerAddress,
+        blob_id: BlobId,
+        changed: Callable[[], None],
+        ledger: BufferLedger,
     ) -> ReplicaStream:
         is_local = member.node == self._self_id
         store = self._files.commit_small if is_local else partial(self._peers.put_small, member)
         return ReplicaStream(
-            member.node, partial(SmallTarget, blob_id, store), changed, self._clock
+            member.node, partial(SmallTarget, blob_id, store), changed, self._clock, ledger
         )
 
     def _open_stream(
@@ -243,14 +254,23 @@ class BlobWriter:
         member: PeerAddress,
         blob_id: BlobId,
         changed: Callable[[], None],
+        ledger: BufferLedger,
         claim: Claim = UPLOAD,
     ) -> ReplicaStream:
         if member.node == self._self_id:
             return ReplicaStream(
-                member.node, lambda: self._files.create(blob_id, claim=claim), changed, self._clock
+                member.node,
+                lambda: self._files.create(blob_id, claim=claim),
+                changed,
+                self._clock,
+                ledger,
             )
         return ReplicaStream(
-            member.node, lambda: self._peers.put(member, blob_id, claim), changed, self._clock
+            member.node,
+            lambda: self._peers.put(member, blob_id, claim),
+            changed,
+            self._clock,
+            ledger,
         )
 
     def _window_bytes(self) -> int:
@@ -318,18 +338,25 @@ class BlobWriter:
         task.add_done_callback(self._background.discard)
 
 
-async def _one_piece(chunks: AsyncIterator[Buffer], size_bytes: int) -> Piece:
-    """Join all chunks, of at most ``size_bytes``, in a buffer that counts as upload memory."""
+async def _one_piece(chunks: AsyncIterator[Buffer], size_bytes: int, ledger: BufferLedger) -> Piece:
+    """Join all chunks, of at most ``size_bytes``, in a buffer that counts in ``ledger``."""
     data, filled = memoryview(b""), 0
-    async for chunk in chunks:
-        assert filled + len(chunk) <= size_bytes, "the body exceeds its announced size"
-        if len(chunk) == size_bytes and is_aligned(chunk):
-            data = memoryview(chunk)
-        else:
-            data = data or aligned_buffer(size_bytes)
-            data[filled : filled + len(chunk)] = chunk
-        filled += len(chunk)
-        del chunk
+    hold = NO_HOLD
+    try:
+        async for chunk in chunks:
+            assert filled + len(chunk) <= size_bytes, "the body exceeds its announced size"
+            if len(chunk) == size_bytes and is_aligned(chunk):
+                data = memoryview(chunk)
+            else:
+                data = data or aligned_buffer(size_bytes)
+                data[filled : filled + len(chunk)] = chunk
+            if not filled:
+                hold.release()  # An earlier chunk may have been empty.
+                hold = ledger.hold(data)
+            filled += len(chunk)
+            del chunk
+    finally:
+        hold.release()
     return Piece(data[:filled], crc64nvme(data[:filled]))
 
 

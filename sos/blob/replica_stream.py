@@ -13,6 +13,7 @@ from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.store.batch import SmallBlob
+from sos.blob.store.buffer_ledger import NO_HOLD, UNCOUNTED, BufferLedger, Hold
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId, NodeId
 
@@ -35,7 +36,10 @@ class Target(Protocol):
         """Bytes that ``write`` accepted and that are still buffered for the peer."""
         ...
 
-    async def write(self, data: Buffer, crc: int | None = None) -> None: ...
+    async def write(
+        self, data: Buffer, crc: int | None = None, ledger: BufferLedger = UNCOUNTED
+    ) -> None:
+        """Take the next piece. A target that uses ``data`` afterwards holds it in ``ledger``."""
 
     async def commit(self) -> StoredBlob: ...
 
@@ -47,11 +51,13 @@ class SmallTarget:
         self._blob_id = blob_id
         self._store = store
         self._blob: SmallBlob | None = None
+        self._hold = NO_HOLD
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        self._hold.release()
         self._blob = None
 
     @property
@@ -59,10 +65,13 @@ class SmallTarget:
         """The blob stays in memory until it is durable, because it may have to be sent again."""
         return 0 if self._blob is None else len(self._blob.data)
 
-    async def write(self, data: Buffer, crc: int | None = None) -> None:
+    async def write(
+        self, data: Buffer, crc: int | None = None, ledger: BufferLedger = UNCOUNTED
+    ) -> None:
         assert self._blob is None
         assert crc is not None
-        self._blob = SmallBlob(blob_id=self._blob_id, data=data, crc=crc)
+        self._blob = SmallBlob(blob_id=self._blob_id, data=data, crc=crc, ledger=ledger)
+        self._hold = ledger.hold(data)
 
     async def commit(self) -> StoredBlob:
         assert self._blob is not None
@@ -74,6 +83,7 @@ class ReplicaStream:
     """The stream of one write to one member. It starts running on construction.
 
     ``on_change`` is called each time the stream takes a piece from its queue, and when it ends.
+    The stream holds each piece in ``ledger`` until the target has taken it.
     """
 
     def __init__(
@@ -82,6 +92,7 @@ class ReplicaStream:
         target: Callable[[], AbstractAsyncContextManager[Target]],
         on_change: Callable[[], None],
         clock: Clock,
+        ledger: BufferLedger = UNCOUNTED,
     ) -> None:
         self.node = node
         self.stored: StoredBlob | None = None
@@ -91,12 +102,13 @@ class ReplicaStream:
         self.is_committing = False
         self.was_dropped = False
         self._clock = clock
+        self._ledger = ledger
         self._target = target
         self._opened: Target | None = None
         self._new_bytes = 0  # Bytes pushed since the last ``unsent_since_last_poll``.
         self._on_change = on_change
         # The pieces are large, so the list stays short. None marks the end of the body.
-        self._pieces: list[Piece | None] = []
+        self._pieces: list[tuple[Piece, Hold] | None] = []
         self._waiting: asyncio.Future[None] | None = None
         self.task = asyncio.ensure_future(self._run())
 
@@ -121,8 +133,10 @@ class ReplicaStream:
         return max(self.unsent_bytes - new_bytes, 0)
 
     def push(self, piece: Piece | None) -> None:
-        """Queue a piece. ``None`` ends the body."""
-        self._pieces.append(piece)
+        """Queue a piece. ``None`` ends the body. A stream that has ended ignores both."""
+        if not self.is_alive:
+            return
+        self._pieces.append(None if piece is None else (piece, self._ledger.hold(piece.data)))
         if piece is not None:
             self.queued_bytes += len(piece.data)
             self._new_bytes += len(piece.data)
@@ -134,18 +148,21 @@ class ReplicaStream:
         if self.is_alive:
             self.was_dropped = True
             self.error = PeerUnreachable(reason)
-            self._pieces.clear()
-            self.queued_bytes = 0
+            self._discard_queued()
             self.task.cancel()
+
+    def _discard_queued(self) -> None:
+        for _, hold in filter(None, self._pieces):
+            hold.release()
+        self._pieces.clear()
+        self.queued_bytes = 0
 
     async def _run(self) -> None:
         try:
             async with self._target() as target:
                 self._opened = target
-                while (piece := await self._next()) is not None:
-                    await target.write(piece.data, piece.crc)
-                    # Release the piece now; a slow client may take long to send the next.
-                    del piece
+                while await self._write_next(target):
+                    pass
                 self.is_committing = True
                 self.stored = await target.commit()
                 self.stored_at = self._clock.monotonic()
@@ -164,20 +181,23 @@ class ReplicaStream:
                 raise
         finally:
             self._opened = None
-            self._pieces.clear()
-            self.queued_bytes = 0
+            self._discard_queued()
             self._on_change()
             self._on_change = _nothing  # Break the reference cycle with the write.
 
-    async def _next(self) -> Piece | None:
+    async def _write_next(self, target: Target) -> bool:
+        """Pass the next piece to ``target``. Return False at the end of the body."""
         while not self._pieces:
             self._waiting = asyncio.get_running_loop().create_future()
             await self._waiting
-        piece = self._pieces.pop(0)
-        if piece is not None:
+        if (queued := self._pieces.pop(0)) is None:
+            return False
+        piece, hold = queued
+        with hold:
             self.queued_bytes -= len(piece.data)
             self._on_change()
-        return piece
+            await target.write(piece.data, piece.crc, self._ledger)
+        return True
 
 
 def _nothing() -> None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Unavailable
 from sos.base.limits import BLOCK_BYTES
-from sos.blob.store.buffers import PAGE_BYTES, block_buffer
+from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer
 
 if TYPE_CHECKING:
     from sos.blob.block_fetch import Blocks
@@ -75,7 +75,7 @@ class RetainedBody:
         while rest:
             filled = self.size_bytes % BLOCK_BYTES
             if not filled:
-                self._blocks.append(block_buffer(BLOCK_BYTES))
+                self._blocks.append(aligned_buffer(BLOCK_BYTES))
             part, rest = rest[: BLOCK_BYTES - filled], rest[BLOCK_BYTES - filled :]
             self._blocks[-1][filled : filled + len(part)] = part
             self.size_bytes += len(part)

@@ -2,7 +2,8 @@
 
 The limit counts the buffers actually in use. Thousands of slow clients therefore cost little, while
 a few fast clients in front of a slow disk cost a lot. Replicas arriving from other members are
-counted but not rejected here, so a node that is short of memory keeps replicating.
+counted but not rejected here, so a node that is short of memory keeps replicating. A block
+that has not reached a hash thread or a stream yet is covered by the slot of its upload or copy.
 
 The gateways of a machine pool their shares for encoding on arrival, because a single share can be
 smaller than one part of an upload.
@@ -17,7 +18,7 @@ from typing import Final
 
 from sos.base.errors import QueueFull
 from sos.base.limits import BODY_IDLE_S_MAX, GIB, KIB, MIB
-from sos.blob.store.buffers import held_bytes
+from sos.blob.store.buffer_ledger import BufferLedger
 from sos.host.memory.memory_budget import MemoryBudget
 from sos.host.memory.shared_usage import SharedUsage
 
@@ -36,13 +37,12 @@ class UploadMemory:
     def __init__(
         self,
         budget_bytes: int = GIB,
-        held: Callable[[], int] = held_bytes,
         shared: SharedUsage | None = None,
     ) -> None:
         self._budget = MemoryBudget(budget_bytes)
         # All uploads pause above this.
         self.held_bytes_max: Final = min(budget_bytes // 2, _HELD_BYTES_MAX)
-        self._held = held
+        self.ledger: Final = BufferLedger()
         # For bodies that are received whole. Their clients may stall, and a buffer may have twice
         # its body's size, so this share keeps them from pausing the other uploads.
         self.small_bodies: Final = MemoryBudget(self.held_bytes_max // 4)
@@ -115,7 +115,7 @@ class UploadMemory:
     def upload(self) -> AbstractContextManager[None]:
         """Admit an upload for the duration of the block. Raises: QueueFull if memory is short."""
         # Retained bytes beyond the share are borrowed from the budgets of other gateways.
-        other_bytes = self._held() + min(self.retained.used_bytes, self._share_bytes)
+        other_bytes = self.ledger.held_bytes + min(self.retained.used_bytes, self._share_bytes)
         return self._budget.admit(_WAITING_BYTES, "upload", other_bytes=other_bytes)
 
     async def wait(self, shed_load: Callable[[], None]) -> None:
@@ -123,12 +123,12 @@ class UploadMemory:
 
         ``shed_load`` is called repeatedly while waiting. Raises: QueueFull on timeout.
         """
-        if self._held() <= self.held_bytes_max:
+        if self.ledger.held_bytes <= self.held_bytes_max:
             return
         try:
             async with asyncio.timeout(BODY_IDLE_S_MAX):
-                # Threads release buffers too, so polling is cheaper than notification.
-                while self._held() > self.held_bytes_max:
+                # ``shed_load`` needs a timer anyway, and a release then has nobody to wake.
+                while self.ledger.held_bytes > self.held_bytes_max:
                     shed_load()
                     await asyncio.sleep(_POLL_S)
         except TimeoutError as error:

@@ -230,6 +230,7 @@ async def open_gateway(
     sent = metrics.counter(
         "sos_resync_sent_bytes", "Bytes that other members pulled from this node"
     )
+    upload_memory = _open_upload_memory(inheritance, stack)
     peer_server = PeerServer(
         files,
         identity,
@@ -237,6 +238,7 @@ async def open_gateway(
         on_lost=notices.lost,
         throttle=throttle,
         on_sent=sent.add,
+        ledger=upload_memory.ledger,
         held_bytes_max=memory_sizes(config).uploads,
         ids=platform.ids,
         clock=platform.clock,
@@ -339,7 +341,7 @@ async def open_gateway(
         link=link,
         reader=reader,
         siblings=siblings,
-        upload_memory=_open_upload_memory(inheritance, stack),
+        upload_memory=upload_memory,
         access=access,
         members=members,
         files=files,
@@ -436,7 +438,9 @@ def open_app(
         gate=gate,
         settings=settings,
         clock=gateway.clock,
-        admission=UploadAdmission(executor, memory_sizes(gateway.config).uploads),
+        admission=UploadAdmission(
+            executor, memory_sizes(gateway.config).uploads, gateway.upload_memory.ledger
+        ),
     )
     query_api = QueryApi(gate, gateway.identities.handlers, settings=settings, clock=gateway.clock)
     load_admin = partial(gateway.identities.minio_admin, gateway.link)

@@ -23,7 +23,7 @@ from typing import Final
 from sos.base.checksum import crc32
 from sos.base.errors import NodeUnavailable
 from sos.base.limits import KIB, MIB
-from sos.blob.store.buffers import Buffer, block_buffer
+from sos.blob.store.buffers import Buffer, aligned_buffer
 from sos.host.platform import can_supervise, needs_linux
 
 _TABLE_BYTES: Final = 32  # ISA-L expands each coefficient to a table of this size.
@@ -64,7 +64,7 @@ class Coder:
         """
         assert len(pieces) == self._source_count
         padded = [one if len(one) >= count else bytes(one).ljust(count, b"\0") for one in pieces]
-        results = [block_buffer(count) for _ in range(self._target_count)]
+        results = [aligned_buffer(count) for _ in range(self._target_count)]
         with _addresses(padded) as sources, _addresses(results) as targets:
             load_library().ec_encode_data(
                 count, len(sources), len(targets), self._tables, sources, targets

@@ -33,7 +33,7 @@ from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.server import PeerServer, one_piece, receive_ids, split_ids
 from sos.blob.store.batch import SmallBlob
-from sos.blob.store.buffers import block_buffer
+from sos.blob.store.buffers import aligned_buffer
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import BLOB_ID_BYTES, Buffer
 from sos.catalog.schema.model import BlobId, NodeId
@@ -124,7 +124,7 @@ def _by_piece(found: Sequence[SmallBlob]) -> Iterator[list[SmallBlob]]:
 
 def _joined(parts: Sequence[Buffer]) -> memoryview:
     """Concatenate ``parts`` into a pooled buffer."""
-    joined, position = block_buffer(sum(map(len, parts))), 0
+    joined, position = aligned_buffer(sum(map(len, parts))), 0
     for part in parts:
         joined[position : position + len(part)] = part
         position += len(part)

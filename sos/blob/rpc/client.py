@@ -43,6 +43,7 @@ from sos.blob.rpc.messages import (
 )
 from sos.blob.rpc.server import split_ids
 from sos.blob.store.batch import SmallBlob
+from sos.blob.store.buffer_ledger import UNCOUNTED, BufferLedger
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.net.listener import adopt
@@ -105,8 +106,13 @@ class PutStream:
         """Bytes that ``write`` accepted and that the socket has not taken yet."""
         return self._connection.unsent_bytes
 
-    async def write(self, data: Buffer, crc: int | None = None) -> None:
-        """Send the next piece, of at most 1 MiB. Raises: PeerUnreachable, PeerFull, PeerRefused."""
+    async def write(
+        self, data: Buffer, crc: int | None = None, ledger: BufferLedger = UNCOUNTED
+    ) -> None:
+        """Send the next piece, of at most 1 MiB. Raises: PeerUnreachable, PeerFull, PeerRefused.
+
+        The socket has sent or copied ``data`` on return, so nothing stays in ``ledger``.
+        """
         if crc is None:
             crc = crc64nvme(data)
         if self._connection.has_frame:  # A response before the end of the body is a rejection.

@@ -10,7 +10,6 @@ import socket
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from functools import partial
 from typing import Final, TypeVar
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
@@ -18,6 +17,7 @@ from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
 from sos.base.timing.slowdown import disk_stretched, stretched_timeout
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, encode_end, length_max
+from sos.blob.store.buffer_ledger import NO_HOLD, UNCOUNTED, BufferLedger, Hold
 from sos.blob.store.buffers import aligned_buffer
 from sos.net.tcp import TCP_KEEPIDLE
 from sos.peer.compat import blob as released
@@ -56,21 +56,25 @@ class BlobConnection(asyncio.BufferedProtocol):
     ``stream`` is the protocol to attach to the socket.
     """
 
-    def __init__(self, credentials: NodeCredentials, role: Role) -> None:
+    def __init__(
+        self, credentials: NodeCredentials, role: Role, ledger: BufferLedger = UNCOUNTED
+    ) -> None:
+        """A long frame counts in ``ledger`` until it is read. The owner must ``discard_input``."""
         self.stream = PeerStream(self, credentials, role=role)
         self.seals: released.Seals | None = None  # Only a connection without TLS has MACs.
         self._credentials = credentials
+        self._role = role
+        self._ledger = ledger
         self._first_state = credentials.state
         self._is_established = False
         self._trusted = False
         self._frames: FrameReader | None = FrameReader(
             self._check_head,
             buffer_bytes=_HANDSHAKE_BUFFER_BYTES,
-            # The data after the checksum is page-aligned, for direct I/O. Uploads count against the
-            # memory budget. Responses have their own budget, and may have slow readers.
-            allocate=partial(aligned_buffer, skip=CRC.size, is_held=role is Role.ACCEPT),
+            allocate=self._allocate,
         )
-        self._received: deque[tuple[int, memoryview]] = deque()
+        self._partial_hold = NO_HOLD  # For the long frame that is arriving.
+        self._received: deque[tuple[int, memoryview, Hold]] = deque()
         self._received_bytes = 0
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
@@ -81,7 +85,11 @@ class BlobConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._is_established = True
         _wake(self._reader)
-        self.stream.set_write_buffer_limits(high=_SENDING_BYTES_MAX)
+        # Without encryption, the socket's transport keeps the caller's buffer instead of a copy. A
+        # piece of an upload stops counting after ``drain``, which must then wait for its last byte.
+        is_encrypted = self.stream.is_tls and not self.stream.is_local
+        may_buffer = is_encrypted or self._role is Role.ACCEPT
+        self.stream.set_write_buffer_limits(high=_SENDING_BYTES_MAX if may_buffer else 0)
         raw = transport.get_extra_info("socket")
         if raw is not None and not self.stream.is_local:
             for option in _SOCKET_OPTIONS:
@@ -89,6 +97,7 @@ class BlobConnection(asyncio.BufferedProtocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._frames = None  # This releases a partly received frame, and ends a reference cycle.
+        self._partial_hold.release()
         self._fail(error or ConnectionResetError("closed by the other side"))
 
     def pause_writing(self) -> None:
@@ -131,8 +140,15 @@ class BlobConnection(asyncio.BufferedProtocol):
         if len(self._received) >= _HANDSHAKE_FRAMES_MAX:
             raise FrameError("too many frames during the handshake")
 
+    def _allocate(self, length: int) -> memoryview:
+        """Return the buffer of a long frame. The data after the checksum is page-aligned."""
+        payload = aligned_buffer(length, skip=CRC.size)
+        self._partial_hold = self._ledger.hold(payload)
+        return payload
+
     def _take(self, kind: int, payload: memoryview) -> None:
-        self._received.append((kind, payload))
+        self._received.append((kind, payload, self._partial_hold))
+        self._partial_hold = NO_HOLD
         self._received_bytes += len(payload)
         if self._received_bytes >= _RECEIVED_BYTES_MAX:
             self.stream.pause_reading()
@@ -157,7 +173,8 @@ class BlobConnection(asyncio.BufferedProtocol):
         """
         while not self._received:
             await self._wait_for_input()
-        kind, payload = self._received.popleft()
+        kind, payload, hold = self._received.popleft()
+        hold.release()
         self._received_bytes -= len(payload)
         return kind, bytes(payload)
 
@@ -205,13 +222,14 @@ class BlobConnection(asyncio.BufferedProtocol):
         return 0 if self.stream.is_closing() else self.stream.get_write_buffer_size()
 
     async def read_frame(self) -> tuple[Frame, memoryview]:
-        """Return the next frame. The caller sets the deadline.
+        """Return the next frame. The caller sets the deadline, and holds a payload that it keeps.
 
         Raises: PeerUnreachable if the connection is lost, FrameError.
         """
         while not self._received:
             await self._wait_for_input()
-        kind, payload = self._received.popleft()
+        kind, payload, hold = self._received.popleft()
+        hold.release()
         before, self._received_bytes = self._received_bytes, self._received_bytes - len(payload)
         if before >= _RECEIVED_BYTES_MAX > self._received_bytes:
             self.stream.resume_reading()
@@ -304,6 +322,13 @@ class BlobConnection(asyncio.BufferedProtocol):
     def abort(self) -> None:
         """Close the connection immediately, discarding the queued data."""
         self.stream.abort()
+
+    def discard_input(self) -> None:
+        """Release the frames that were not read. The connection must be closed or aborted."""
+        self._partial_hold.release()
+        while self._received:
+            self._received.popleft()[2].release()
+        self._received_bytes = 0
 
 
 def _data_frame(data: Buffer, crc: int) -> tuple[bytes, Buffer]:

@@ -35,7 +35,7 @@ from sos.blob.rpc.messages import (
     encode_stored,
 )
 from sos.blob.store.batch import SmallBlob
-from sos.blob.store.buffers import aligned_buffer
+from sos.blob.store.buffer_ledger import BufferLedger, Hold, release_all
 from sos.peer.frames import FRAME_HEAD, FrameError
 
 ROUTE: Final = "/puts"
@@ -130,21 +130,27 @@ class PutSender:
 
     async def _send(self, connection: BlobConnection) -> None:
         """Write only as fast as the peer reads, so that an abandoned blob frees its memory."""
+        holds: list[Hold] = []  # The socket may still have a blob whose write was abandoned.
         try:
             while True:
                 await self._has_unsent.wait()
-                connection.stream.writelines(self._next_frames(connection))
+                connection.stream.writelines(self._next_frames(connection, holds))
                 self._timer = self._timer or _next_tick(self._tick)
                 await connection.drain()
+                release_all(holds)
+                holds.clear()
         except (PeerUnreachable, MemoryError):
             self.close()
+        finally:
+            release_all(holds)
 
-    def _next_frames(self, connection: BlobConnection) -> list[Buffer]:
+    def _next_frames(self, connection: BlobConnection, holds: list[Hold]) -> list[Buffer]:
         frames: list[Buffer] = []
         size_bytes = 0
         while self._unsent and size_bytes < _WRITE_BYTES:
             number = next(iter(self._unsent))
             blob = self._unsent.pop(number)
+            holds.append(blob.ledger.hold(blob.data))
             frames += (
                 connection.control_frame(Frame.PUT, encode_put(number, blob.blob_id, blob.crc)),
                 FRAME_HEAD.pack(Frame.BLOB, CRC.size + len(blob.data)) + CRC.pack(blob.crc),
@@ -172,8 +178,12 @@ class PutReceiver:
     """The receiving end. ``commit`` starts to store a blob, or raises DiskFull or Unavailable."""
 
     def __init__(
-        self, connection: BlobConnection, commit: Callable[[SmallBlob], asyncio.Future[None]]
+        self,
+        connection: BlobConnection,
+        commit: Callable[[SmallBlob], asyncio.Future[None]],
+        ledger: BufferLedger,
     ) -> None:
+        self._ledger = ledger
         self._connection = connection
         self._commit = commit
         self._is_receiving = False
@@ -205,11 +215,10 @@ class PutReceiver:
         if payload[: CRC.size] != CRC.pack(crc) or crc64nvme(data) != crc:
             self._report(Outcome(number, Status.DAMAGED, "the blob fails its checksum"))
             return
-        if data.readonly:  # A short frame does not count as upload memory yet.
-            data = aligned_buffer(len(data))
-            data[:] = payload[CRC.size :]
         try:
-            result = self._commit(SmallBlob(blob_id=blob_id, data=data, crc=crc))
+            result = self._commit(
+                SmallBlob(blob_id=blob_id, data=data, crc=crc, ledger=self._ledger)
+            )
         except (DiskFull, Unavailable) as error:
             self._answer(number, error)
         else:

@@ -45,7 +45,7 @@ from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.handshake import Admit, PeerAddress, PeerIdentity, receive
 from sos.blob.rpc.messages import Frame, Status, decode_request
 from sos.blob.store.batch import SmallBlob
-from sos.blob.store.buffers import held_bytes
+from sos.blob.store.buffer_ledger import BufferLedger
 from sos.blob.store.corrupt_replicas import CorruptReplicaHandler
 from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.format import BLOB_ID_BYTES, block_size
@@ -83,6 +83,7 @@ class PeerServer:
         admit: Admit = lambda _: None,
         throttle: Throttle = unthrottled,
         on_sent: Callable[[int], None] = lambda _: None,
+        ledger: BufferLedger | None = None,
         held_bytes_max: int = GIB,
         ids: IdSource | None = None,
         clock: Clock | None = None,
@@ -95,10 +96,11 @@ class PeerServer:
           or None.
         - ``throttle`` rate-limits the blocks that another member's resync reads, and ``on_sent``
           receives their sizes.
-        - ``held_bytes_max`` limits all buffered bodies in this process. Above it, replicas are
-          rejected while the disk is behind.
+        - ``ledger`` counts the buffered bodies of this gateway. Above ``held_bytes_max``, replicas
+          are rejected while the disk is behind.
         """
         self.held_bytes_max = held_bytes_max
+        self._ledger = ledger or BufferLedger()
         self._throttle = throttle
         self._on_sent = on_sent
         self._files = files
@@ -174,7 +176,7 @@ class PeerServer:
             await asyncio.wait(tasks)
 
     def _connected(self) -> PeerStream:
-        connection = BlobConnection(self._identity.credentials, Role.ACCEPT)
+        connection = BlobConnection(self._identity.credentials, Role.ACCEPT, self._ledger)
         task = asyncio.ensure_future(self._serve(connection))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -211,6 +213,7 @@ class PeerServer:
                 connection.close()  # The peer still gets the response or the refusal.
             else:
                 connection.abort()
+            connection.discard_input()
 
     async def _handshake(self, connection: BlobConnection) -> NodeId | None:
         if len(self._tasks) - len(self._unauthenticated) > CONNECTIONS_MAX:
@@ -274,7 +277,7 @@ class PeerServer:
         exchange.accept()
         async with self._files.create(blob_id, claim=claim) as sink:
             async for data, crc in exchange.body():
-                await sink.write(data, crc)
+                await sink.write(data, crc, self._ledger)
                 del data
             stored = await sink.commit()
         crc64 = int.from_bytes(stored.crc64, "big")
@@ -286,7 +289,7 @@ class PeerServer:
         self._idle[connection] = None
         try:
             self._close_unadmitted()
-            await put_channel.PutReceiver(connection, self._commit_small).serve()
+            await put_channel.PutReceiver(connection, self._commit_small, self._ledger).serve()
         finally:
             del self._idle[connection]
 
@@ -295,7 +298,7 @@ class PeerServer:
         return self._files.commit_small(blob)
 
     def _check_memory(self) -> None:
-        if self._files.is_behind(BACKLOG_S) and held_bytes() > self.held_bytes_max:
+        if self._files.is_behind(BACKLOG_S) and self._ledger.held_bytes > self.held_bytes_max:
             raise Unavailable("the disk is behind and upload memory is exhausted")
 
     async def _get(self, exchange: PeerExchange) -> None:

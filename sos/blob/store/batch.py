@@ -18,6 +18,7 @@ from sos.base.free_space import UPLOAD, Claim, Purpose
 from sos.base.limits import BLOCK_BYTES
 from sos.base.timing.clock import Clock
 from sos.base.values import value
+from sos.blob.store.buffer_ledger import UNCOUNTED, BufferLedger
 from sos.blob.store.buffers import is_aligned
 from sos.blob.store.format import BlockChecksums, Buffer, decode_small, encode_tail, file_bytes
 from sos.blob.store.layout import blob_directory, blob_path
@@ -35,11 +36,12 @@ _YIELDED_S_MAX: Final = 0.025
 
 @value()
 class SmallBlob:
-    """The whole data of a blob, with its CRC64NVME."""
+    """The whole data of a blob, with its CRC64NVME. Whoever keeps it holds it in ``ledger``."""
 
     blob_id: BlobId
     data: Buffer
     crc: int
+    ledger: BufferLedger = UNCOUNTED
 
     def as_stored(self) -> StoredBlob:
         """Return the description of a replica of this blob."""

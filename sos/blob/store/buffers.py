@@ -2,6 +2,9 @@
 
 Allocating a fresh block costs ten times as much as filling it, because the kernel must find and
 clear 256 pages. Blocks also fragment the heap, which makes the process grow.
+
+Reuse is safe because memory returns to the pool only when no view of it is left. No limit depends
+on when that happens: ``buffer_ledger`` counts the buffers of uploads.
 """
 
 from __future__ import annotations
@@ -23,7 +26,6 @@ _FREE_BYTES_MAX: Final = dict.fromkeys(_POOLED_BYTES, 8 * MIB) | {_POOLED_BYTES[
 
 # This state is process-wide. Any thread may release a buffer, which is safe because single dict and
 # list operations are atomic.
-_held: Final[dict[int, int]] = {}  # The sizes of the counted buffers that are in use.
 _free: Final[dict[int, list[bytes]]] = {size: [] for size in _POOLED_BYTES}
 # The low-water mark of each free list since the last ``forget_unneeded``.
 _unneeded: Final[dict[int, int]] = dict.fromkeys(_POOLED_BYTES, 0)
@@ -39,35 +41,18 @@ class _Region(io.BytesIO):
     __slots__ = ()
 
     def __del__(self) -> None:
-        _held.pop(id(self), None)
         memory = self.getvalue()
         free = _free.get(len(memory))
         if free is not None and len(free) * len(memory) < _FREE_BYTES_MAX[len(memory)]:
             free.append(memory)
 
 
-def held_bytes() -> int:
-    """Return the size of all counted buffers in use, which hold bodies being written."""
-    return sum(list(_held.values()))
-
-
-def aligned_buffer(count: int, *, skip: int = 0, is_held: bool = True) -> memoryview:
-    """Return an uninitialized buffer of ``count`` bytes whose offset ``skip`` is page-aligned.
-
-    With ``is_held``, the buffer counts towards ``held_bytes``.
-    """
+def aligned_buffer(count: int, *, skip: int = 0) -> memoryview:
+    """Return an uninitialized buffer of ``count`` bytes whose offset ``skip`` is page-aligned."""
     assert skip <= count
-    region = _region(count + PAGE_BYTES)
-    view = region.getbuffer()
-    if is_held:
-        _held[id(region)] = len(view)
+    view = _region(count + PAGE_BYTES).getbuffer()
     start = -(_address(view) + skip) % PAGE_BYTES
     return view[start : start + count]
-
-
-def block_buffer(count: int) -> memoryview:
-    """Return an aligned buffer for outgoing data, which ``held_bytes`` does not count."""
-    return aligned_buffer(count, is_held=False)
 
 
 def _region(count: int) -> _Region:

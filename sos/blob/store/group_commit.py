@@ -15,12 +15,13 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import MIB
 from sos.base.timing.clock import Clock
 from sos.blob.store.batch import SmallBlob, store_group
+from sos.blob.store.buffer_ledger import Hold, release_all
 from sos.blob.store.writer import Spool
 
 _BLOBS_MAX: Final = 16  # Each blob of a group holds a file descriptor.
@@ -32,6 +33,12 @@ _SAMPLES: Final = 8
 _Errors = list[BaseException | None]
 
 
+class _Queued(NamedTuple):
+    blob: SmallBlob
+    hold: Hold
+    arrived_at: float
+
+
 class GroupCommit:
     """The queue of small blobs for one blob directory."""
 
@@ -40,8 +47,7 @@ class GroupCommit:
         self._clock = clock
         self._threads = threads
         self._running = 0
-        # Each blob with the time of its arrival, oldest first.
-        self._queue: dict[asyncio.Future[None], tuple[SmallBlob, float]] = {}
+        self._queue: dict[asyncio.Future[None], _Queued] = {}  # Oldest first.
         self._timer: asyncio.TimerHandle | None = None
         # The fastest sync of each recent group. Slower ones also include waits for the CPU.
         self._syncs_s: deque[float] = deque([0.0], maxlen=_SAMPLES)
@@ -55,7 +61,7 @@ class GroupCommit:
         loop = asyncio.get_running_loop()
         result: asyncio.Future[None] = loop.create_future()
         result.add_done_callback(self._withdraw)
-        self._queue[result] = blob, self._clock.monotonic()
+        self._queue[result] = _Queued(blob, blob.ledger.hold(blob.data), self._clock.monotonic())
         loop.call_soon(self._start_groups)  # Blobs from one socket read then share a group.
         return result
 
@@ -67,10 +73,11 @@ class GroupCommit:
     def is_behind(self, seconds: float) -> bool:
         """Return whether a blob has been queued for ``seconds``."""
         oldest = next(iter(self._queue.values()), None)
-        return oldest is not None and self._clock.monotonic() - oldest[1] >= seconds
+        return oldest is not None and self._clock.monotonic() - oldest.arrived_at >= seconds
 
     def _withdraw(self, result: asyncio.Future[None]) -> None:
-        self._queue.pop(result, None)
+        if (queued := self._queue.pop(result, None)) is not None:
+            queued.hold.release()
 
     def _start_groups(self, *, is_overdue: bool = False) -> None:
         while self._queue and self._running < self._threads:
@@ -90,24 +97,29 @@ class GroupCommit:
         sync_s = max(min(self._syncs_s.copy()), _SYNCS_S_MAX / _BLOBS_MAX)
         count = min(max(_SYNCS_S_MAX // sync_s, len(self._queue) / self._threads), _BLOBS_MAX)
         group, size_bytes = [], 0
-        for result, (blob, _) in self._queue.items():
+        for result, queued in self._queue.items():
             group.append(result)
-            size_bytes += len(blob.data)
+            size_bytes += len(queued.blob.data)
             if len(group) >= count or size_bytes >= _BYTES_MAX:
                 return group, True
         return group, False
 
     def _start(self, group: list[asyncio.Future[None]]) -> None:
-        blobs = [self._queue.pop(result)[0] for result in group]
+        taken = [self._queue.pop(result) for result in group]
+        holds = [queued.hold for queued in taken]
         try:
-            job = self._spool.threads.submit(self._store, blobs)
+            job = self._spool.threads.submit(self._store, [queued.blob for queued in taken])
         except (Unavailable, MemoryError) as error:
+            release_all(holds)
             _resolve(group, [error] * len(group))
         else:
             self._running += 1
-            job.add_done_callback(partial(self._finish, group))
+            job.add_done_callback(partial(self._finish, group, holds))
 
-    def _finish(self, group: list[asyncio.Future[None]], job: asyncio.Future[_Errors]) -> None:
+    def _finish(
+        self, group: list[asyncio.Future[None]], holds: list[Hold], job: asyncio.Future[_Errors]
+    ) -> None:
+        release_all(holds)
         self._running -= 1
         error = Unavailable("the disk was closed") if job.cancelled() else job.exception()
         _resolve(group, job.result() if error is None else [error] * len(group))
@@ -118,7 +130,7 @@ class GroupCommit:
         try:
             self._syncs_s.append(store_group(self._spool, blobs, self._clock))
         except (DiskFull, Unavailable) as error:
-            # The frames would keep the bodies in the upload memory until a garbage collection.
+            # The frames would keep the bodies in memory until a garbage collection.
             error.__traceback__ = error.__cause__ = error.__context__ = None
             if len(blobs) == 1:
                 return [error]

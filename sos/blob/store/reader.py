@@ -10,7 +10,7 @@ from sos.base.checksum import combine_crc64nvme
 from sos.base.disk_health import BUSY_S
 from sos.base.errors import Corruption, Unavailable, shortage_of
 from sos.base.limits import BLOCK_BYTES, KIB
-from sos.blob.store.buffers import PAGE_BYTES, block_buffer
+from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import (
     FOOTER_BYTES,
@@ -44,10 +44,10 @@ def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memo
     if not isinstance(file, SystemFile):
         return memoryview(file.pread(count, offset))
     if is_direct:
-        buffer = block_buffer(count + -count % PAGE_BYTES)
+        buffer = aligned_buffer(count + -count % PAGE_BYTES)
         filled = min(file.pread_direct(buffer, offset), count)
     else:
-        buffer = block_buffer(count)
+        buffer = aligned_buffer(count)
         filled = file.pread_into(buffer, offset)
     return buffer[:filled].toreadonly()
 
@@ -144,7 +144,7 @@ class OpenedFile:
         """
         if self._is_direct or not isinstance(self._file, SystemFile):
             return None
-        data = block_buffer(block_size(self.layout.size_bytes, index))
+        data = aligned_buffer(block_size(self.layout.size_bytes, index))
         if not self._file.pread_cached(data, index * BLOCK_BYTES):
             return None
         check_block(data, self._table, index, self._blob_id)

@@ -18,7 +18,8 @@ from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import BLOCK_BYTES, MIB
 from sos.base.values import value
 from sos.blob.rate_limit import Throttle
-from sos.blob.store.buffers import PAGE_BYTES, held_bytes, is_aligned
+from sos.blob.store.buffer_ledger import UNCOUNTED, BufferLedger, Hold, release_all
+from sos.blob.store.buffers import PAGE_BYTES, is_aligned
 from sos.blob.store.disk_threads import DiskLost, DiskThreads
 from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
 from sos.blob.store.layout import blob_directory, blob_path
@@ -118,6 +119,8 @@ class BlobSink:
         self._checksums = BlockChecksums()
         self._queued: list[Buffer] = []
         self._queued_bytes = 0
+        self._ledger = UNCOUNTED
+        self._holds: list[Hold] = []  # Those of ``_queued``. A job takes them over with the pieces.
         self._syncs_from = FLUSH_BYTES  # The size from which a resync replica syncs each block.
         self._job: asyncio.Future[None] | None = None
         self._error: BaseException | None = None
@@ -170,17 +173,22 @@ class BlobSink:
             await throttle(count // _REREAD_COST_DIVISOR)
         return kept
 
-    async def write(self, data: Buffer, crc: int | None = None) -> None:
+    async def write(
+        self, data: Buffer, crc: int | None = None, ledger: BufferLedger = UNCOUNTED
+    ) -> None:
         """Queue the next piece. This waits only if more than ``QUEUED_BYTES_MAX`` is queued.
 
-        ``crc`` is the CRC64NVME of ``data``, if known. Raises: DiskFull, FatalStop, Unavailable.
+        ``crc`` is the CRC64NVME of ``data``, if known. ``data`` counts in ``ledger`` until it has
+        been written or discarded. Raises: DiskFull, FatalStop, Unavailable.
         """
         self._checksums.update(data, crc)
+        self._ledger = ledger
+        self._holds.append(ledger.hold(data))
         self._queued.append(data)
         self._queued_bytes += len(data)
         is_first = self._queued_bytes == self.size_bytes
         flush_bytes = FLUSH_BYTES if is_first or self._is_copy else _LATER_FLUSH_BYTES
-        if self._queued_bytes >= flush_bytes or held_bytes() > _SCARCE_BYTES:
+        if self._queued_bytes >= flush_bytes or ledger.held_bytes > _SCARCE_BYTES:
             self._start_flush()
         while self._queued_bytes > QUEUED_BYTES_MAX:
             self._syncs_from = self.size_bytes + _UNSYNCED_BYTES
@@ -200,8 +208,8 @@ class BlobSink:
         if self._error is not None:
             raise self._error
         self._confirm_disk()
-        pieces, self._queued, self._queued_bytes = self._queued, [], 0
-        await self._in_thread(lambda: self._write_and_seal(pieces))
+        await asyncio.shield(self._submit_queued(self._write_and_seal))
+        self._job = None
         self._kept = True
         return StoredBlob(
             blob_id=self._blob_id,
@@ -221,7 +229,7 @@ class BlobSink:
         A file that was already renamed is complete and stays, because an inventory comparison may
         have counted it. If it is unreferenced, garbage collection removes it.
         """
-        self._queued, self._queued_bytes = [], 0
+        self._discard_queued()
         removal = asyncio.ensure_future(self._abort(keeps=keeps))
         try:
             await asyncio.shield(removal)
@@ -231,6 +239,7 @@ class BlobSink:
 
     async def _abort(self, *, keeps: bool) -> None:
         await self._wait_for_job()
+        self._error = None  # Its traceback has the pieces and this sink, which would be a cycle.
         if self._file is not None or self._temporary:
             with suppress(DiskLost):  # The job still runs, but nothing waits for a lost disk.
                 await self._spool.threads.submit(self._remove, keeps=keeps)
@@ -249,11 +258,24 @@ class BlobSink:
                 return
             self._reap()
         self._confirm_disk()
-        pieces, self._queued, self._queued_bytes = self._queued, [], 0
-        if self._error is None and pieces:
+        if self._error is not None:
+            self._discard_queued()
+        elif self._queued:
             syncs = self._is_copy and self.size_bytes >= self._syncs_from
-            self._job = self._spool.threads.submit(self._write_pieces, pieces, syncs=syncs)
-            self._job.add_done_callback(self._flush_queued)
+            job = self._submit_queued(partial(self._write_pieces, syncs=syncs))
+            job.add_done_callback(self._flush_queued)
+
+    def _submit_queued(self, write: Callable[[list[Buffer]], None]) -> asyncio.Future[None]:
+        """Pass the queued pieces to ``write`` in a thread, and hold them until that job ends."""
+        self._job = self._spool.threads.submit(write, self._queued)
+        holds = self._holds
+        self._job.add_done_callback(lambda _: release_all(holds))
+        self._queued, self._holds, self._queued_bytes = [], [], 0
+        return self._job
+
+    def _discard_queued(self) -> None:
+        release_all(self._holds)
+        self._queued, self._holds, self._queued_bytes = [], [], 0
 
     def _confirm_disk(self) -> None:
         """Leave a disk that stopped taking blobs while the first bytes arrived. Raises: DiskFull.
@@ -266,7 +288,7 @@ class BlobSink:
 
     def _flush_queued(self, job: asyncio.Future[None]) -> None:
         """Flush the pieces queued meanwhile if memory is scarce, as the writer may be waiting."""
-        if job is self._job and self._queued and held_bytes() > _SCARCE_BYTES:
+        if job is self._job and self._queued and self._ledger.held_bytes > _SCARCE_BYTES:
             self._start_flush()
 
     def _reap(self) -> None:

@@ -8,12 +8,13 @@ waiting for a client, so stalled clients cannot starve active ones.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager
 from typing import Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
+from sos.blob.store.buffer_ledger import UNCOUNTED, BufferLedger
 from sos.host.memory.memory_budget import MemoryBudget
 
 _QUEUED_BYTES: Final = 32 * MIB  # The total that all uploads may buffer while they wait for a slot.
@@ -32,9 +33,18 @@ _SLOTS: Final = 16  # Each slot holds up to two blocks.
 class UploadAdmission:
     """Admission control for the request bodies that a gateway is reading."""
 
-    def __init__(self, executor: Executor, budget_bytes: int = 4 * _QUEUED_BYTES) -> None:
-        """``executor`` hashes large blocks. Half of the upload ``budget_bytes`` is used here."""
-        self.executor = executor
+    def __init__(
+        self,
+        executor: Executor,
+        budget_bytes: int = 4 * _QUEUED_BYTES,
+        ledger: BufferLedger = UNCOUNTED,
+    ) -> None:
+        """``executor`` hashes large blocks, which count in ``ledger`` meanwhile.
+
+        Half of the upload ``budget_bytes`` is used here.
+        """
+        self._executor = executor
+        self._ledger = ledger
         self.slots = asyncio.Semaphore(max(1, min(_SLOTS, budget_bytes // 4 // (2 * BLOCK_BYTES))))
         self._queued_bytes = min(_QUEUED_BYTES, budget_bytes // 4)
         self._uploads = 0
@@ -62,6 +72,15 @@ class UploadAdmission:
             self._values.admit(min(values, _CHARGED_VALUES_MAX) * _VALUE_BYTES, "document"),
         ):
             yield
+
+    def start_hashing(
+        self, update: Callable[[bytes | memoryview], None], block: bytes | memoryview
+    ) -> asyncio.Future[None]:
+        """Run ``update`` in a thread. The block may wait there after its slot was released."""
+        hashing = asyncio.get_running_loop().run_in_executor(self._executor, update, block)
+        hold = self._ledger.hold(block)
+        hashing.add_done_callback(lambda _: hold.release())
+        return hashing
 
     @property
     def queue_bytes(self) -> int:

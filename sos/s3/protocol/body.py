@@ -116,8 +116,7 @@ class Upload:
                     if len(block) <= _INLINE_HASH_BYTES_MAX:
                         running.update(block)
                     else:
-                        loop = asyncio.get_running_loop()
-                        hashing = loop.run_in_executor(admission.executor, running.update, block)
+                        hashing = admission.start_hashing(running.update, block)
                     yield block
                     if hashing is not None and admission.slots.locked():
                         # Other uploads are waiting, so free the block together with its slot.

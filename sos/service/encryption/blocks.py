@@ -12,7 +12,7 @@ from typing import Final
 
 from sos.base.crypto.cipher import AESGCM, NONCE_BYTES, InvalidTag, derive
 from sos.base.errors import Corruption
-from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, block_buffer
+from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer
 from sos.catalog.schema.security.encryption import (
     PLAIN_BLOCK_BYTES,
     STORED_BLOCK_BYTES,
@@ -93,8 +93,7 @@ class Encryptor:
             self._block += rest
             start, self._sent_bytes = self._sent_bytes, len(self._block)
             return self._encrypt_as_last()[start:-TAG_BYTES]
-        # The buffer counts towards the upload budget. It is aligned like the blob's file, so that
-        # the blob writer need not copy it.
+        # The buffer is aligned like the blob's file, so that the blob writer need not copy it.
         skip = -self._number * STORED_BLOCK_BYTES % PAGE_BYTES
         out = aligned_buffer(count * STORED_BLOCK_BYTES, skip=skip)
         for at in range(0, len(out), STORED_BLOCK_BYTES):
@@ -136,9 +135,9 @@ class Decryptor:
         offset = self._position - skipped
         stored_bytes = len(self._partial) + len(rest)
         if stored_bytes >= stored_size(self._size_bytes - offset):
-            out = block_buffer(self._size_bytes - offset)
+            out = aligned_buffer(self._size_bytes - offset)
         else:
-            out = block_buffer(stored_bytes // STORED_BLOCK_BYTES * PLAIN_BLOCK_BYTES)
+            out = aligned_buffer(stored_bytes // STORED_BLOCK_BYTES * PLAIN_BLOCK_BYTES)
         filled = 0
         while offset + filled < self._stop:
             left_bytes = self._size_bytes - offset - filled

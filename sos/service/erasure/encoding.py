@@ -10,7 +10,7 @@ from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES
 from sos.blob.block_fetch import Blocks
 from sos.blob.erasure.codec import Coder
-from sos.blob.store.buffers import block_buffer
+from sos.blob.store.buffers import aligned_buffer
 from sos.catalog.schema.model import Fragment, Scheme
 
 # Each item has the next block of each of several files. The block of a shorter file may be empty.
@@ -71,7 +71,7 @@ async def whole_blocks(pieces: Blocks, size_bytes: int) -> Blocks:
                 if len(part) == wanted:
                     block = part
                 else:
-                    block = block if filled else block_buffer(wanted)
+                    block = block if filled else aligned_buffer(wanted)
                     block[filled : filled + len(part)] = part
                 filled += len(part)
                 if filled == wanted:

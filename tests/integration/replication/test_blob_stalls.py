@@ -23,7 +23,6 @@ from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc import server
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
-from sos.blob.store.buffers import held_bytes
 from sos.blob.store.directory import THREADS
 from sos.blob.store.format import Buffer
 from sos.blob.store.writer import StoredBlob
@@ -81,10 +80,10 @@ def test_stalled_member_does_not_exhaust_upload_memory(tmp_path: Path, uploads: 
     async def test(made: list[Node]) -> None:
         deaf = DeafPeer(made[2])
         await deaf.start()
-        writer = made[0].new_writer(room=UploadMemory(32 * MIB))
+        room = UploadMemory(32 * MIB)
+        writer = made[0].new_writer(room=room)
         members, data = [made[0].address, made[1].address, deaf.address], body(16 * MIB)
         write = partial(writer.write, members=members, quorum=2)
-        before = held_bytes()
         try:
             # If one write fails, the others must end before the nodes close their thread pools.
             async with asyncio.TaskGroup() as group:
@@ -97,7 +96,7 @@ def test_stalled_member_does_not_exhaust_upload_memory(tmp_path: Path, uploads: 
             await writer.close()
 
         assert [set(one.result().holders) for one in writes] == [{made[0].id, made[1].id}] * uploads
-        await until(lambda: held_bytes() <= before)
+        await until(lambda: room.ledger.held_bytes == 0)
 
     run(tmp_path, 3, test)
 
@@ -146,7 +145,7 @@ def test_slightly_slower_member_is_not_dropped() -> None:
         async def __aexit__(self, *_: object) -> None:
             pass
 
-        async def write(self, data: Buffer, crc: int | None = None) -> None:
+        async def write(self, data: Buffer, crc: int | None = None, ledger=None) -> None:
             await self._turns.acquire()
 
         async def commit(self) -> StoredBlob:
@@ -197,12 +196,11 @@ def test_reads_from_peers_do_not_use_upload_memory(tmp_path: Path) -> None:
         finally:
             tracemalloc.stop()
             gc.enable()
-        before = held_bytes()
         waiting = await made[0].reader.open(
             blob_id=blob(1), size_bytes=MIB, crc64=stored.crc64, holders=[made[1].address]
         )
         async with waiting:
-            assert held_bytes() <= before
+            assert made[0].memory.ledger.held_bytes == 0
         assert kept_bytes < 8 * MIB
 
     run(tmp_path, 2, test)

@@ -16,7 +16,6 @@ from sos.base.timing.clock import SystemClock
 from sos.blob.rpc.errors import Damaged, PeerFull, PeerRefused, PeerUnreachable
 from sos.blob.store import group_commit
 from sos.blob.store.batch import SmallBlob
-from sos.blob.store.buffers import held_bytes
 from sos.blob.upload_memory import UploadMemory
 from sos.host.storage.disk import SystemFile
 from tests.support.cluster.blob_nodes import KEY, DeafPeer, blob, body, chunked, run, until
@@ -90,14 +89,14 @@ def test_sizes_around_the_limit_reach_every_member(tmp_path, peer):
 
 def test_concurrent_writes_share_a_connection_and_directory_syncs(tmp_path):
     async def test(made):
-        before, syncs = held_bytes(), [directory_syncs(node) for node in made]
+        syncs = [directory_syncs(node) for node in made]
 
         await asyncio.gather(*(write(made[0], n, made, size=1000) for n in range(32)))
 
         assert made[1].connected == [made[0].id]
         assert [len(node.stored()) for node in made] == [32, 32]
         assert max(map(len, syncs)) <= 16
-        await until(lambda: held_bytes() <= before)
+        await until(lambda: not any(node.memory.ledger.held_bytes for node in made))
 
     run(tmp_path, 2, test)
 
@@ -252,8 +251,7 @@ def test_stalled_clients_neither_block_other_writes_nor_leave_files(tmp_path):
             await gone.wait()
             raise ConnectionResetError
 
-        before = held_bytes()
-        room = UploadMemory(32 * MIB, held=lambda: held_bytes() - before)
+        room = UploadMemory(32 * MIB)
         made[0].writer = made[0].new_writer(room=room)
         writes = (write(made[0], n, made, size=MIB, chunks=stalls()) for n in range(20))
         stalling = asyncio.gather(*writes, return_exceptions=True)
@@ -275,9 +273,8 @@ def test_refused_blobs_free_their_memory_without_a_collection(tmp_path, monkeypa
     monkeypatch.setattr(SystemFile, "pwrite", full)
 
     async def test(made):
-        before = held_bytes()
         assert await put_all(*made, [small(n, 200 * KIB) for n in range(8)]) == [PeerFull] * 8
-        await until(lambda: held_bytes() <= before)
+        await until(lambda: not any(node.memory.ledger.held_bytes for node in made))
 
     gc.disable()
     try:

@@ -74,6 +74,7 @@ class Node:
         self.refused: dict[NodeId, str] = {}
         self.connected: list[NodeId] = []  # The sender of each authenticated connection.
         self.throttled: list[int] = []  # Sizes that the server charged to its rate limit.
+        self.memory = UploadMemory()
         self.server = PeerServer(
             self.files,
             self.identity,
@@ -81,6 +82,7 @@ class Node:
             on_lost=self.lost.append,
             admit=self._admit,
             throttle=self.throttle,
+            ledger=self.memory.ledger,
         )
         self.peers = PeerClient(self.identity)
         self.writer = self.new_writer()
@@ -127,7 +129,7 @@ class Node:
             self_id=self.id,
             is_named=self.named.__contains__,
             on_late_holder=lambda blob, node: self.late.append((blob, node)),
-            room=room,
+            room=room or self.memory,
             clock=clock,
         )
 

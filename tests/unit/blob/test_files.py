@@ -21,7 +21,8 @@ from sos.base.free_space import Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOCK_BYTES, KIB, MIB
 from sos.blob.rpc.pins import PIN_S
 from sos.blob.store.batch import SmallBlob
-from sos.blob.store.buffers import aligned_buffer, block_buffer, held_bytes, is_aligned
+from sos.blob.store.buffer_ledger import BufferLedger
+from sos.blob.store.buffers import aligned_buffer, is_aligned
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import QUARANTINE, TEMPORARY
 from sos.blob.store.writer import StoredBlob
@@ -122,14 +123,16 @@ def test_concurrent_bodies_do_not_deadlock_on_memory(bed: Bed) -> None:
     """P17, P18: when memory is short each body flushes, instead of all waiting for more memory."""
 
     async def put() -> None:
+        ledger = BufferLedger()
         async with AsyncExitStack() as stack:
             for number in range(100):
                 sink = await stack.enter_async_context(bed.files.create(blob(number)))
                 for _ in range(3):
-                    await sink.write(aligned_buffer(256 * KIB))
+                    await sink.write(aligned_buffer(256 * KIB), None, ledger)
             async with asyncio.timeout(10):
-                while held_bytes() > 40 * MIB:  # noqa: ASYNC110 - buffers are let go of in threads
+                while ledger.held_bytes > 40 * MIB:  # noqa: ASYNC110 - buffers are let go of in threads
                     await asyncio.sleep(0.01)
+        assert ledger.held_bytes == 0
 
     bed.run(put())
     assert bed.temporary() == []
@@ -149,7 +152,7 @@ def test_direct_reads_return_the_same_bytes(bed: Bed, size: int, is_dropped: boo
             return b"".join([bytes(piece) async for piece in file.read(0, len(data))])
 
     assert bed.run(read()) == data
-    assert is_aligned(block_buffer(BLOCK_BYTES)), "each read would fall back to the cache"
+    assert is_aligned(aligned_buffer(BLOCK_BYTES)), "each read would fall back to the cache"
 
 
 def test_file_system_without_direct_io(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

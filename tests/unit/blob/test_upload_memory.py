@@ -35,7 +35,7 @@ def file():
 def gateways(file):
     with ExitStack() as stack:
         entries = [stack.enter_context(closing(SharedUsage(file, 4))) for _ in range(4)]
-        yield [UploadMemory(sizes_for(256 * MIB, 1).uploads, lambda: 0, entry) for entry in entries]
+        yield [UploadMemory(sizes_for(256 * MIB, 1).uploads, entry) for entry in entries]
 
 
 def queue(gateway, size_bytes):

@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 from sos.base.limits import GIB, INLINE_BYTES_MAX, KIB, MIB
-from sos.blob.store.buffers import block_buffer, forget_unneeded
+from sos.blob.store.buffers import aligned_buffer, forget_unneeded
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.store import catalog_store
 from sos.catalog.store.catalog_store import CatalogStore
@@ -207,7 +207,7 @@ def test_idle_buffers_reach_their_bound_and_are_freed():
     tracemalloc.start()
     try:
         for size in (64 * KIB, 128 * KIB, 512 * KIB, MIB):
-            buffers = [block_buffer(size) for _ in range(20 * MIB // size)]
+            buffers = [aligned_buffer(size) for _ in range(20 * MIB // size)]
             buffers.clear()
         assert tracemalloc.get_traced_memory()[0] == pytest.approx(40 * MIB, rel=0.05)
         empty_pool()

@@ -12,7 +12,8 @@ from sos.base.errors import DiskFull, QueueFull
 from sos.base.limits import GIB, KIB, MIB, STREAMED_BYTES_MAX
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerUnreachable
-from sos.blob.store.buffers import Buffer, aligned_buffer, held_bytes
+from sos.blob.store.buffer_ledger import BufferLedger
+from sos.blob.store.buffers import Buffer, aligned_buffer
 from sos.blob.store.writer import StoredBlob
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import NodeId
@@ -82,15 +83,31 @@ def test_spare_memory_counts_other_processes_but_not_the_page_cache(
     assert spare_memory_bytes(str(tmp_path), f"{tmp_path}/own", f"{tmp_path}/meminfo") == expected
 
 
-def test_buffers_count_until_their_last_view_is_gone() -> None:
-    """A buffer counts until every disk and member has consumed it."""
-    before = held_bytes()
-    view = aligned_buffer(MIB)[1000:2000]
-    assert held_bytes() - before >= MIB
+def test_buffer_counts_once_until_its_last_hold_is_released() -> None:
+    """A buffer counts until every disk and member has consumed it, whatever still refers to it."""
+    ledger, buffer = BufferLedger(), aligned_buffer(MIB)
+    first = ledger.hold(buffer[1000:2000])
+    second = ledger.hold(buffer[2000:].toreadonly())
+    counted_bytes = ledger.held_bytes
+    assert MIB <= counted_bytes < 2 * MIB
 
-    del view
+    first.release()
+    first.release()
+    assert ledger.held_bytes == counted_bytes
 
-    assert held_bytes() == before
+    second.release()
+    assert ledger.held_bytes == 0
+
+
+def test_released_buffer_is_not_reused_while_it_has_a_view() -> None:
+    view = aligned_buffer(MIB)[:4]
+    view[:] = b"kept"
+
+    BufferLedger().hold(view).release()
+    for other in [aligned_buffer(MIB) for _ in range(20)]:
+        other[:4] = b"lost"
+
+    assert view == b"kept"
 
 
 class _Target:
@@ -107,7 +124,7 @@ class _Target:
     async def __aexit__(self, *_: object) -> None:
         pass
 
-    async def write(self, data: Buffer, crc: int | None = None) -> None:
+    async def write(self, data: Buffer, crc: int | None = None, ledger=None) -> None:
         if self._error is not None:
             raise self._error("no room")
 
@@ -120,12 +137,15 @@ def test_an_upload_holds_nothing_that_was_written(error: type[Exception] | None)
     """P17, P18: pieces kept by slow clients or failed writes would exhaust the shared budget."""
 
     async def run() -> int:
-        lane = ReplicaStream(NodeId("n1@a"), lambda: _Target(error), lambda: None, ManualClock())
+        ledger = BufferLedger()
+        lane = ReplicaStream(
+            NodeId("n1@a"), lambda: _Target(error), lambda: None, ManualClock(), ledger
+        )
         lane.push(Piece(aligned_buffer(MIB), 0))
         for _ in range(5):
             await asyncio.sleep(0)
         assert lane.is_alive == (error is None)
-        held = held_bytes()
+        held = ledger.held_bytes
         lane.abort_stream("the test is over")
         return held
 
@@ -140,7 +160,7 @@ def test_stream_that_ends_within_a_write_releases_its_piece(is_dropped: bool) ->
         sent = asyncio.Event()
 
         class Stalled(_Target):
-            async def write(self, data: Buffer, crc: int | None = None) -> None:
+            async def write(self, data: Buffer, crc: int | None = None, ledger=None) -> None:
                 sent.set()
                 try:
                     async with asyncio.timeout(None if is_dropped else 0):
@@ -148,16 +168,18 @@ def test_stream_that_ends_within_a_write_releases_its_piece(is_dropped: bool) ->
                 except TimeoutError as error:
                     raise PeerUnreachable("timed out") from error
 
-        before = held_bytes()
-        stream = ReplicaStream(NodeId("n1@a"), Stalled, lambda: None, ManualClock())
+        ledger = BufferLedger()
+        stream = ReplicaStream(NodeId("n1@a"), Stalled, lambda: None, ManualClock(), ledger)
         stream.push(Piece(aligned_buffer(MIB), 0))
+        stream.push(Piece(aligned_buffer(MIB), 0))
+        assert ledger.held_bytes >= 2 * MIB
         await sent.wait()
         if is_dropped:
             stream.abort_stream("fell behind")
         await asyncio.wait([stream.task])
 
         assert isinstance(stream.error, PeerUnreachable)
-        assert held_bytes() <= before
+        assert ledger.held_bytes == 0
 
     asyncio.run(run())
 
@@ -187,23 +209,22 @@ def test_new_uploads_are_rejected_while_memory_is_short() -> None:
     """New uploads get SlowDown, running ones wait for the disks, and the node recovers by
     itself.
     """
-    held = 0
-    room = UploadMemory(20 * MIB, held=lambda: held)
+    room = UploadMemory(20 * MIB)
 
     async def run() -> None:
-        nonlocal held
         with room.upload():
-            held = 20 * MIB
+            room.ledger.hold(bytes(5 * MIB))
+            hold = room.ledger.hold(bytes(15 * MIB))
             with pytest.raises(QueueFull), room.upload():
                 pass
             waiting = asyncio.ensure_future(room.wait(lambda: None))
             await asyncio.sleep(0)
             assert not waiting.done()
-            held = 5 * MIB
+            hold.release()
             await asyncio.wait_for(waiting, 5.0)
             with room.upload():
                 pass
-        held = 20 * MIB  # These bytes belong to replicas that other members send.
+        room.ledger.hold(bytes(15 * MIB))  # These bytes belong to replicas that other members send.
         with room.upload():
             pass
 
@@ -212,7 +233,7 @@ def test_new_uploads_are_rejected_while_memory_is_short() -> None:
 
 def test_slow_clients_cost_little() -> None:
     """Thousands of slow uploads fit on an ordinary machine."""
-    room = UploadMemory(sizes_for(8 * GIB, 2).uploads, held=lambda: 0)
+    room = UploadMemory(sizes_for(8 * GIB, 2).uploads)
     uploads = [room.upload() for _ in range(1000)]
 
     for upload in uploads:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from sos.base.limits import BLOCK_BYTES
-from sos.blob.store.buffers import block_buffer, forget_unneeded
+from sos.blob.store.buffers import aligned_buffer, forget_unneeded
 from sos.host.memory import memory_monitor
 
 
@@ -75,7 +75,7 @@ def test_unused_pooled_buffers_are_freed(trim_periodically: Callable[[], None]) 
 
 def _fill_blocks(count: int) -> None:
     """Allocate and fill the given number of blocks at once."""
-    blocks = [block_buffer(BLOCK_BYTES) for _ in range(count)]
+    blocks = [aligned_buffer(BLOCK_BYTES) for _ in range(count)]
     for block in blocks:
         block[:] = b"x" * BLOCK_BYTES
 

@@ -37,7 +37,7 @@ class Peers:
         self.asked.append(peer.node)
         data = bytearray()
 
-        async def write(piece, crc):
+        async def write(piece, crc, ledger=None):
             if peer.node in self.refusing:
                 raise PeerFull("no space")
             data.extend(piece)
