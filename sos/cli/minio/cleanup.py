@@ -41,6 +41,10 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
         )
     arm_failpoints()
     totals = cleanup.run()
+    for path, reason in totals.absent_drives.items():
+        click.echo(
+            printable(f"{'would not clean' if dry_run else 'not cleaned'} {path}: it {reason}")
+        )
     deleted = f"{format_count(totals.deleted_count, 'file')} ({format_bytes(totals.deleted_bytes)})"
     kept = format_count(totals.kept_count, "item")
     if dry_run:
@@ -49,6 +53,11 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
         click.echo(f"Deleted {deleted}, and kept {kept}.")
     if totals.kept_count:
         click.echo("The items that are listed above may hold the only copy of their content.")
+    if totals.absent_drives:
+        click.echo(
+            f"These numbers leave out {format_count(len(totals.absent_drives), 'drive')}, listed "
+            "above. If one is not mounted, mount it and run the cleanup again."
+        )
 
 
 def _find_store(request: Request) -> ConvertedStore:

@@ -13,15 +13,15 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import SosError, StartRefused
 from sos.base.features import LEVEL_TEAMS
-from sos.config.drive_paths import CONVERTED_ELSEWHERE
 from sos.host.filesystem.below import parent_below
+from sos.host.storage.volumes import missing_mount, mount_point_of
 from sos.minio.volume.drives import is_ordinary_bucket
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.tools.conversion import evidence, state
@@ -47,6 +47,8 @@ assert sys.platform == "linux"
 _COMPARED_PREFIX: Final = "compared-"  # A manifest from a comparison. The cluster's id follows.
 _FORMAT_FILE: Final = f"{SYSTEM_BUCKET}/format.json"
 _WATCH_S: Final = 0.5
+_NO_VOLUME: Final = "has no volume of MinIO, so the drive is new or is not mounted"
+_CONTINUE: Final = "Remove the cause, and run the cleanup again to continue"
 # A path with one of these errors is gone, or is no longer what MinIO made, so it is left alone.
 _NOT_REMOVABLE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENOTEMPTY, errno.EBUSY)
 
@@ -56,6 +58,7 @@ class Totals:
     deleted_count: int = 0
     deleted_bytes: int = 0
     kept_count: int = 0
+    absent_drives: dict[str, str] = field(default_factory=dict)  # The reason, by path.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,7 +69,7 @@ class ConvertedStore:
 
 
 class Cleanup:
-    """One run, which calls ``on_kept`` with each path and reason. Raises: SosError, OSError."""
+    """One run, which calls ``on_kept`` with each path and reason. Raises: SosError."""
 
     def __init__(
         self,
@@ -90,6 +93,34 @@ class Cleanup:
         self._why_unreadable = ""
 
     def run(self) -> Totals:
+        try:
+            self._check_drives()
+            self._clean()
+        except OSError as error:
+            place = f" at {os.fsdecode(error.filename)!r}" if error.filename else ""
+            raise SosError(
+                f"the cleanup has stopped{place}: {error.strerror or error}. {_CONTINUE}"
+            ) from error
+        return self._totals
+
+    def _check_drives(self) -> None:
+        """Find the drives that are absent or cannot be changed, before the way back ends."""
+        sources = self._request.sources
+        written = [path for path in sources if os.path.lexists(Path(path, SYSTEM_BUCKET))]
+        # Until a cleanup has begun, the record tells how many drives must have MinIO's files.
+        former_count = sum(map(bool, self._record.activity_ns))
+        is_short = not self._record.has_cleanup_begun and 0 < len(written) < former_count
+        for path in sources:
+            if path not in written and (is_short or _is_bare(path)):
+                self._totals.absent_drives[path] = missing_mount(path) or _NO_VOLUME
+        written += [str(state.own_files(volume)) for volume in self._store.volumes]
+        problems = dict.fromkeys(filter(None, map(_why_unwritable, written)))
+        if problems and self._dry_run:
+            say(f"a real cleanup would stop: {'; '.join(problems)}")
+        elif problems:
+            raise SosError(f"nothing was deleted: {'; '.join(problems)}. {_CONTINUE}")
+
+    def _clean(self) -> None:
         drives = [Path(path) for path in self._request.sources]
         with state.exclusive(self._store.volumes), temporary_files(), closing(self._manifest):
             self._watch.wait_for_silence()
@@ -112,9 +143,8 @@ class Cleanup:
                 self._watch.check()
                 if is_all_carried and not self._has_uncarried_key:
                     self._clean_system(drives, meter)
-                    return self._totals
+                    return
             self._keep_system(drives)
-        return self._totals
 
     def _save(self, record: state.Record) -> None:
         self._record = replace(record, revision=record.revision + 1)
@@ -239,7 +269,6 @@ class Cleanup:
                         self._remove_folder(drive, path)
             for bucket in filter(is_ordinary_bucket, self._record.folders):
                 self._remove_folder(drive, bucket)
-            self._remove_file(drive, CONVERTED_ELSEWHERE)
 
     def _keep_system(self, drives: list[Path]) -> None:
         reason = "MinIO needs it to read the objects, uploads or settings that were not carried"
@@ -276,13 +305,22 @@ class Cleanup:
                 os.rmdir(name, dir_fd=folder)
 
 
+def _is_bare(path: str) -> bool:
+    """A drive that was cleaned has a mark or a store, unlike a mount point without its drive."""
+    drive = state.read_state(path)
+    return not (drive.has_inner_store or drive.has_own_store or drive.is_converted_elsewhere)
+
+
+def _why_unwritable(path: str) -> str:
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        return f"{mount_point_of(path)} is mounted read-only"
+    return "" if os.access(path, os.W_OK) else f"this user may not write to {path}"
+
+
 @contextmanager
 def _removing(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
         if error.errno not in _NOT_REMOVABLE:
-            raise SosError(
-                f"cannot delete {str(path)!r}: {error.strerror}. Remove the cause, and run the "
-                "cleanup again to continue"
-            ) from error
+            raise SosError(f"cannot delete {str(path)!r}: {error.strerror}. {_CONTINUE}") from error

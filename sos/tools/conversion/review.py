@@ -150,19 +150,39 @@ def review_volume(request: Request, record: Record, *, may_start_over: bool) -> 
         reviewed = digests.next_record(watch.activity_ns)
         has_added = any((changes, server_settings(source.files), unfinished_uploads(source.drives)))
     watch.check()
-    if finding and not request.ignore_minio_writes:
-        flags = "" if request.is_in_place else f" and `{request.source_flags}`"
+    if finding and not record.revision:
+        _require_consent_without_record(request)
+    elif finding and not request.ignore_minio_writes:
         advice = (
-            "To serve SOS's data without MinIO's later writes, start the server once with "
-            f"--ignore-minio-writes (SOS_IGNORE_MINIO_WRITES=true){flags}. Those writes stay in "
-            "MinIO's files, also after a cleanup"
+            f"To serve SOS's data without MinIO's later writes, {_start_ignoring(request)}. Those "
+            "writes stay in MinIO's files, also after a cleanup"
         )
         if may_start_over:
             advice += f". To convert again without SOS's later writes, run {set_aside(request)}"
         raise StartRefused(f"{finding}. {advice}")
-    if finding:
+    elif finding:
         say(f"{finding}. SOS does not serve those writes")
     return replace(reviewed, is_all_carried=record.is_all_carried and not has_added)
+
+
+def _require_consent_without_record(request: Request) -> None:
+    """A backup lacks the conversion's record, so every file of MinIO looks like a change."""
+    finding = (
+        "this store has no record of its conversion, as after a restore, so SOS cannot tell "
+        "whether MinIO's files hold writes that the store lacks"
+    )
+    if not request.ignore_minio_writes:
+        raise StartRefused(
+            f"{finding}. To serve the store as it is, {_start_ignoring(request)}. A cleanup then "
+            "compares every byte, and keeps what the store lacks. To convert MinIO's files "
+            f"instead, without SOS's later writes, run {set_aside(request)}"
+        )
+    say(f"{finding}. SOS serves the store as it is")
+
+
+def _start_ignoring(request: Request) -> str:
+    flags = "" if request.is_in_place else f" and `{request.source_flags}`"
+    return f"start the server once with --ignore-minio-writes (SOS_IGNORE_MINIO_WRITES=true){flags}"
 
 
 def set_aside(request: Request) -> str:

@@ -37,6 +37,7 @@ def serve_volumes(
     states = state.read_states(request.volumes, inspector)
     if request.is_in_place and not _uses_inner_store(states.values()):
         if not any(drive.has_own_store for drive in states.values()):
+            _refuse_cleaned_drives(states)
             _refuse_stray_objects(request.volumes, inspector)
         if paths[1:]:
             return serve_drives(paths, load, port_flags)
@@ -134,6 +135,18 @@ def _read_volume(
                     say(f"cannot update the conversion's record on {volume}: {error}")
 
         run_behind_probes(convert if needs_conversion(states) else review, config, port_flags)
+
+
+def _refuse_cleaned_drives(states: Mapping[str, DriveState]) -> None:
+    """After a cleanup, MinIO's former command would serve an empty store to the same clients."""
+    cleaned = [volume for volume, drive in states.items() if drive.is_converted_elsewhere]
+    if cleaned:
+        marks = [os.path.join(volume, CONVERTED_ELSEWHERE) for volume in cleaned]
+        raise StartRefused(
+            "this volume was converted onto other drives, and a cleanup has emptied it: mount "
+            "those drives, and start on them. To form a new, empty store here, remove the marks "
+            f"with `{shlex.join(['rm', *marks])}`"
+        )
 
 
 def _refuse_stray_objects(volumes: Sequence[str], inspector: Inspector) -> None:

@@ -67,6 +67,7 @@ class Record:
 class DriveState:
     has_own_store: bool = False  # The path itself is a data directory.
     has_inner_store: bool = False
+    is_converted_elsewhere: bool = False  # The mark outlasts a cleanup.
     store_id: str = ""  # Only a store on several drives has one.
     is_unfinished: bool = False  # The drive has the marker, perhaps because it missed the end.
     has_seen_end: bool = False
@@ -94,6 +95,7 @@ def read_state(volume: str) -> DriveState:
     return DriveState(
         has_own_store=has_store(volume),
         has_inner_store=bool(record.revision) or has_store(store),
+        is_converted_elsewhere=os.path.lexists(os.path.join(volume, CONVERTED_ELSEWHERE)),
         store_id=drive.layout.store_id if drive else "",
         is_unfinished=is_unfinished,
         # The marker precedes the first record. Release 0.7.0 could set it again after the end.
