@@ -9,11 +9,13 @@ from inspect import signature
 import pytest
 
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, checkout
+from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0, checkout
+
+RELEASES = {"0.6.0": RELEASE_0_6_0, "0.7.0": RELEASE_0_7_0, "0.8.0": RELEASE_0_8_0}
 
 
 @pytest.mark.parametrize("name", ["provision.py", "rollout.py"])
-@pytest.mark.parametrize("release", [RELEASE_0_6_0, RELEASE_0_7_0], ids=["0.6.0", "0.7.0"])
+@pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES)
 def test_scripts_of_each_chart_start_in_the_image_of_the_other(name, release, tmp_path):
     path = f"deploy/helm/sos/files/{name}"
     old_tree = checkout(release, tmp_path)
@@ -24,7 +26,7 @@ def test_scripts_of_each_chart_start_in_the_image_of_the_other(name, release, tm
 
 
 @pytest.mark.parametrize("name", ["provision.py", "rollout.py"])
-@pytest.mark.parametrize("release", [RELEASE_0_6_0, RELEASE_0_7_0], ids=["0.6.0", "0.7.0"])
+@pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES)
 def test_names_that_a_released_chart_imports_accept_its_calls(name, release):
     command = ["git", "show", f"{release}:deploy/helm/sos/files/{name}"]
     nodes = list(ast.walk(ast.parse(subprocess.check_output(command, cwd=REPOSITORY))))

@@ -28,26 +28,11 @@ FOLDERS = (
 EXCEPTIONS = {
     "compat/test_guide_examples.py": "It tests the manual, with other projects' programs.",
     "compat/test_other_stores.py": "It needs MinIO, and tests the commands against that.",
-    "compat/test_post_form.py::test_fields_that_are_invalid_as_headers_are_rejected": (
-        "It expects 501 for a website redirect, which SOS now stores."
-    ),
     "compat/test_recipes.py": "It tests the manual, with other projects' programs.",
-    "integration/access/test_key_commands.py::test_rotation_keeps_limits_and_expiry": (
-        "It compares all fields of two keys, which differ in the added field `created`."
-    ),
-    "integration/admin/test_bucket_commands.py::test_info_and_list_show_usage": (
-        "It allows no added field, and `bucket show` has gained `settings` and `access`."
-    ),
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
-    "integration/identity/test_commands.py::test_commands_of_the_guide_work_in_their_order": (
-        "It compares the text of a list of rights, which now names the account of `all buckets`."
-    ),
     "integration/transfer/test_import_minio.py": "It needs MinIO.",
     "integration/transfer/test_import_stores.py": "It needs MinIO, Garage and SeaweedFS.",
-    "integration/transfer/test_import_sos.py::test_policy_that_the_block_refuses_keeps_its_deny": (
-        "It expects an import to drop a public policy that is older than its block."
-    ),
 }
 WHICH_BUILD = f"""
 import os, pathlib, sos

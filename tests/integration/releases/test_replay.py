@@ -9,7 +9,7 @@ import pytest
 from sos.catalog.schema.codec import command_level, encode_command, encode_formation
 from sos.catalog.schema.commands import RotateRootKey
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, checkout
+from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0, checkout
 from tests.support.samples.catalog import create_bucket, formation
 from tests.support.samples.uploads import open_catalog
 from tests.unit.catalog.test_codec import ALL_COMMANDS
@@ -41,7 +41,9 @@ def replay(program, directory, entries):
 
 
 @pytest.mark.parametrize(
-    ("release", "level"), [(RELEASE_0_6_0, 14), (RELEASE_0_7_0, 16)], ids=["0.6.0", "0.7.0"]
+    ("release", "level"),
+    [(RELEASE_0_6_0, 14), (RELEASE_0_7_0, 16), (RELEASE_0_8_0, 20)],
+    ids=["0.6.0", "0.7.0", "0.8.0"],
 )
 def test_released_log_gives_the_released_digests(tmp_path, release, level):
     old = checkout(release, tmp_path)

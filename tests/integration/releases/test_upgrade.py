@@ -37,11 +37,16 @@ from tests.support.cluster.objects import (
     put_ok,
     request,
 )
-from tests.support.cluster.releases import RELEASE_0_1_0, RELEASE_0_6_0, checkout
+from tests.support.cluster.releases import RELEASE_0_1_0, RELEASE_0_6_0, RELEASE_0_7_0, checkout
 
 PREVIOUS = Path(__file__).parents[2] / "upgrade" / "previous"
 PREVIOUS_VERSION, PREVIOUS_COMMIT = PREVIOUS.read_text().split()
-COMMITS = {"0.1.0": RELEASE_0_1_0, "0.6.0": RELEASE_0_6_0, PREVIOUS_VERSION: PREVIOUS_COMMIT}
+COMMITS = {
+    "0.1.0": RELEASE_0_1_0,
+    "0.6.0": RELEASE_0_6_0,
+    "0.7.0": RELEASE_0_7_0,
+    PREVIOUS_VERSION: PREVIOUS_COMMIT,
+}
 NEXT = LEVEL + 1  # The level of the next release.
 SIZES = (200, 30 * KIB)  # An inline body and a blob.
 PERIOD_S = 0.08  # Each write is read through three nodes while the load continues.

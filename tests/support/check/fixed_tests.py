@@ -179,7 +179,12 @@ FEATURES: Final = {
     ),
     "plan and cleanup of MinIO's volumes": Feature(
         quick="unit/tools/test_conversion_state.py unit/tools/test_conversion_space.py",
-        fault="integration/minio/test_cleanup.py::test_foreign_files_*",
+        fault="integration/minio/test_cleanup.py::test_foreign_files_* "
+        "integration/minio/test_absent_drives.py::test_former_drives_*",
+    ),
+    "memory limits": Feature(
+        quick="unit/host/test_memory_budgets.py",
+        fault="integration/node/test_memory_limit.py",
     ),
     "MinIO's encrypted identities and event rules": Feature(
         quick="unit/tools/test_minio_system.py",
@@ -245,6 +250,7 @@ _RELEASES_FULL: Final = """
     integration/releases/test_upgrade_from_0_5_0.py
     integration/releases/test_upgrade_from_0_6_0.py
     integration/releases/test_upgrade_from_0_7_0.py
+    integration/releases/test_upgrade_from_0_8_0.py
 """
 # Every route of both ports and of the console enforces its permission.
 _PERMISSIONS: Final = """
