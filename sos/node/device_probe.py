@@ -13,8 +13,10 @@ from sos.base.errors import EXIT_DISK, FatalStop, Shortage
 from sos.base.timing.clock import Clock
 from sos.base.timing.ticks import until_tick_s
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
-from sos.cluster.disks.probe import in_thread, read_from_device
+from sos.cluster.disks.device_read import read_from_device
+from sos.cluster.disks.probe import in_thread, known_volume
 from sos.cluster.disks.sleep import SleepSchedule
+from sos.config.blob_dirs import home_directory
 from sos.config.drive_paths import RECORD_NAME
 from sos.config.model import Config
 from sos.host.storage.io_errors import is_disk_fault
@@ -26,6 +28,8 @@ _PROBE_S: Final = 5.0
 class DeviceProbe:
     def __init__(self, config: Config, clock: Clock, die: Callable[[FatalStop], None]) -> None:
         self._file = os.path.join(config.node.data, RECORD_NAME if config.drive else IDENTITY_NAME)
+        self._data = config.node.data
+        self._is_unchecked: bool | None = None
         self._die = die
         self._began_at = inf  # Finite while a read runs.
         self._clock = clock
@@ -35,6 +39,10 @@ class DeviceProbe:
     def checked_at_ms(self) -> int | None:
         """Return when a disk that may sleep last answered."""
         return self._sleep.checked_at_ms if self._sleep else None
+
+    def is_unchecked(self) -> bool | None:
+        """Return whether a cache answered the last read, or None before the first one."""
+        return self._is_unchecked
 
     def is_behind(self, seconds: float) -> bool:
         """Return whether a read has been pending for ``seconds``, not counting a spin-up."""
@@ -50,16 +58,20 @@ class DeviceProbe:
                 await in_thread(self._read_if_due)
             except (OSError, Shortage) as error:  # A missing file says nothing about the device.
                 if is_disk_fault(error):
-                    reason = f"{self._file} cannot be read: {error}"
+                    reason = f"the disk of {self._file} cannot be read: {error}"
                     self._die(FatalStop(reason, exit_code=EXIT_DISK))
             finally:
                 self._began_at = inf
 
     def _read_if_due(self) -> None:
         if self._sleep is None:
-            read_from_device(self._file)
+            self._read()
             return
         self._disks = self._disks or volume_of(self._file).disks
         if self._sleep.is_due(self._clock.monotonic(), request_count(self._disks)):
-            read_from_device(self._file)
+            self._read()
             self._sleep.note_check(self._clock.monotonic(), self._clock.wall_ms())
+
+    def _read(self) -> None:
+        kind = known_volume(self._data).kind
+        self._is_unchecked = not read_from_device(self._file, home_directory(self._data), kind)

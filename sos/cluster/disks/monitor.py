@@ -244,6 +244,8 @@ class DiskMonitor:
         if may_sleep and may_wake and not usage.state.is_lost:
             watch.sleep.note_check(now, self._clock.wall_ms())
         usage = replace(usage, checked_at_ms=watch.sleep.checked_at_ms)
+        if usage.is_unchecked is None and watch.usage is not None:
+            usage = replace(usage, is_unchecked=watch.usage.is_unchecked)
         # Only a probe that began with a write test brings a failed disk back.
         is_still_failed = disk.fault is not None and not is_trial and not usage.state.is_lost
         return _failed(disk, disk.reason) if is_still_failed else usage

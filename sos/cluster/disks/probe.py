@@ -7,7 +7,6 @@ import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import closing
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final, TypeVar
@@ -17,6 +16,7 @@ from sos.base.limits import BLOB_RESERVE_BYTES
 from sos.base.values import value
 from sos.blob.disks.record import MARKER_NAME, Marker, read_marker, write_marker
 from sos.blob.store.layout import prepare_directories, write_test_file
+from sos.cluster.disks.device_read import read_from_device
 from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
@@ -113,12 +113,14 @@ def probe(
         if prepares:
             prepare_directories(path)
             write_test_file(SystemDisk(), path)
+        is_unchecked = None
         if is_thorough:
             if may_wake:
-                read_from_device(os.path.join(path, MARKER_NAME))
+                marker = os.path.join(path, MARKER_NAME)
+                is_unchecked = not read_from_device(marker, path, known_volume(path).kind)
             if volume_of(path).is_halted:
                 return lost(DiskState.FAILED, READ_ONLY)
-        return measure(path, DiskState.ACTIVE)
+        return replace(measure(path, DiskState.ACTIVE), is_unchecked=is_unchecked)
     except (OSError, Corruption, FatalStop) as error:
         if is_shortage(error):
             raise Shortage(describe(error)) from error
@@ -156,10 +158,3 @@ def _take(path: str, claim: Claim) -> str | None:
             if ownership is not Ownership.UNOWNED or not is_caused_by_full_disk(error):
                 raise
     return None
-
-
-def read_from_device(path: str) -> None:
-    """Read the start of a file without the page cache, which hides a dead disk. Raises: OSError."""
-    with closing(SystemDisk().open(path)) as file:
-        file.drop_cache()
-        file.pread(1, 0)

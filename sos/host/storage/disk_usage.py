@@ -44,6 +44,7 @@ class DiskUsage:
     reason: str = ""  # Why the disk is lost.
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
+    is_unchecked: bool | None = None  # A cache answered the test read. None if there was no read.
 
     @property
     def device(self) -> int:

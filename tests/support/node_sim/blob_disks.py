@@ -54,11 +54,12 @@ def simulating_blob_disks(cluster):
             if path in machine.config.node.blob_dirs:
                 machine.prepare_blob_disk(path)
 
-    def read_from_device(path):
+    def read_from_device(path, blobs, kind):
         for machine in cluster.machines.values():
             for process in filter(None, (machine.core, *machine.gateways.values())):
                 if process.loop.job_waits is not None:  # This process runs the probe.
                     process.disk.reach_device(path, is_write=False)
+        return True
 
     with_threads = (monitor, moves, requests, survey, device_probe)
     replacements = [
