@@ -68,19 +68,23 @@ class BlobWriter:
         *,
         self_id: NodeId,
         is_named: Callable[[BlobId], bool],
+        was_deleted: Callable[[BlobId], bool],
         on_late_holder: Callable[[BlobId, NodeId], None],
         clock: Clock | None = None,
         room: UploadMemory | None = None,
     ) -> None:
         """``is_named`` returns whether the local catalog references a blob.
 
-        The local replica of a referenced blob is never dropped. ``on_late_holder`` is called when a
-        member, possibly this node, finishes its replica after ``write`` has returned.
+        ``was_deleted`` returns whether it did so earlier. The local replica of such a blob is never
+        dropped. ``on_late_holder`` is called when a member, possibly this node, finishes its
+        replica after ``write`` has returned.
         """
         self._files = files
         self._peers = peers
         self._self_id = self_id
-        self._deleter = ReplicaDeleter(files, peers, self_id=self_id, is_named=is_named)
+        self._deleter = ReplicaDeleter(
+            files, peers, self_id=self_id, is_named=is_named, was_deleted=was_deleted
+        )
         self._on_late_holder = on_late_holder
         self._clock = clock or SystemClock()
         self._room = room or UploadMemory()

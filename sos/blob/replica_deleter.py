@@ -36,11 +36,13 @@ class ReplicaDeleter:
         *,
         self_id: NodeId,
         is_named: Callable[[BlobId], bool],
+        was_deleted: Callable[[BlobId], bool],
     ) -> None:
         self._files = files
         self._peers = peers
         self._self_id = self_id
         self._is_named = is_named
+        self._was_deleted = was_deleted
         self._pending: defaultdict[NodeId, set[asyncio.Task[None]]] = defaultdict(set)
         # A member that recovers gets one repeated request at a time.
         self._locks: defaultdict[NodeId, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -81,7 +83,7 @@ class ReplicaDeleter:
                         return
 
     async def _request(self, member: PeerAddress, blob_id: BlobId) -> bool:
-        """Return whether ``member`` has no replica now."""
+        """Return whether ``member`` needs no further request."""
         try:
             if member.node != self._self_id:
                 await self._peers.drop(member, blob_id)
@@ -89,6 +91,8 @@ class ReplicaDeleter:
             if self._is_named(blob_id):
                 log.error("blob.drop.refused", blob=blob_id.hex())
                 return False
+            if self._was_deleted(blob_id):
+                return True  # Garbage collection unlinks it once the deletion is durable.
             return await self._files.drop(blob_id)
         except (Unavailable, DiskFull, FatalStop, MemoryError):
             return False

@@ -197,7 +197,11 @@ async def open_gateway(
     )
     stack.callback(quorum_reads.close)
     access = CatalogClient(
-        link, reader, barrier=quorum_reads.barrier, find_original=peer_rows.find_original
+        link,
+        reader,
+        barrier=quorum_reads.barrier,
+        find_original=peer_rows.find_original,
+        on_fatal=platform.die,
     )
     link.on_state(access.follow_generation)
     notices = ReplicaReporter(
@@ -235,6 +239,7 @@ async def open_gateway(
         files,
         identity,
         is_named=access.is_named,
+        was_deleted=access.was_deleted,
         on_lost=notices.lost,
         throttle=throttle,
         on_sent=sent.add,
@@ -476,6 +481,7 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         gateway.peers,
         self_id=gateway.self_id,
         is_named=gateway.access.is_named,
+        was_deleted=gateway.access.was_deleted,
         on_late_holder=gateway.notices.late,
         clock=clock,
         room=memory,

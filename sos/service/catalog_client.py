@@ -12,7 +12,7 @@ from functools import partial
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
+from sos.base.errors import Corruption, CorruptRow, FatalStop, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import READ_BARRIER_S_MAX
 from sos.base.timing.slowdown import disk_stretched
@@ -42,6 +42,7 @@ _DAMAGED: Final = "the catalog of this node is damaged"
 _SCAN_BATCH_ROWS: Final = 100  # inline bodies checked between two yields to the event loop
 # A watch outlives its last user by this long, because a consumer is absent between two requests.
 _LINGER_S: Final = 1.0
+_CHECKPOINT_POLL_S: Final = 0.5
 
 
 class _SharedView:
@@ -92,10 +93,12 @@ class CatalogClient:
         *,
         barrier: Callable[[], Awaitable[Barrier]] | None = None,
         find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,
+        on_fatal: Callable[[FatalStop], None] | None = None,
     ) -> None:
         """``barrier`` replaces the link's read barrier in ``read``.
 
         ``find_original`` fetches the intact value of an inline body's row from another member.
+        ``on_fatal`` ends the process after a failed sync, because a second one would succeed.
         """
         self.link = link
         self._barrier = barrier or (lambda: self.link.barrier())
@@ -103,6 +106,8 @@ class CatalogClient:
         self.feeds = FeedWatcher(link)
         self._find_original = find_original
         self._reader = reader
+        self._on_fatal = on_fatal
+        self._durable_index = 0  # The applied index at this process's last sync of the catalog.
         self._generation = 0  # the newest catalog generation that the core has announced
         self._shared: _SharedView | None = None
 
@@ -154,17 +159,49 @@ class CatalogClient:
             return None
         return self._reader.view(generation=state.generation)
 
-    def checkpointed(self, index: int) -> int:
-        """Lower an applied ``index`` to the local checkpoint, if the catalog has one.
+    async def durable(self, index: int) -> int:
+        """Lower an applied ``index`` to what the local catalog keeps after a power cut.
 
         A file that was referenced at the result must stay, because `sos recover` may have to use
-        the catalog without its journal. Raises: Unavailable, OSError.
+        the catalog without its journal. Only the core takes checkpoints, so with those the caller
+        must ask again later. Otherwise just the last commit can be undone, and this call syncs it.
+        That reaches the disk, so ask only if there is something to unlink.
+
+        Raises: Unavailable, OSError.
         """
+        if index <= self._durable_index:
+            return index
+        # Read this first: the core may begin checkpoints at any time, but never at a lower index.
+        applied_index = self.peek(lambda view: view.applied_index)
         try:
-            checkpoint = self._reader.checkpoint_index()
+            if (checkpoint := self._reader.checkpoint_index()) is not None:
+                return min(index, checkpoint)
+            await asyncio.to_thread(self._sync_commits)
         except Corruption as error:
             raise self.report_corruption(error) from error
-        return index if checkpoint is None else min(index, checkpoint)
+        self._durable_index = max(self._durable_index, applied_index)
+        return min(index, applied_index)
+
+    def _sync_commits(self) -> None:
+        """This runs in a thread, so a failure stops the process even if the caller is cancelled."""
+        try:
+            self._reader.sync_commits()
+        except FatalStop as stop:
+            if self._on_fatal is not None:
+                self._on_fatal(stop)
+            raise
+
+    async def wait_until_durable(self, index: int) -> None:
+        """Return once ``durable`` reaches the applied ``index``. Raises: Unavailable, OSError."""
+        while await self.durable(index) < index:  # noqa: ASYNC110 - another process syncs
+            await asyncio.sleep(_CHECKPOINT_POLL_S)
+
+    def was_deleted(self, blob: BlobId) -> bool:
+        """Whether a commit has freed ``blob``. Only garbage collection may then unlink it.
+
+        Raises: Unavailable.
+        """
+        return self.peek(lambda view: view.was_forgotten(blob))
 
     def is_named(self, blob: BlobId) -> bool:
         """Whether the local view references ``blob``. If so, the local replica must be kept.

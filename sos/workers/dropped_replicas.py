@@ -87,7 +87,7 @@ class DroppedReplicaCollector:
         """
         if self._seen is not None and self._clock.monotonic() >= self._seen[0]:
             index, self._seen = self._seen[1], None
-            await self._collect_up_to(self._access.checkpointed(index))
+            await self._collect_up_to(await self._access.durable(index))
         if self._seen is None and self._page(b"", limit=1):
             index = self._access.peek(lambda view: view.applied_index)
             self._seen = (self._clock.monotonic() + self._unlink_delay_s, index)

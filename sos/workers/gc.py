@@ -2,7 +2,7 @@
 
 Unlinking depends only on the local applied catalog. A blob whose last reference was dropped
 ("forgotten") is never referenced again, and an unreferenced blob below the GC watermark
-never will be. A backup's hold and the catalog's checkpoint delay both. See
+never will be. Both wait for a backup's hold, and until the catalog is durable. See
 docs/internals/blob-lifecycle.md, "Garbage collection".
 
 A fragment's id is marked, so a node with less than 7.5 GiB free need not wait for the watermark. It
@@ -180,17 +180,18 @@ class GarbageCollector:
         self._revisit_released(holds)
         while True:
             page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
-            if page:
-                index = self._access.checkpointed(index)
             due = [row for row in page if row.index <= index]
             if not due:
                 return
             unheld = [row for row in due if not self._skip_if_held(row, holds)]
             absent = set(await self._files.absent([row.blob for row in unheld]))
-            for row in unheld:
+            present = [row for row in unheld if row.blob not in absent]
+            durable_index = await self._access.durable(present[-1].index) if present else 0
+            for row in present:
+                if row.index > durable_index:
+                    return
                 self._read_to = row
-                if row.blob not in absent:
-                    await self._unlink(row.blob)
+                await self._unlink(row.blob)
             self._read_to = due[-1]
 
     def _skip_if_held(self, row: ForgottenBlob, holds: list[GcHold]) -> bool:
@@ -252,12 +253,24 @@ class GarbageCollector:
         for start in range(0, len(bad), _PAGE):
             page = bad[start : start + _PAGE]
             absent = set(await self._files.absent([copy.blob for copy in page]))
-            # Use a read barrier, because stale rows may list replicas that have since been lost.
-            needless = await self._access.read(partial(self._needless, page, absent))
+            needless = await self._durably_needless(page, absent)
             waiting = await self._wait_for_repair(absent)
             await self._files.remove_quarantined(
                 [copy for copy in needless if copy.blob not in waiting]
             )
+
+    async def _durably_needless(
+        self, page: list[QuarantinedFile], absent: set[BlobId]
+    ) -> list[QuarantinedFile]:
+        # Use a read barrier, because stale rows may list replicas that have since been lost.
+        index, needless = await self._access.read(
+            lambda view: (view.applied_index, self._needless(page, absent, view))
+        )
+        if not needless:
+            return []
+        await self._access.wait_until_durable(index)
+        # A replica may have been lost during the wait.
+        return await self._access.read(partial(self._needless, needless, absent))
 
     async def _wait_for_repair(self, absent: set[BlobId]) -> set[BlobId]:
         """Return the blobs whose replacement fits on the disk beside the quarantined file.
@@ -305,7 +318,7 @@ class GarbageCollector:
         now = self._clock.monotonic()
         while self._orphans and now - self._orphans[0][0] >= self._unlink_delay_s:
             _, index, blob = self._orphans[0]
-            if self._before_holds(index) < index or self._access.checkpointed(index) < index:
+            if self._before_holds(index) < index or await self._access.durable(index) < index:
                 return
             self._orphans.popleft()
             if not await self._files.absent([blob]) and await self._files.drop(blob):

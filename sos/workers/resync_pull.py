@@ -90,6 +90,7 @@ class _PullState:
     queue: Iterator[_Group]
     done: list[Pulled] = field(default_factory=list)
     begun: Counter[BlobId] = field(default_factory=Counter)
+    downloaded: set[BlobId] = field(default_factory=set)  # These had no valid file before.
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def add(self, *outcomes: Pulled) -> None:
@@ -189,6 +190,7 @@ class Puller:
                     await asyncio.wait(workers, timeout=GATHER_S)
                 workers = _running(workers)
                 finished = pulling.take()
+                await self._drop_deleted(finished, pulling)
                 reported = await self._report(finished, download=download) if finished else finished
                 if reported is None:
                     return
@@ -237,6 +239,7 @@ class Puller:
                     await self._pull_on_full_disk(group, pulling)
                     continue
                 here = await self._pull_batch(group)
+                pulling.downloaded |= here
                 pulling.add(*(Pulled(r.blob, True) for r, _ in group.blobs if r.blob in here))
                 for named in group.blobs:
                     if named.record.blob not in here:
@@ -322,6 +325,7 @@ class Puller:
                 log.warning("resync.blob.failed", blob=record.blob.hex(), why=str(error))
                 return False
             if copied:
+                pulling.downloaded.add(record.blob)
                 self._count([named], size_bytes=copied)
             return True
 
@@ -332,15 +336,23 @@ class Puller:
             if self._self_id in holders:
                 self._on_missed(record.blob)
 
+    async def _drop_deleted(self, finished: list[Pulled], pulling: _PullState) -> None:
+        """Unlink the downloads of deleted blobs, which garbage collection may have passed already.
+
+        No commit of this node's catalog counted such a file. An older file is left to the
+        collector, which waits until the deletion is durable. So is any file during a hold, because
+        a backup may need it.
+        """
+        new = [pulled.blob for pulled in finished if pulled.blob in pulling.downloaded]
+        pulling.downloaded.difference_update(new)
+        for blob in self._access.peek(partial(_deleted_among, new)) if new else ():
+            if self._access.peek(lambda view: view.hold_index()) is None:
+                await self._files.drop(blob)
+
     async def _report(self, finished: list[Pulled], *, download: bool) -> list[Pulled] | None:
         """Report the current state of ``finished``. Return None if the report did not commit."""
         gained = [pulled.blob for pulled in finished if pulled.is_here]
-        # Garbage collection may have handled a deleted blob before its file arrived, so drop the
-        # file here. During a hold, a backup may need the file, so the collector gets it later.
         named = self._access.peek(lambda view: {b for b in gained if view.has_blob_file(b)})
-        for blob in gained if download else ():
-            if blob not in named and self._access.peek(lambda view: view.hold_index()) is None:
-                await self._files.drop(blob)
         if download:  # A comparison also finds dropped files, which no repair has asked for.
             try:
                 await self._take_back(named)
@@ -381,6 +393,10 @@ class Puller:
         pages = self.pull(split_ids(received), download=download)
         async with aclosing(as_pieces(pages)) as pieces:
             await exchange.answer_body(pieces)
+
+
+def _deleted_among(blobs: Sequence[BlobId], view: View) -> list[BlobId]:
+    return [blob for blob in blobs if not view.has_blob_file(blob)]
 
 
 def _listed_on(node: NodeId, blobs: Sequence[BlobId], view: View) -> set[BlobId]:

@@ -30,17 +30,17 @@ from tests.support.faults.capabilities import needs
 pytestmark = needs("strace")
 _KILL, _EIO, _ENOSPC = "signal=SIGKILL", "error=EIO", "error=ENOSPC"
 # The calls up to the third commit. The first pwrite64 creates the file. A commit is a writev, an
-# fdatasync, and a pwrite64 of a meta page.
-_CALLS: Final = {"pwrite64": 8, "writev": 3, "fdatasync": 6, "fsync": 1, "fallocate": 1}
+# fdatasync, and a pwrite64 of a meta page. Opening the catalog rewrites the meta pages.
+_CALLS: Final = {"pwrite64": 9, "writev": 3, "fdatasync": 6, "fsync": 1, "fallocate": 1}
 _ALL: Final = [
     (call, number, fault)
     for call, count in _CALLS.items()
     for number in range(1, count + 1)
     for fault in (_KILL, _EIO, _ENOSPC)
 ]
-# This call is not part of a commit, so the node restarts its core. strace counts the calls of each
-# new core from one, so the fault repeats.
-_ENOSPC_AT_CREATION: Final = ("pwrite64", 1, _ENOSPC)
+# These calls create and open the catalog. They are not part of a commit, so the node restarts its
+# core. strace counts the calls of each new core from one, so the fault repeats.
+_ENOSPC_AT_START: Final = (("pwrite64", 1, _ENOSPC), ("pwrite64", 4, _ENOSPC))
 _WRITES_MAX: Final = 50
 
 
@@ -62,7 +62,7 @@ def test_failed_lmdb_call_loses_nothing(tmp_path: Path, call: str, number: int, 
             output = trace.read_text()
             return "(INJECTED)" in output or (fault == _KILL and "killed by SIGKILL" in output)
 
-        if (call, number, fault) == _ENOSPC_AT_CREATION:
+        if (call, number, fault) in _ENOSPC_AT_START:
             cluster.wait(
                 lambda: "starts again by itself" in node.log_tail(), "the node waits for space"
             )
@@ -71,7 +71,7 @@ def test_failed_lmdb_call_loses_nothing(tmp_path: Path, call: str, number: int, 
             written = _write_until(node, has_fired)
 
         # A failed allocation of space is retried later, so the node keeps running.
-        if (call, number, fault) in (_ENOSPC_AT_CREATION, ("fallocate", 1, _ENOSPC)):
+        if (call, number, fault) in (*_ENOSPC_AT_START, ("fallocate", 1, _ENOSPC)):
             cluster.stop_node(node)
         else:
             assert process.wait(timeout=30) == (128 + 9 if fault == _KILL else EXIT_DISK)

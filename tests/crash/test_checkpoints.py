@@ -370,3 +370,21 @@ def test_repaired_row_is_in_the_next_checkpoint(bed):
     bed.store.take_checkpoint()
 
     bed.check_power_cuts()
+
+
+def test_start_after_a_failed_sync_writes_the_meta_pages_again(bed, monkeypatch):
+    """Linux marks a page clean when its write-back fails, so another sync alone writes nothing."""
+    on_disk = bytearray(bed.store.file.read_bytes()[: 2 * PAGE])
+    bed.commit()
+    bed.kill()
+    pwrite = files.pwrite
+
+    def write_through(descriptor, data, offset):
+        on_disk[offset : offset + len(data)] = data
+        return pwrite(descriptor, data, offset)
+
+    monkeypatch.setattr(files, "pwrite", write_through)
+    bed.restart()
+
+    file = bed.write_crashed(on_disk + bed.store.file.read_bytes()[2 * PAGE :])
+    assert verify_snapshot(file).index == bed.store.durable_index, "P1"

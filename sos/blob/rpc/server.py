@@ -79,6 +79,7 @@ class PeerServer:
         identity: PeerIdentity,
         *,
         is_named: Callable[[BlobId], bool],
+        was_deleted: Callable[[BlobId], bool],
         on_lost: Callable[[BlobId], None],
         admit: Admit = lambda _: None,
         throttle: Throttle = unthrottled,
@@ -90,7 +91,8 @@ class PeerServer:
     ) -> None:
         """Create the server.
 
-        - ``is_named`` returns whether the local catalog references a blob.
+        - ``is_named`` returns whether the local catalog references a blob, and ``was_deleted``
+          whether it did so earlier.
         - ``on_lost`` is called when a local replica is missing or was quarantined.
         - ``admit`` returns a reason to reject an authenticated node, such as a removed incarnation,
           or None.
@@ -106,6 +108,7 @@ class PeerServer:
         self._files = files
         self._identity = identity
         self._is_named = is_named
+        self._was_deleted = was_deleted
         self._on_lost = on_lost
         self._corrupt_replicas = CorruptReplicaHandler(files, on_lost)
         self._admit = admit
@@ -375,6 +378,8 @@ class PeerServer:
             await exchange.answer(Status.BAD_REQUEST, "not a blob id")
         elif self._is_named(blob_id):
             await exchange.answer(Status.REFUSED, "the catalog references this blob")
+        elif self._was_deleted(blob_id):  # The deletion may not be durable yet.
+            await exchange.answer(Status.REFUSED, "garbage collection unlinks this blob")
         elif await self._files.drop(blob_id):
             await exchange.answer(Status.OK)
         else:

@@ -58,6 +58,7 @@ from sos.catalog.store.environment import (
     read_pointer,
     reading_processes,
     remove_generations,
+    rewrite_meta_pages,
     supports_checkpoints,
     sync_path,
     translate_error,
@@ -121,7 +122,9 @@ class CatalogStore:
             self._state: CatalogState = view.state()
             check_format(view)
         # A crashed process may have left its last meta page only in the page cache. The journal
-        # must not be compacted up to an index that a power loss could still undo.
+        # must not be compacted up to an index that a power loss could still undo. A disk that
+        # has failed a sync cannot be relied on to record that, so every start rewrites the pages.
+        rewrite_meta_pages(self._environment, self.file)
         self.sync()
         self._real_path = os.path.realpath(directory)
         open_stores[self._real_path] = self

@@ -17,6 +17,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager, suppress
+from io import FileIO
 from pathlib import Path
 from typing import Any, Final, Protocol, cast
 
@@ -45,7 +46,7 @@ from sos.host.memory.address_space import (
     describe_exhaustion,
 )
 from sos.host.storage.disk import name_exists, preallocate, write_all
-from sos.host.storage.io_errors import is_no_space, raising_disk_full
+from sos.host.storage.io_errors import is_no_space, raising_disk_full, sync_failed
 
 Environment = lmdb.Environment
 LmdbError = lmdb.Error
@@ -273,6 +274,31 @@ def checkpoint_index(directory: Path) -> int | None:
     """
     records = read_records(generation_directory(directory, read_pointer(directory)) / DATA_FILE)
     return records[0].applied_index if records else None
+
+
+def sync_commits(directory: Path) -> None:
+    """Make the meta page of the last synced commit durable, from any process. This blocks.
+
+    The descriptor is not the writer's, so Linux reports a failed write-back to the writer too.
+    Raises: FatalStop if the sync fails; Corruption, OSError.
+    """
+    file = generation_directory(directory, read_pointer(directory)) / DATA_FILE
+    with FileIO(anchored(file), "r+", opener=files.open_file) as opened:
+        try:
+            files.sync_data(opened.fileno())
+        except OSError as error:
+            raise sync_failed(str(file), error) from error
+
+
+def rewrite_meta_pages(environment: Environment, file: Path) -> None:
+    """Write both meta pages over themselves. Only the writer may. Raises: DiskFull, OSError.
+
+    Linux marks a page clean when its write-back fails. The cache then shows a meta page that the
+    disk lacks, and a further sync succeeds without writing it.
+    """
+    with raising_disk_full(file), FileIO(anchored(file), "r+", opener=files.open_file) as opened:
+        pages = files.pread(opened.fileno(), 2 * environment.stat()["psize"], 0)
+        write_all(files.pwrite, opened.fileno(), pages, 0)
 
 
 def has_ample_map(environment: Environment) -> bool:

@@ -27,6 +27,7 @@ from sos.catalog.store.environment import (
     map_bytes,
     open_reader,
     read_pointer,
+    sync_commits,
     translate_error,
 )
 from sos.catalog.store.idle_readers import IdleReaders
@@ -58,6 +59,8 @@ class ViewSource(Protocol):
     def live_bytes(self) -> int: ...
 
     def checkpoint_index(self) -> int | None: ...
+
+    def sync_commits(self) -> None: ...
 
     def close(self) -> None: ...
 
@@ -100,6 +103,9 @@ class StoreReader:
 
     def checkpoint_index(self) -> int | None:
         return checkpoint_index(self._store().file.parent.parent)
+
+    def sync_commits(self) -> None:
+        sync_commits(self._store().file.parent.parent)
 
     def close(self) -> None:
         """Do nothing: the environment belongs to the store."""
@@ -198,6 +204,10 @@ class CatalogReader:
     def checkpoint_index(self) -> int | None:
         """See ``environment.checkpoint_index``."""
         return checkpoint_index(self._directory)
+
+    def sync_commits(self) -> None:
+        """See ``environment.sync_commits``."""
+        sync_commits(self._directory)
 
     def close(self) -> None:
         """Close the environment, which ends all open views."""

@@ -758,6 +758,19 @@ def test_writer_keeps_the_local_replica_of_a_referenced_blob(tmp_path: Path) -> 
     run(tmp_path, 3, test)
 
 
+def test_late_drop_leaves_a_deleted_blob_to_garbage_collection(tmp_path: Path) -> None:
+    """Only the collector waits until the deletion is durable."""
+
+    async def test(made: list[Node]) -> None:
+        await made[0].write(blob(1), body(100_000), made, quorum=3)
+        for node in made[:2]:
+            node.deleted.add(blob(1))
+        await made[0].writer.drop(blob(1), [node.address for node in made])
+        assert [node.stored() for node in made] == [[blob(1).hex()], [blob(1).hex()], []]
+
+    run(tmp_path, 3, test)
+
+
 def test_drop_after_a_refusal(tmp_path: Path) -> None:
     """After a definite rejection, holders drop the blob unless referenced. Dead ones are
     ignored.

@@ -69,6 +69,7 @@ class Node:
         self.credentials = NodeCredentials(TlsState(keys=(key,)))
         self.identity = PeerIdentity(cluster_id=cluster, node=self.id, credentials=self.credentials)
         self.named: set[BlobId] = set()
+        self.deleted: set[BlobId] = set()
         self.lost: list[BlobId] = []
         self.late: list[tuple[BlobId, NodeId]] = []
         self.refused: dict[NodeId, str] = {}
@@ -79,6 +80,7 @@ class Node:
             self.files,
             self.identity,
             is_named=self.named.__contains__,
+            was_deleted=self.deleted.__contains__,
             on_lost=self.lost.append,
             admit=self._admit,
             throttle=self.throttle,
@@ -128,6 +130,7 @@ class Node:
             self.peers,
             self_id=self.id,
             is_named=self.named.__contains__,
+            was_deleted=self.deleted.__contains__,
             on_late_holder=lambda blob, node: self.late.append((blob, node)),
             room=room or self.memory,
             clock=clock,

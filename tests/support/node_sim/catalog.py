@@ -75,6 +75,12 @@ class NodeCatalog:
         if self._meta is not None and random.random() >= 0.5:
             self.take_back()
 
+    def note_sync(self) -> None:
+        """A gateway has synced the file, so no power loss undoes the last commit."""
+        self._meta = None
+        if self.store is not None:
+            self.store.meta = None
+
     def take_back(self) -> None:
         """Undo the last commit, unless it was synced. Call this after ``core_died``."""
         if self._meta is None:
@@ -222,6 +228,9 @@ class SharedReader(CatalogReader):
     def check_idle(self) -> None:
         if self._opens == self._catalog.opens:
             super().check_idle()
+
+    def sync_commits(self) -> None:
+        self._catalog.note_sync()
 
     def _begin(self) -> Any:
         self._follow_core()

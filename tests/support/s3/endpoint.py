@@ -286,6 +286,7 @@ class _Parts:
             self._peers,
             self_id=NODE,
             is_named=access.is_named,
+            was_deleted=access.was_deleted,
             on_late_holder=lambda blob, node: None,
         )
         services = Services.build(

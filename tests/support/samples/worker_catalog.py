@@ -28,6 +28,11 @@ class WorkerCatalog:
         state = NodeState(node=NODES[0], members=tuple(map(member, NODES[:3])))
         self.link = SimpleNamespace(state=state)
         self.members = MemberAddresses(self.link)
+        self.fatal_stops = []
+        reader = StoreReader(store.file.parents[1])
+        client = CatalogClient(self.link, reader, on_fatal=self.fatal_stops.append)
+        self.durable = client.durable
+        self.wait_until_durable = client.wait_until_durable
         self.has_leader = True
         self.unapplied = []  # Functions that run at the next read barrier.
         self.do(create_bucket(), *([SetReplicas(replicas=replicas)] if replicas else []))
@@ -35,9 +40,6 @@ class WorkerCatalog:
     def peek(self, query):
         with self.store.view() as view:
             return query(view)
-
-    def checkpointed(self, index):
-        return CatalogClient(self.link, StoreReader(self.store.file.parents[1])).checkpointed(index)
 
     async def peek_or_repair(self, query, **_):
         return self.peek(query)

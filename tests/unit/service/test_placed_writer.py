@@ -82,7 +82,12 @@ class Gateway:
 
         async def run():
             writer = BlobWriter(
-                None, self.peers, self_id="other@0", is_named=bool, on_late_holder=print
+                None,
+                self.peers,
+                self_id="other@0",
+                is_named=bool,
+                was_deleted=bool,
+                on_late_holder=print,
             )
             try:
                 placed = PlacedWriter(self.members, writer, self.peers)

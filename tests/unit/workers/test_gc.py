@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import sys
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import cast
+from unittest.mock import Mock
 
 import pytest
 
-from sos.base.errors import Unavailable
+from sos.base.errors import EXIT_DISK, FatalStop, Unavailable
 from sos.blob.rate_limit import DiskBudget
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.inventory import SortedIds
@@ -19,6 +21,7 @@ from sos.blob.store.quarantine import QuarantinedFile
 from sos.catalog.schema.commands import BeginHold, EndHold, RaiseGcWatermark, RenewHold
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.erasure import SetErasure
+from sos.host.filesystem import files
 from sos.service.catalog_client import CatalogClient
 from sos.workers.gc import GarbageCollector
 from sos.workers.inventory.passes import Inventory
@@ -161,6 +164,47 @@ def test_blob_stays_while_the_checkpoint_references_it(bed: Bed, collect) -> Non
     collect(bed)
 
     assert not bed.files.here
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="commits sync on other systems")
+@pytest.mark.parametrize("is_lost_again", [False, True])
+def test_quarantined_file_stays_until_its_repair_is_durable(bed: Bed, monkeypatch, is_lost_again):
+    copy = QuarantinedFile(blob(6), "6")
+    bed.files.bad = [copy]
+    bed.files.here = {copy.blob}
+    bed.catalog.add(copy.blob, holders=())
+    bed.catalog.store.wants_checkpoints = True
+    bed.catalog.set_holders(copy.blob, holders=(N1, N2, N3))
+    during_wait = []
+
+    async def take_checkpoint(_):
+        during_wait.extend(bed.files.bad)
+        if is_lost_again:
+            bed.catalog.set_holders(copy.blob, holders=())
+        bed.catalog.store.take_checkpoint()
+
+    monkeypatch.setattr(asyncio, "sleep", take_checkpoint)
+    asyncio.run(bed.collector.clean_quarantine())
+
+    assert during_wait == [copy]
+    assert bed.files.bad == ([copy] if is_lost_again else [])
+
+
+@pytest.mark.parametrize("collect", [Bed.unlink, Bed.sweep])
+def test_failed_sync_of_the_catalog_unlinks_nothing_and_is_fatal(bed: Bed, monkeypatch, collect):
+    bed.files.here = {blob(1)}
+    bed.write_and_delete(blob(1))
+    bed.catalog.raise_watermark(2)
+    bed.unlink()
+    bed.clock.advance(10.1)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(files, "sync_data", Mock(side_effect=OSError(errno.EIO, "I/O error")))
+        with pytest.raises(FatalStop):
+            collect(bed)
+
+    assert bed.files.here == {blob(1)}
+    assert [stop.exit_code for stop in bed.catalog.fatal_stops] == [EXIT_DISK]
 
 
 def test_deleted_blob_is_unlinked_after_a_delay(bed: Bed) -> None:

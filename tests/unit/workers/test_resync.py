@@ -419,6 +419,17 @@ def test_blob_deleted_meanwhile_is_no_failure_and_leaves_no_file(bed):
     assert bed.disk.here == {blob(1), blob(3)}
 
 
+def test_pull_leaves_an_older_file_of_a_deleted_blob_to_the_collector(bed):
+    """The deletion may not be durable yet, and an earlier commit may list the file."""
+    bed.add(1, 2)
+    bed.disk.here.add(blob(1))
+    bed.disk.on_pull = lambda _: bed.catalog.delete(blob(1))
+
+    bed.run()
+
+    assert bed.disk.here == {blob(1), blob(2)}
+
+
 def test_replica_lost_before_its_report_is_not_counted(bed):
     """P7: a read may report the new replica as corrupt while its own report waits for a leader."""
     bed.add(1, 2)
