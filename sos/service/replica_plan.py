@@ -171,10 +171,13 @@ class Planner:
         return [node for node in ranked[:count] if node not in refusing]
 
     def lacking(self, blob: BlobId, holders: Holders) -> list[NodeId]:
-        """Return the members that should hold the files of a readable blob that no member has."""
+        """Return the members that should hold those files of a blob that no member has.
+
+        They lack the files also while the sources are down, but not if the blob is lost.
+        """
         redundancy = self.redundancy
         held = redundancy.members.intersection(holders)
-        if len(held) >= redundancy.wanted or not redundancy.is_readable(holders):
+        if len(held) >= redundancy.wanted or redundancy.is_lost(holders):
             return []
         return self.rank(blob, holders=held)[: redundancy.wanted - len(held)]
 

@@ -6,6 +6,7 @@ The scheduler keeps no state that the next leader would need. See docs/internals
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from math import inf
 from typing import Final
 
 from msgspec.structs import asdict, replace
@@ -121,6 +122,9 @@ class BalanceScheduler:
         self._retry_at = 0.0
         self._backlogs: Mapping[NodeId, Backlog] = {}
         self._rebuilds: Mapping[NodeId, Rebuild] = {}
+        self._surveyed_index = 0
+        # For each member with a valid comparison, an index that covers the losses that it found.
+        self._compared_index: dict[NodeId, int] = {}
         self._meter: _Meter | None = None
         self._blobs_done = 0  # As of the previous update.
         self._started_at = 0.0
@@ -136,6 +140,11 @@ class BalanceScheduler:
         reachable = [one for one in members if one.is_listed and one.is_connected and one.is_fit]
         with self._open_view() as view:
             policy, listed = placement_policy(view), view.members()
+            self._compared_index = {
+                member.node: self._compared_index.get(member.node, view.applied_index)
+                for member in members
+                if self._resync.is_compared(member)
+            }
             backlog_bytes = encoding_room(view).backlog_bytes if policy.erasure else 0
         conditions = replace(
             self.plan.conditions,
@@ -180,6 +189,7 @@ class BalanceScheduler:
         """Cancel the job and discard its results, because leadership has changed."""
         self._cancel()
         self._backlogs, self._rebuilds, self._meter = {}, {}, None
+        self._compared_index = {}
 
     def _cancel(self) -> None:
         self._is_cancelled = True
@@ -195,6 +205,7 @@ class BalanceScheduler:
             return
         self._backlogs, now = survey.backlogs, self._clock.monotonic()
         self._rebuilds = survey.rebuilds
+        self._surveyed_index = survey.index
         if survey.tally is None:
             self._meter = None
         elif self._meter is not None and self._meter.is_continued_by(survey.tally):
@@ -207,8 +218,11 @@ class BalanceScheduler:
         return self._backlogs.get(node, Backlog())
 
     def rebuild(self, node: NodeId) -> Rebuild:
-        """Return what ``node`` lacks. Before its first survey, it may lack any fragment."""
-        return self._rebuilds.get(node, Rebuild(has_fragments=self.plan.policy.may_have_fragments))
+        """Return what ``node`` lacks. That is unknown until a survey follows its comparison."""
+        rebuild = self._rebuilds.get(node)
+        if rebuild is not None and self._surveyed_index >= self._compared_index.get(node, inf):
+            return rebuild
+        return replace(rebuild or Rebuild(), has_fragments=self.plan.policy.may_have_fragments)
 
     def progress(self) -> MoveProgress | None:
         """Return the progress of repair or rebalancing, or None if there is nothing to do."""

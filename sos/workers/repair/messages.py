@@ -108,6 +108,7 @@ class Survey(Struct, frozen=True):
     backlogs: dict[NodeId, Backlog]
     tally: Tally | None = None  # Under full replication, only the members have figures.
     rebuilds: dict[NodeId, Rebuild] = {}
+    index: int = 0  # The survey has seen the log up to here.
 
 
 class WatchReplicas(Job[Survey, None], frozen=True):

@@ -85,7 +85,7 @@ class Surveyor:
             converting = converter.tally
             if converting and (tally is None or _gives_way(tally, converting)):
                 tally = converting
-            if (survey := Survey(found.backlogs, tally, found.rebuilds)) != reported:
+            if (survey := Survey(found.backlogs, tally, found.rebuilds, found.index)) != reported:
                 report(reported := survey)
             await asyncio.sleep(max(_ROUND_S, _PAUSE_FACTOR * (self._clock.monotonic() - began_s)))
 
@@ -141,6 +141,7 @@ class _Findings:
     def __init__(self, planner: Planner, settled_index: int, index: int) -> None:
         self._planner = planner
         self._settled_index = settled_index
+        self.index = index
         self.backlogs = dict.fromkeys(sorted(planner.redundancy.members), Backlog(from_index=index))
         self.remaining: dict[str, Tally] = {}  # By phase.
         self.rebuilds = dict.fromkeys(self.backlogs, Rebuild())
