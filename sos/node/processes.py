@@ -107,7 +107,9 @@ class NodeProcesses:
         """Begin a graceful shutdown, gateways first. It completes by the ``stop_deadline``."""
         if self.phase is NodePhase.RUNNING:
             self.phase = NodePhase.DRAINING
-            self._stop_deadline = stop_deadline(self._clock.monotonic())
+            self._stop_deadline = stop_deadline(
+                self._clock.monotonic(), may_sleep=self.config.node.let_disks_sleep
+            )
             self._restarts.clear()
             self._deadline = self._clock.monotonic() + DRAIN_S_MAX - _CORE_STOP_S - _KILL_S
             for child in self._gateways.values():

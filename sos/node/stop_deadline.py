@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sos.base.disk_health import spin_up_s
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.timing.progress_deadline import ProgressDeadline
 
@@ -11,12 +12,14 @@ STOP_POLL_S: Final = 0.25
 STOP_S_MAX: Final = 50.0  # The files in deploy/ wait longer before they kill a node.
 
 
-def stop_deadline(now_s: float) -> ProgressDeadline:
+def stop_deadline(now_s: float, *, may_sleep: bool) -> ProgressDeadline:
     """Return a deadline that needs the core's count of written bytes every ``STOP_POLL_S``.
 
     A closing core alternates between writes and syncs, so it writes nothing more on a hung disk.
+    Nor does it while a sleeping disk spins up for its first write.
     """
-    return ProgressDeadline(now_s, DRAIN_S_MAX, total_s=STOP_S_MAX)
+    stall_s = DRAIN_S_MAX + spin_up_s(may_sleep=may_sleep)
+    return ProgressDeadline(now_s, stall_s, total_s=STOP_S_MAX)
 
 
 def unclosed_message(name: str) -> str:

@@ -406,7 +406,10 @@ class _Supervisor:
         for process in processes:
             process.terminate()
         children = {process.pid: child_pids(process.pid) for process in processes}
-        stopping = [(process, stop_deadline(time.monotonic())) for process in processes]
+        may_sleep = self._config.node.let_disks_sleep
+        stopping = [
+            (process, stop_deadline(time.monotonic(), may_sleep=may_sleep)) for process in processes
+        ]
         while stopping := [
             (process, deadline)
             for process, deadline in stopping

@@ -13,11 +13,20 @@ from sos.node.processes import NodePhase, NodeProcesses
 
 
 @pytest.mark.parametrize(
-    ("writes_s", "closes_s", "ends_s"),
-    [(0, 8, 8), (25, 30, 30), (0, inf, 9.5), (inf, inf, 49.5)],
-    ids=["one long sync", "slow disk", "hung disk", "endless writes"],
+    ("writes_s", "closes_s", "ends_s", "may_sleep"),
+    [
+        (0, 8, 8, False),
+        (25, 30, 30, False),
+        (0, inf, 9.5, False),
+        (inf, inf, 49.5, False),
+        (0, 31, 31, True),
+        (0, inf, 39.5, True),
+    ],
+    ids=["one long sync", "slow disk", "hung disk", "endless writes", "spin-up", "died asleep"],
 )
-def test_core_is_killed_only_if_it_does_not_close(monkeypatch, capsys, writes_s, closes_s, ends_s):
+def test_core_is_killed_only_if_it_does_not_close(
+    monkeypatch, capsys, writes_s, closes_s, ends_s, may_sleep
+):
     now_s = 0.0
     monkeypatch.setattr(
         progress, "io_counters", lambda pid: b"write_bytes: %d\n" % min(now_s, writes_s)
@@ -25,7 +34,7 @@ def test_core_is_killed_only_if_it_does_not_close(monkeypatch, capsys, writes_s,
     core = Mock(returncode=None)
     core.poll = lambda: core.returncode
     core.kill = lambda: setattr(core, "returncode", -signal.SIGKILL)
-    config = Mock(node=Mock(gateways=0))
+    config = Mock(node=Mock(gateways=0, let_disks_sleep=may_sleep))
     node = NodeProcesses(config, Mock(start_core=lambda: core), Mock(monotonic=lambda: now_s))
     node.start()
 
