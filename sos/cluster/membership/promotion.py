@@ -123,6 +123,7 @@ class LeaderView:
     missing_master_keys: Mapping[NodeId, tuple[str, ...] | None] = field(default_factory=dict)
     disk_low: frozenset[NodeId] = frozenset()  # Nodes that accept no blobs.
     disk_full: frozenset[NodeId] = frozenset()  # Nodes that accept no log entries either.
+    disk_stalled: frozenset[NodeId] = frozenset()  # Nodes without evidence that their disks work.
     # The wall clock of each voter that has reported it.
     clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
     look: RemovalCheckState = field(default_factory=RemovalCheckState)
@@ -134,7 +135,7 @@ class LeaderView:
 
     def can_commit(self, members: MemberList) -> bool:
         """Return whether a majority of the voters is connected and accepts log entries."""
-        return members.is_majority(self.connected - self.disk_full)
+        return members.is_majority(self.connected - self.disk_full - self.disk_stalled)
 
     def stops_writes(self, members: MemberList) -> bool:
         """Return whether switching to ``members`` would lose the write quorum for new blobs."""
@@ -166,6 +167,11 @@ class LeaderView:
             f"{'full' if member.node in self.disk_full else 'nearly full'}"
             for member in members.members
             if member.node in self.connected & (self.disk_low | self.disk_full)
+        ]
+        reasons += [
+            f"the disk of {member.name} does not respond"
+            for member in members.members
+            if member.node in self.connected & self.disk_stalled
         ]
         return " and ".join(reasons)
 

@@ -150,6 +150,7 @@ class MembershipReconciler:
                 node: report.applied_index for node, report in reports.items() if report is not None
             },
             in_sync=frozenset(view.node for view in views if self._resync.is_in_sync(view)),
+            disk_stalled=frozenset(view.node for view in views if view.has_stalled_disk),
             awaiting_fragments=frozenset(filter(self._awaits_fragments, present)),
             blobs_missing={
                 view.node: view.blobs_missing for view in views if view.node in compared

@@ -76,6 +76,10 @@ def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
         return refused(f"{name} is the last voter: `sos member promote` another node first")
     if not member.leaving and (verdict := _capacity_verdict(member, rest, situation)):
         return verdict
+    # The census counts the replicas on a stalled disk until it is hung, and so unreachable.
+    if not (situation.disk_stalled & situation.connected).isdisjoint(rest.nodes):
+        text = f"{name} is not removed while {situation.describe_obstacles(rest)}"
+        return working(text, Wait(reason=text))
     obstacle = _no_majority(rest, situation)
     if obstacle is not None and not member.leaving:
         return refused(f"without {name} no majority would work: {obstacle}")

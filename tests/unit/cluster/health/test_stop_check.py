@@ -44,3 +44,33 @@ def test_member_may_stop_if_the_others_suffice(third):
 )
 def test_needed_member_must_not_stop(third, changes, expected):
     assert expected in reasons("n1", third, **changes)[0]
+
+
+@pytest.mark.parametrize("third", [{"disk_stalled": True}, {"sync_ms": 6000.0}])
+def test_member_with_a_stalled_disk_is_no_spare(third):
+    """A leader before 0.9.0 shows the stall only in ``sync_ms``."""
+    assert reasons("n1", third)[-1] == "there is no evidence that the disks of n3 work"
+    assert reasons("n3", third) == []
+
+
+@pytest.mark.parametrize("third", [{"sync_ms": 3000.0}, {"sync_ms": 9000.0, "disk_stalled": False}])
+def test_member_with_a_slow_disk_is_a_spare(third):
+    assert reasons("n1", third) == []
+
+
+@pytest.mark.parametrize(("replicas", "may_stop"), [(2, False), (3, True)])
+def test_replicas_of_a_member_without_a_test_write_do_not_count(replicas, may_stop):
+    status = ClusterStatus(
+        cluster_id="00",
+        node="n1@0",
+        ready=True,
+        members=[
+            MemberStatus(name=f"n{number}", voter=True, reachable=True, in_sync=True)
+            for number in range(1, 6)
+        ],
+        replication=ReplicationStatus(write_quorum=2, fewest_replicas=replicas),
+        tolerance=FailureTolerance(blobs=replicas - 1, catalog=2),
+    )
+
+    assert not reasons_not_to_stop(status, "n1")
+    assert (not reasons_not_to_stop(status, "n1", unproven=["n5"])) is may_stop

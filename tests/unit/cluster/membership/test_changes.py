@@ -285,6 +285,17 @@ def test_member_is_compared_before_leaving_if_others_miss_blobs() -> None:
     assert isinstance(evaluate_change(_remove("n3"), gone).step, ProposeList)
 
 
+@pytest.mark.parametrize("leaving", ["", "n4"])
+def test_removal_waits_for_a_stalled_disk_unless_it_removes_that_disk(leaving: str) -> None:
+    situation = _situation("n1", "n2", "n3", "n4", leaving=leaving, census=_census("n4"))
+
+    verdict = evaluate_change(_remove("n4"), replace(situation, disk_stalled={_node("n2")}))
+
+    assert isinstance(verdict.step, Wait)
+    assert verdict.answer.step == "n4 is not removed while the disk of n2 does not respond"
+    assert _proposed(_remove("n4"), replace(situation, disk_stalled={_node("n4")}))
+
+
 def test_removal_is_refused_if_the_last_member_has_unreadable_replicas() -> None:
     """The unreadable replicas may be intact, but that is unknown."""
     reading = _situation("n1", "n2", look=RemovalCheckState(read_mib=7, eta_s=3.0))
