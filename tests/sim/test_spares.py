@@ -65,6 +65,7 @@ def may_stop(cluster, name, asked):
 
 @pytest.mark.parametrize("after_s", [8.0, 40.0])
 def test_hung_majority_leaves_no_spare(cluster, after_s):
+    """P27."""
     leader, hung = cluster.leader(), followers(cluster)
     for machine in hung:
         hang(cluster, machine, 50.0)
@@ -116,6 +117,7 @@ def test_one_hung_disk_lowers_the_tolerance_within_seconds(cluster, role):
 
 
 def test_may_stop_finds_a_hung_disk_that_no_status_shows(cluster):
+    """P27."""
     leader, (asked, hung) = cluster.leader(), followers(cluster)
     hang(cluster, hung, 100.0)
     assert status(asked)["tolerance"] == ONE_SPARE

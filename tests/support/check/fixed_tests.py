@@ -105,6 +105,10 @@ FEATURES: Final = {
         quick="unit/cluster/health/test_disk_deadlines.py integration/disks/test_loop_syncs.py",
         fault="chaos/test_slow_disks.py::test_slow_flushes_*",
     ),
+    "spares and may-stop": Feature(
+        quick="unit/cluster/health/test_stop_check.py sim/test_spares.py::test_hung_majority_*",
+        fault="integration/disks/test_spares.py::test_only_working_node_*",
+    ),
     "catalog checkpoints": Feature(
         quick="unit/cluster/schedulers/test_checkpoints.py",
         fault="integration/disks/test_checkpoints.py::test_torn_catalog_*",

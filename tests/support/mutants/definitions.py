@@ -1910,4 +1910,19 @@ MUTANTS: Final = (
         edits=[Edit("bucket_denial", "decision.is_explicit_deny", "False")],
         tests={"integration": ["test_identity_deny_of_each_declared_action_binds"]},
     ),
+    # Spares
+    Mutant(
+        name="M171",
+        bug="A hung member counts as a spare for as long as it does not fall behind.",
+        promises=("P27",),
+        edits=[Edit("PeerState._silent_s", "min(...)", "0.0")],
+        tests={"sim": ["test_hung_majority_leaves_no_spare"]},
+    ),
+    Mutant(
+        name="M172",
+        bug="may-stop counts a member that has not confirmed its test write.",
+        promises=("P27",),
+        edits=[Edit("only_working", "row.name in unproven", "False")],
+        tests={"sim": ["test_may_stop_finds_a_hung_disk_that_no_status_shows"]},
+    ),
 )
