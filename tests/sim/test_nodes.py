@@ -121,7 +121,11 @@ def test_seeds_draw_every_value_of_the_choices_that_are_not_pinned():
     drawn = [draw_configuration(seed, zones=2) for seed in range(1000)]
 
     for name, choice in CHOICES.items():
-        expected = {2} if name == "zones" else set(choice["weights"])
+        expected = (
+            {2}
+            if name == "zones"
+            else {value for value, weight in choice["weights"].items() if weight}
+        )
         assert {getattr(one, name) for one in drawn} == expected
 
 

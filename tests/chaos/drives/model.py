@@ -2,7 +2,6 @@
 
 import shutil
 from contextlib import closing
-from dataclasses import dataclass
 
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.store.reader import CatalogReader
@@ -18,19 +17,6 @@ _STATES = {
     Condition.HUNG: {"hung"},
 }
 _SPACE_ERROR_BYTES_MAX = 2 * MIB
-
-
-@dataclass(frozen=True, kw_only=True)
-class DriveFacts(Facts):
-    """The facts of a store in which the members ``down`` have no working drive."""
-
-    down: set[str]
-
-    def _keeps_majority(self, failed):
-        return super()._keeps_majority(failed | self.down)
-
-    def can_serve(self):
-        return self._keeps_majority(set()) and self._keeps_blobs(set())
 
 
 class Model:
@@ -73,7 +59,7 @@ class Model:
             if catalog == self._newest_catalog():
                 break
         nodes = {one.node for one in members}
-        return DriveFacts(
+        return Facts(
             files={blob: holders & nodes for blob, holders in files.items()},
             schemes={blob.blob.hex(): blob.scheme for blob in blobs if blob.scheme},
             zones=dict.fromkeys(nodes, ""),

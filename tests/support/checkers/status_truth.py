@@ -14,20 +14,21 @@ A status may lag behind the files for 8 s in the simulation, and for 20 s in a c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Set
 from dataclasses import dataclass
 from itertools import combinations
 
 
 @dataclass(frozen=True, kw_only=True)
 class Facts:
-    """The state of a cluster whose nodes all run. Nodes are given by name."""
+    """The state of a cluster. Nodes are given by name."""
 
     files: Mapping[str, set[str]]  # For each live blob, the nodes that have an intact file.
     schemes: Mapping[str, tuple[int, int]]  # K and M of each blob whose files are fragments.
     zones: Mapping[str, str]  # The zone of every node, or "" if it has none.
     voters: set[str]
     replicas: int | None  # None means one on every node.
+    down: Set[str] = frozenset()  # The nodes that are stopped, or whose data directory has failed.
 
     def zone_of(self, node: str) -> str:
         return self.zones[node] or f"node {node}"
@@ -48,23 +49,46 @@ class Facts:
         """Return the true values for the keys of ``tolerance`` in the status."""
         found = {
             "blobs": _failures_survived(self.zones, self._keeps_blobs),
-            "catalog": _failures_survived(self.voters, self._keeps_majority),
+            "catalog": _failures_survived(self.voters, self.keeps_majority),
         }
         if any(self.zones.values()):
             zones = set(map(self.zone_of, self.zones))
             found["zones"] = _failures_survived(zones, self._survives_zones)
         return found
 
-    def _keeps_blobs(self, failed: set[str]) -> bool:
-        needed = {blob: data for blob, (data, _) in self.schemes.items()}
-        return all(len(nodes - failed) >= needed.get(blob, 1) for blob, nodes in self.files.items())
+    def can_serve(self) -> bool:
+        return self.keeps_majority(set()) and not self.lost_blobs()
 
-    def _keeps_majority(self, failed: set[str]) -> bool:
-        return 2 * len(self.voters - failed) > len(self.voters)
+    def lost_blobs(self) -> set[str]:
+        return {blob for blob, spare in self._spare_files(set()).items() if spare < 0}
+
+    def worst_failures(self, count: int, leader: str | None) -> list[str]:
+        """Return the ``count`` working nodes whose failure does most harm, voters first."""
+
+        def harm(nodes: tuple[str, ...]) -> tuple[bool, int, int, bool]:
+            failed = set(nodes)
+            fewest = min(self._spare_files(failed).values(), default=0)
+            breaks_majority = not self.keeps_majority(failed)
+            return breaks_majority, -fewest, len(failed & self.voters), leader in failed
+
+        working = sorted(self.zones.keys() - self.down)
+        worst = max(combinations(working, min(count, len(working))), key=harm)
+        return sorted(worst, key=lambda node: (node not in self.voters, node != leader))
+
+    def _spare_files(self, failed: set[str]) -> dict[str, int]:
+        needed = {blob: data for blob, (data, _) in self.schemes.items()}
+        files = self.files.items()
+        return {blob: len(nodes - failed) - needed.get(blob, 1) for blob, nodes in files}
+
+    def _keeps_blobs(self, failed: set[str]) -> bool:
+        return min(self._spare_files(failed).values(), default=0) >= 0
+
+    def keeps_majority(self, failed: set[str]) -> bool:
+        return 2 * len(self.voters - failed - self.down) > len(self.voters)
 
     def _survives_zones(self, zones: set[str]) -> bool:
         failed = {node for node in self.zones if self.zone_of(node) in zones}
-        return self._keeps_blobs(failed) and self._keeps_majority(failed)
+        return self._keeps_blobs(failed) and self.keeps_majority(failed)
 
 
 def _failures_survived(parts: Collection[str], survives: Callable[[set[str]], bool]) -> int:

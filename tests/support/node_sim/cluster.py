@@ -82,6 +82,7 @@ class Cluster:
     machine_type: type[Machine] = Machine
     watch_type: type[Watch] = Watch
     uses_threads = False  # Whether the journal and apply of each core have workers.
+    probes_devices = False
 
     def __init__(
         self,
@@ -114,6 +115,7 @@ class Cluster:
                 ),
                 watcher=self.watch,
                 uses_threads=self.uses_threads,
+                probes_device=self.probes_devices,
             )
             for name in (f"n{i}" for i in range(1, nodes + 1))
         }
@@ -146,6 +148,7 @@ class Cluster:
             config=self.config_at(name, host),
             watcher=self.watch,
             uses_threads=self.uses_threads,
+            probes_device=self.probes_devices,
         )
         return machine
 

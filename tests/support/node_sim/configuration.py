@@ -20,9 +20,12 @@ the replay command and its line in the summary follow from that field.
 - ``--threads on``: The journal and apply mostly use threads, whose calls take random times. With
   ``--crashes on``, disks also hang.
 - ``--checkpoints on``: Fast disks use catalog checkpoints too, once the newest level is active.
+- ``--outage hung``: At the end, any number of disks hang, and an operator acts on the reports. The
+  other outages are ``emptied``, ``asleep``, ``clocks`` and ``mixed``. See ``outages.py``.
+- ``--nodes 1``: A single node, which no seed draws by itself.
 
-Any seed can compact catalogs. A fault is skipped if it would destroy more than SOS promises to
-survive.
+Any seed can compact catalogs. Except in an outage, a fault is skipped if it would destroy more than
+SOS promises to survive.
 """
 
 from __future__ import annotations
@@ -49,7 +52,7 @@ def _choice(help_text: str, weights: dict[Any, float]) -> Any:
 class Configuration:
     """The cluster, load and faults of one run. Values that cost much CPU have low weights."""
 
-    nodes: int = _choice("members at the start", {3: 20, 4: 4, 5: 1.5, 6: 1.5, 7: 0.7})
+    nodes: int = _choice("members at the start", {3: 20, 4: 4, 5: 1.5, 6: 1.5, 7: 0.7, 1: 0})
     storage_nodes: int = _choice("members that do not vote", {0: 3, 1: 2, 2: 2})
     gateways: int = _choice("gateways of each node", {1: 7, 2: 1})
     replicas: int | str = _choice("replicas of each blob", {"all": 4, 1: 1, 2: 5, 3: 3, 4: 1})
@@ -89,6 +92,10 @@ class Configuration:
     rotation: bool = _choice("an operator rotates the master key", {False: 2, True: 3})
     threads: bool = _choice("the journal and apply use threads, as in a real core", _HALF)
     checkpoints: bool = _choice("catalogs use checkpoints on any disk", _HALF)
+    outage: str = _choice(
+        "the long fault at the end, in which an operator acts on the reports",
+        {"none": 1, "hung": 0, "emptied": 0, "asleep": 0, "clocks": 0, "mixed": 0},
+    )
 
     @property
     def scheme(self) -> Scheme | None:
@@ -100,7 +107,9 @@ class Configuration:
 
     def conflict(self) -> str:
         """Say why these choices do not fit together, or return an empty string."""
-        if self.nodes - self.storage_nodes < VOTERS_MIN:
+        if self.nodes == 1 and (self.storage_nodes or self.changes):
+            return "a single node stays the only member"
+        if self.nodes > 1 and self.nodes - self.storage_nodes < VOTERS_MIN:
             return f"a run needs {VOTERS_MIN} voters"
         if (self.replica_count or 0) > self.nodes:
             return "there are more replicas than nodes"

@@ -73,6 +73,7 @@ class Machine:
         config: Config,
         watcher: Watcher,
         uses_threads: bool = False,
+        probes_device: bool = False,
     ) -> None:
         self.world = world
         self.streams = streams
@@ -87,7 +88,7 @@ class Machine:
         self.devices = [Device(world, path) for path in (config.node.data, *config.node.blob_dirs)]
         self.threads.is_device_stalled = partial(self.devices[0].delays, is_write=True)
         self.threads.block_loop = self._block_core
-        self.probes_device = False  # Whether the gateways run their idle probe.
+        self.probes_device = probes_device  # Whether the gateways run their idle probe.
         self.crash_in: int | None = None  # The number of disk changes until a process crashes.
         self._durable_index = 0
         self.crash_takes_power: bool | None = None  # None means that it is chosen at random.
@@ -173,9 +174,7 @@ class Machine:
         self.crash_in = None
         if power:
             self.streams.power_off(self.name)
-        for gateway in list(self.gateways.values()):
-            self._end(gateway.loop, gateway.disk)
-        self.gateways.clear()
+        self.stop_gateways()
         if self.core is not None:
             self._end_core()
         self._close_ports()
@@ -184,6 +183,11 @@ class Machine:
             self.catalog.lose_power(self.world.disk)
         self.world.note(f"{self.name} is down {power=}")
         self.world.count("power_loss" if power else "crash")
+
+    def stop_gateways(self) -> None:
+        """Kill the gateways, which return only with the next start of the node."""
+        for number in list(self.gateways):
+            self._end_gateway(number)
 
     def kill_core(self) -> None:
         """Kill the core. The supervisor stops the node shortly after, and does not restart it."""

@@ -106,6 +106,7 @@ class PlacedCluster(Cluster):
         chosen = self.configuration = Configuration(**choices)
         voters = chosen.nodes - chosen.storage_nodes
         self.uses_threads = chosen.threads
+        self.probes_devices = chosen.outage != "none"
         self.rotation = KeyRotation(self, seed) if chosen.rotation else None
         super().__init__(
             seed, nodes=voters, gateways=chosen.gateways, has_master_key=chosen.encryption
@@ -125,6 +126,7 @@ class PlacedCluster(Cluster):
             tls="on" if chosen.tls else "off",
             zone=f"zone-{int(node.name[1:]) % chosen.zones}" if chosen.zones else "",
             blob_dirs=tuple(f"{node.data}-disk{number}" for number in range(chosen.disks)),
+            let_disks_sleep=chosen.outage == "asleep",
         )
         if chosen.timers == "short":
             test = replace(

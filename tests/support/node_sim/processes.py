@@ -142,6 +142,10 @@ class SimCore(CoreProcess):
         """Return the JSON that the admin port would serve."""
         return await self._admin_backend.status()
 
+    async def may_stop(self, name: str) -> list[str]:
+        """Return the reasons with which `sos member may-stop` would refuse."""
+        return await self._admin_backend.reasons_not_to_stop(name)
+
     def access_keys(self):
         return self._admin_backend.stores().keys
 

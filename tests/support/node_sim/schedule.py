@@ -2,6 +2,7 @@
 
 A run draws its configuration, injects random faults under load, and checks that a healed majority
 serves. It then heals all nodes, checks their status, cuts their power, and compares their state.
+Some runs end with an outage, in which an operator acts on the reports.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.final_checks import check_at_rest, read_all, run_checks
 from tests.support.node_sim.key_rotation import draw_rotations
 from tests.support.node_sim.loop import SimLoop
+from tests.support.node_sim.outages import OUTAGE_KINDS, draw_outage, run_outage
 from tests.support.node_sim.placement_faults import (
     ERASURE_AFTER_S,
     OPERATOR_KINDS,
@@ -167,7 +169,7 @@ def draw_faults(seed: int, nodes: int, seconds: float) -> list[Fault]:
     at = draw.expovariate(1 / mean_s)
     while at < seconds:
         kind = draw.choices(list(_KINDS), weights)[0]
-        target, other = draw.sample(names, 2)
+        target, other = draw.sample(names, 2) if nodes > 1 else names * 2
         if draw.random() < 0.35 and kind not in ("cut_one_way", "cut_link", "reset"):
             target = "leader"
         faults.append(Fault(round(at, 3), kind, target, other, round(_KINDS[kind](draw), 3)))
@@ -218,6 +220,8 @@ def _run(
     watch = cluster.watch
     watch.is_static = not chosen.changes and chosen.destroys != "disks"
     load: Clients | None = None
+    outage = [fault for fault in faults if fault.kind in OUTAGE_KINDS]
+    first_faults = [fault for fault in faults if fault.kind not in OUTAGE_KINDS]
     with (
         capturing_logs(cluster),
         checking_barriers(cluster),
@@ -231,8 +235,11 @@ def _run(
             load, checks = _start_load(cluster, is_calm=is_calm)
             if reads_every_s is not None:
                 read_often(cluster, seed, every_s=reads_every_s, for_s=chosen.seconds)
-            _inject(cluster, load, faults)
+            _inject(cluster, load, first_faults)
             _check_healed(cluster, load, checks)
+            if chosen.outage != "none":
+                run_outage(cluster, outage)
+                _check_run(cluster, load)
         except Violation:
             assert watch.violations
         except Exception:  # noqa: BLE001 - the report gives the seed, and later seeds still run
@@ -262,7 +269,7 @@ def _draw_schedule(seed: int, chosen: Configuration) -> list[Fault]:
         *draw_schemes(seed, chosen),
         *draw_rotations(seed, chosen),
     ]
-    return sorted([*changes, *crashes], key=lambda fault: fault.at)
+    return sorted([*changes, *crashes], key=lambda fault: fault.at) + draw_outage(seed, chosen)
 
 
 def _draw_hang(seed: int, chosen: Configuration) -> list[Fault]:
