@@ -26,7 +26,7 @@ _ENTRY_POINTS = {
 
 
 def build_tree(tree):
-    unpack(_COMMIT, tree, "tests", "scripts", "docs", "pyproject.toml")
+    unpack(_COMMIT, tree, "tests", "scripts", "docs", "deploy", "pyproject.toml")
     (tree / "sos").symlink_to(REPOSITORY / "sos")
 
 
