@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from sos.base.errors import StartRefused
+from sos.host.storage.volumes import missing_mount
 from sos.tools.transfer.destination import Destination
 from sos.tools.transfer.directory_destination import DirectoryDestination
 from sos.tools.transfer.s3_client import S3Client
@@ -42,6 +43,10 @@ async def open_destination(
             raise StartRefused(
                 f"--endpoint does not apply to the directory {location!r}: write s3://BUCKET/PREFIX"
             )
+        # Backups below a bare mount point are refused for reading too, because they are not the
+        # ones that the user means.
+        if problem := missing_mount(location):
+            raise StartRefused(f"the backup location {location!r} {problem}: mount it")
         yield DirectoryDestination(location)
         return
     prefix = (url[2] or "").strip("/")

@@ -72,7 +72,7 @@ def test_the_slowest_stop_ends_before_the_kill(pattern: str, setting: str, hook_
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
-@pytest.mark.parametrize("name", ["sos.service", "sos-drives.service"])
+@pytest.mark.parametrize("name", ["sos.service", "sos-drives.service", "sos-backup.service"])
 def test_systemd_understands_the_service(tmp_path: Path, name: str) -> None:
     """systemd only logs an unknown directive and then ignores it."""
     unit = tmp_path / "sos.service"
@@ -85,6 +85,13 @@ def test_systemd_understands_the_service(tmp_path: Path, name: str) -> None:
 
     assert [line for line in done.stderr.splitlines() if "sos.service" in line] == []
     assert done.returncode == 0
+
+
+def test_backup_service_requires_the_mount_of_its_destination() -> None:
+    """ReadWritePaths makes the directory a mount point, so the command cannot tell by itself."""
+    text = (DEPLOY / "sos-backup.service").read_text()
+    (destination,) = re.findall(r"^Environment=BACKUP_DEST=(\S+)", text, re.M)
+    assert f"\nRequiresMountsFor={destination}\n" in text.partition("[Service]")[0]
 
 
 def test_service_for_drives_has_the_same_sandbox_and_depends_on_no_drive() -> None:
