@@ -7,13 +7,15 @@ from dataclasses import dataclass
 from typing import Final
 
 _DAY_MS: Final = 86_400_000
+_GAP_DAYS_MAX: Final = 90  # A longer pause between two backups may be a clock that jumped ahead.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retention:
     """Keep the ``last`` backups, and the last backup of each of ``daily`` days that have one.
 
-    Days are in UTC. The current time plays no part, so a pause in backups removes none.
+    Days are in UTC. The current time plays no part, so a pause in backups removes none. The order
+    of backups is that of their ids, whatever their dates say.
     """
 
     last: int
@@ -26,18 +28,55 @@ class Retention:
         is kept unless newer backups satisfy both rules.
         """
         kept: set[str] = set()
-        days: set[int] = set()
+        days = _Days(self.daily)
         last_left = max(1, self.last)
         for backup_id, time_ms in reversed(list(created_ms.items())):
-            needs_day = len(days) < self.daily
             if time_ms is None:
-                if last_left > 0 or needs_day:
+                if last_left > 0 or days.left > 0:
                     kept.add(backup_id)
                 continue
-            if needs_day and time_ms // _DAY_MS not in days:
-                days.add(time_ms // _DAY_MS)
+            if days.take(time_ms // _DAY_MS):
                 kept.add(backup_id)
             if last_left > 0:
                 last_left -= 1
                 kept.add(backup_id)
         return kept
+
+
+class _Days:
+    """Counts the days of backups from the newest to the oldest, and allows for wrong clocks.
+
+    A wrong clock and its correction can each split a real day into two dates, which would displace
+    older backups. The dates do not show which side of a jump is right, so both sides count, and the
+    jump extends the rule. A step back proves both splits. A long gap suggests one, by a clock that
+    is still ahead. The extension is limited, or erratic dates would prevent every removal.
+    """
+
+    def __init__(self, count: int) -> None:
+        self.left = count
+        self._extra_left = count + 2 if count else 0
+        self._has_seen_gap = False
+        self._newer_day: int | None = None
+
+    def take(self, day: int) -> bool:
+        """Return whether the next older backup is the last one of a day to keep."""
+        newer_day = self._newer_day
+        self._newer_day = day
+        if newer_day is not None:
+            if day == newer_day:
+                return False
+            if day > newer_day:
+                self._extend(2)
+            elif newer_day - day > _GAP_DAYS_MAX and not self._has_seen_gap:
+                self._has_seen_gap = True
+                self._extend(1)
+        if self.left == 0:
+            self._extra_left = 0  # A jump before the days to keep has displaced none of them.
+            return False
+        self.left -= 1
+        return True
+
+    def _extend(self, count: int) -> None:
+        count = min(count, self._extra_left)
+        self._extra_left -= count
+        self.left += count

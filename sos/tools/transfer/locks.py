@@ -245,7 +245,9 @@ class _Contender:
             owner = ProcessIdentity(found[2], int(found[3]), int(found[4]))
             heartbeat_ms = times.get(name + _HEARTBEAT_SUFFIX, claimed_ms)
             # Both timestamps come from the destination. From then on, the monotonic clock counts.
-            age_s = max(0, times.get(self._claim, heartbeat_ms) - heartbeat_ms) / 1000
+            # A heartbeat from the future is older than the correction of that clock. A living
+            # holder replaces it soon, and a dead one would block every command until that date.
+            age_s = abs(times.get(self._claim, heartbeat_ms) - heartbeat_ms) / 1000
             idle_s = now - self._heartbeats.setdefault((name, heartbeat_ms), now - age_s)
             conflicts = kind.conflicts_with(self._kind)
             if name + _RELEASED_SUFFIX in times or owner.has_ended():

@@ -88,6 +88,16 @@ def test_lock_of_another_machine_expires_without_heartbeats(destination, tmp_pat
     assert not os.listdir(tmp_path / "locks")
 
 
+def test_abandoned_lock_with_a_future_date_expires(destination, tmp_path):
+    claim = tmp_path / "locks" / "backup-elsewhere-1-1-0"
+    claim.parent.mkdir()
+    claim.touch()
+    age(claim, -5)
+    assert not asyncio.run(is_free(destination, BACKUP))
+    age(claim, -365 * 86_400)
+    assert asyncio.run(is_free(destination, BACKUP))
+
+
 def test_commit_is_undone_if_the_lock_expires_during_it(tmp_path):
     class Suspended(DirectoryDestination):
         async def put(self, name, data):
