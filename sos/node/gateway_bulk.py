@@ -44,7 +44,7 @@ def open_bulk(
         Path(gateway.config.node.data) / "catalog",
         reader=gateway.reader,
         siblings=gateway.siblings,
-        reserve_bytes=disk_sizes(gateway.config).reserve,
+        sizes=disk_sizes(gateway.config),
     )
     if gateway.number == 0:
         run_in_background(snapshots.delete_expired_forever, stack)

@@ -17,6 +17,13 @@ These calls export the cluster as it was at one log index. The client chooses ``
 - ``export.renew`` (``token``): Keeps the snapshot for 30 more seconds. A call for a snapshot that
   has expired gives 410.
 - ``export.close`` (``token``): Deletes the snapshot.
+
+After a 507, the client keeps the snapshot itself, and uses these calls.
+
+- ``export.stream``: After a read barrier, a message ``[node and cluster, approximate size, the
+  node's reserve]``, and then the snapshot's file in raw frames.
+- ``export.files`` (pairs of a blob id and its row, offset in the first blob): As ``export.bodies``.
+- ``export.original`` (row key, corrupt value): Another member's row of an inline body, or nil.
 """
 
 from __future__ import annotations
@@ -29,23 +36,21 @@ from typing import Annotated, Final
 import msgspec
 
 from sos.admin.bulk.server import BulkCall, BulkServer
+from sos.admin.bulk.snapshot_reader import SnapshotReader
 from sos.admin.bulk.snapshots import ExportSnapshots
 from sos.base.errors import Conflict, Corruption, CorruptRow, Unavailable
-from sos.base.limits import MIB
+from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.reporting.telemetry import log
 from sos.blob.reader import BlobReader
-from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.row_repair import inline_body_error
-from sos.catalog.schema import records
+from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BlobRecord
-from sos.catalog.store.export import SnapshotFile
 from sos.service.catalog_client import CatalogClient
 from sos.service.peers import MemberAddresses
 
-_BATCH_BYTES: Final = MIB
-_LOOKUPS_MAX: Final = 1024  # in one batch
-# How long a call waits for unreachable holders, in total, before it reports their blobs as missing.
-_UNREACHABLE_S_MAX: Final = 30.0
+# How long a call waits for unreachable holders before it reports their blobs as missing. The time
+# begins anew only after a wait has succeeded, because the next disk may have to spin up too.
+_UNREACHABLE_S_MAX: Final = SPIN_UP_S_MAX + 5.0
 _RETRY_PAUSE_S: Final = 0.5
 
 _Count = Annotated[int, msgspec.Meta(ge=0)]
@@ -78,28 +83,22 @@ class ExportRoutes:
         server.add_route("export.close", self._close)
         server.add_route("export.rows", self._rows)
         server.add_route("export.bodies", self._bodies)
+        server.add_route("export.stream", self._stream)
+        server.add_route("export.files", self._files)
+        server.add_route("export.original", self._send_original)
 
     async def _open(self, call: BulkCall) -> None:
         (token,) = msgspec.convert(call.arguments, tuple[str])
         await self._catalog.read(lambda _: None)  # The snapshot has every acknowledged write.
         await self._snapshots.create(token)
-        node = self._catalog.link.state
-        with self._reading(token) as file:
-            row_count = await await_uncancelled(asyncio.to_thread(file.row_count))
-            with file.view() as view:
-                state, level = view.state(), view.level()
-            info = {
-                "index": state.index,
-                "term": state.term,
-                "level": level,
-                "cluster_id": node.cluster_id,
-                "node": node.node,
-                "row_count": row_count,
-                "object_count": state.object_count,
-                "size_bytes": state.size_bytes,
-            }
-        log.info("export.opened", index=state.index)
+        with self._reading(token) as reader:
+            info = self._source() | await reader.describe()
+        log.info("export.opened", index=info["index"])
         await call.send_message([info])
+
+    def _source(self) -> dict[str, object]:
+        state = self._catalog.link.state
+        return {"cluster_id": state.cluster_id, "node": state.node}
 
     async def _renew(self, call: BulkCall) -> None:
         self._snapshots.renew(*msgspec.convert(call.arguments, tuple[str]))
@@ -111,52 +110,48 @@ class ExportRoutes:
 
     async def _rows(self, call: BulkCall) -> None:
         token, after, sum_bytes = msgspec.convert(call.arguments, tuple[str, _RowKey, _Id])
-        record_sum = int.from_bytes(sum_bytes)
-        originals: dict[bytes, bytes | None] = {}
-        with self._reading(token) as file:
-            while True:
-                try:
-                    rows, after, record_sum = await await_uncancelled(
-                        asyncio.to_thread(file.rows, after, record_sum, _BATCH_BYTES, originals)
-                    )
-                except CorruptRow as error:
-                    if inline_body_error(error) is None:
-                        raise
-                    originals = {error.row_key: await self._original(error)}
-                    continue
-                if not rows:
-                    break
-                await call.send_message([rows, after, record_sum.to_bytes(len(sum_bytes))])
-            with file.view() as view:
-                if view.state().record_sum != record_sum:
-                    raise Corruption("catalog checksum mismatch: records are missing or stale")
+        with self._reading(token) as reader:
+            async for rows, last, record_sum in reader.rows(after, int.from_bytes(sum_bytes)):
+                self._snapshots.renew(token)  # A deleted file keeps its space while it is open.
+                await call.send_message([rows, last, record_sum.to_bytes(len(sum_bytes))])
 
     async def _bodies(self, call: BulkCall) -> None:
         token, ids, offset = msgspec.convert(call.arguments, tuple[str, list[_Id], _Count])
-        blobs = [BlobId(blob) for blob in ids]
         sender = _BodySender(call, self._catalog, self._members, self._blobs)
-        position = 0
-        with self._reading(token) as file:
-            while batch := blobs[position : position + _LOOKUPS_MAX]:
-                found = await await_uncancelled(asyncio.to_thread(file.bodies, batch, _BATCH_BYTES))
+        with self._reading(token) as reader:
+            async for found in reader.bodies([BlobId(blob) for blob in ids]):
+                self._snapshots.renew(token)
                 for entry in found:
                     if isinstance(entry, BlobRecord):
                         await sender.send_file(entry, offset)
-                    elif isinstance(entry, bytes):
-                        sender.queue(entry[offset:])
                     else:
-                        sender.queue(await self._recover_inline(entry, offset))
+                        sender.queue(entry[offset:] if isinstance(entry, bytes) else entry)
                     offset = 0
                 await sender.flush()
-                position += len(found)
 
-    async def _recover_inline(self, error: CorruptRow | None, offset: int) -> bytes | str:
-        """Return the body of a corrupt row from another member, or the reason why it is missing."""
+    async def _stream(self, call: BulkCall) -> None:
+        await self._catalog.read(lambda _: None)  # The snapshot has every acknowledged write.
+        await self._snapshots.stream(call, self._source())
+        log.info("export.streamed")
+
+    async def _files(self, call: BulkCall) -> None:
+        rows, offset = msgspec.convert(call.arguments, tuple[list[tuple[_Id, bytes]], _Count])
+        try:
+            files = [records.decode_blob(keys.blob_key(BlobId(blob)), row) for blob, row in rows]
+        except Corruption as error:
+            raise ValueError("a blob's row is invalid") from error
+        sender = _BodySender(call, self._catalog, self._members, self._blobs)
+        for record in files:
+            await sender.send_file(record, offset)
+            offset = 0
+        await sender.flush()
+
+    async def _send_original(self, call: BulkCall) -> None:
+        row_key, value = msgspec.convert(call.arguments, tuple[_RowKey, bytes])
+        error = inline_body_error(CorruptRow("the row is corrupt", row_key, value))
         if error is None:
-            return "the snapshot does not name this blob"
-        if (original := await self._original(error)) is None:
-            return "its row in the catalog is corrupt, and no other member has an intact one"
-        return records.decode_inline(error.row_key, original)[1][offset:]
+            raise ValueError("the row is not an inline body")
+        await call.send_message([await self._original(error)])
 
     async def _original(self, error: CorruptRow) -> bytes | None:
         try:
@@ -165,10 +160,10 @@ class ExportRoutes:
             return None
 
     @contextmanager
-    def _reading(self, token: str) -> Iterator[SnapshotFile]:
+    def _reading(self, token: str) -> Iterator[SnapshotReader]:
         try:
             with self._snapshots.open(token) as file:
-                yield file
+                yield SnapshotReader(file, self._original)
         except Corruption as error:
             log.error("export.snapshot.damaged", why=str(error))
             raise Conflict(
@@ -210,6 +205,7 @@ class _BodySender:
         self.queue(record.size_bytes - offset)
         await self.flush()
         loop = asyncio.get_running_loop()
+        has_waited = False
         while offset < record.size_bytes:
             # Replicas may have moved since the snapshot, and a deleted blob has no current row.
             current = self._catalog.peek(lambda view: view.blob_file(record.blob)) or record
@@ -238,4 +234,7 @@ class _BodySender:
                 if self._retry_s_left <= 0:
                     self.queue(f"no replica can be read now: {error}")
                     return
+                has_waited = True
                 await asyncio.sleep(_RETRY_PAUSE_S)
+        if has_waited:
+            self._retry_s_left = _UNREACHABLE_S_MAX

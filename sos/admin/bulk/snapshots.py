@@ -5,6 +5,10 @@ all state. The client renews a lease by changing the file's modification time. G
 file whose time stops changing.
 
 An export copies the catalog to a file, so its LMDB read transaction lasts only as long as the copy.
+
+The file may use the disk's reserve, or a full store could not be backed up. It leaves twice the
+floor, below which a node refuses log entries. If the journal or the catalog takes half of that
+margin, gateway 0 deletes the file. A client without a file gets a stream (``snapshot_stream``).
 """
 
 from __future__ import annotations
@@ -19,6 +23,8 @@ from math import ceil
 from pathlib import Path
 from typing import Final
 
+from sos.admin.bulk.server import BulkCall
+from sos.admin.bulk.snapshot_stream import NoSpace, stream_snapshot
 from sos.base.errors import Refusal, Unavailable
 from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
@@ -26,6 +32,7 @@ from sos.base.timing.ticks import until_tick_s
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.export import SnapshotFile, open_snapshot_file
 from sos.catalog.store.reader import ViewSource
+from sos.config.disk_sizes import DiskSizes
 from sos.host.filesystem.anchor import anchored, ensure_directory, remove_file
 from sos.host.gateway_locks import GatewayLocks
 from sos.host.storage.disk import free_bytes
@@ -48,12 +55,6 @@ class Gone(Refusal):
         super().__init__("the node no longer has the snapshot of its catalog")
 
 
-class NoSpace(Refusal):
-    """The node cannot store a snapshot."""
-
-    status = 507
-
-
 @dataclass(slots=True)
 class _OpenFile:
     file: SnapshotFile
@@ -65,13 +66,12 @@ class ExportSnapshots:
     """Creates, opens and deletes snapshots. A client names its snapshot with a random token."""
 
     def __init__(
-        self, catalog: Path, *, reader: ViewSource, siblings: GatewayLocks, reserve_bytes: int
+        self, catalog: Path, *, reader: ViewSource, siblings: GatewayLocks, sizes: DiskSizes
     ) -> None:
-        """A snapshot leaves ``reserve_bytes`` free, so that it never makes a node refuse writes."""
         self._directory = catalog / DIRECTORY
         self._reader = reader
         self._siblings = siblings
-        self._reserve_bytes = reserve_bytes
+        self._sizes = sizes
         self._open: dict[Path, _OpenFile] = {}
 
     async def create(self, token: str) -> None:
@@ -95,6 +95,12 @@ class ExportSnapshots:
             finally:
                 with suppress(OSError):
                     os.unlink(anchored(part))
+
+    async def stream(self, call: BulkCall, source: dict[str, object]) -> None:
+        """Send ``source`` and the sizes that the client needs, and then the current catalog."""
+        self._reader.refresh()
+        await call.send_message([source, self._reader.live_bytes(), self._sizes.reserve])
+        await stream_snapshot(call, self._reader, self._directory.parent, self._sizes.floor)
 
     def renew(self, token: str) -> None:
         """Extend the lease. Raises: Gone."""
@@ -124,7 +130,10 @@ class ExportSnapshots:
                 self._open.pop(path).closer.close()
 
     async def delete_expired_forever(self) -> None:
-        """Delete the files whose lease has expired. A step of the wall clock has no effect."""
+        """Delete the files whose lease has expired, or whose space the node needs.
+
+        A step of the wall clock has no effect.
+        """
         loop = asyncio.get_running_loop()
         first_seen_s: dict[tuple[Path, int], float] = {}
         while True:
@@ -134,7 +143,15 @@ class ExportSnapshots:
                 if now_s - since_s > _LEASE_S:
                     log.info("export.snapshot.expired")
                     await asyncio.to_thread(remove_file, path)
+                elif self._needs_space():
+                    log.warning("export.snapshot.evicted")
+                    await asyncio.to_thread(remove_file, path)
             await asyncio.sleep(until_tick_s(_SWEEP_INTERVAL_S))
+
+    def _needs_space(self) -> bool:
+        with suppress(OSError):
+            return free_bytes(self._directory) < self._sizes.floor * 3 // 2
+        return False
 
     def _list(self) -> list[tuple[Path, int]]:
         """Return each file with its modification time."""
@@ -155,7 +172,7 @@ class ExportSnapshots:
         if len(self._list()) >= _SNAPSHOTS_MAX:
             raise Unavailable(f"the node already serves {_SNAPSHOTS_MAX} backups")
         self._reader.refresh()
-        needed_bytes = self._reader.live_bytes() + self._reserve_bytes
+        needed_bytes = self._reader.live_bytes() + 2 * self._sizes.floor
         if (lacking_bytes := needed_bytes - free_bytes(self._directory)) > 0:
             raise NoSpace(
                 "the node has no room for a snapshot of its catalog: free "

@@ -564,6 +564,11 @@ class CatalogStore:
         with self._resizer.pinned():
             copy_environment(self._environment, Path(file))
 
+    def write_snapshot(self, descriptor: int) -> None:
+        """Like ``copy_unchecked``, but write to a pipe. Raises: LmdbError."""
+        with self._resizer.pinned():
+            self._environment.copyfd(descriptor, compact=True)
+
     def install_snapshot(self, file: str | Path, boundary: bytes = b"") -> SnapshotInfo:
         """Move a verified snapshot on the same file system into place as a new generation.
 

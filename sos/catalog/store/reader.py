@@ -56,6 +56,8 @@ class ViewSource(Protocol):
 
     def copy_snapshot(self, file: str | Path) -> None: ...
 
+    def write_snapshot(self, descriptor: int) -> None: ...
+
     def live_bytes(self) -> int: ...
 
     def checkpoint_index(self) -> int | None: ...
@@ -97,6 +99,9 @@ class StoreReader:
 
     def copy_snapshot(self, file: str | Path) -> None:
         self._store().copy_unchecked(file)
+
+    def write_snapshot(self, descriptor: int) -> None:
+        self._store().write_snapshot(descriptor)
 
     def live_bytes(self) -> int:
         return self._store().space().live_bytes
@@ -196,6 +201,11 @@ class CatalogReader:
         """
         with self._resizer.pinned():
             copy_environment(self._environment, Path(file))
+
+    def write_snapshot(self, descriptor: int) -> None:
+        """Like ``copy_snapshot``, but write to a pipe. Raises: LmdbError."""
+        with self._resizer.pinned():
+            self._environment.copyfd(descriptor, compact=True)
 
     def live_bytes(self) -> int:
         """Return the approximate size of a snapshot."""

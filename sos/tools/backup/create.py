@@ -34,7 +34,8 @@ from sos.tools.backup.row_copier import CopiedRows, copy_rows
 from sos.tools.backup.runs import runs_to_extend
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkUnreachable
 from sos.tools.transfer.destination import Destination
-from sos.tools.transfer.export_client import Export, SnapshotGone, open_export
+from sos.tools.transfer.downloaded_export import open_any_export
+from sos.tools.transfer.export_client import Export, SnapshotGone
 from sos.tools.transfer.locks import Lock, LockKind, hold_lock
 from sos.tools.transfer.meter import Meter
 
@@ -164,7 +165,7 @@ class _Backup:
         self._meter.begin("taking a snapshot")
         await self._hold.cover_next_snapshot()
         created_ms = SystemClock().wall_ms()
-        async with open_export(client) as export:
+        async with open_any_export(client) as export:
             if export.info.index < self._hold.index:
                 raise BackupError("the snapshot is older than its hold: check --admin")
             if export.info.level >= LEVEL_LARGE_STORES:

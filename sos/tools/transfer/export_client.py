@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -77,8 +77,25 @@ class MissingBody(NamedTuple):
     reason: str
 
 
-class Export:
-    """An open snapshot. Its streams may run concurrently, and may be read more than once."""
+class Export(Protocol):
+    """An open snapshot. Its streams may run concurrently, and may be read more than once.
+
+    They raise SnapshotGone, BulkRefused or BulkInterrupted.
+    """
+
+    info: ExportInfo
+
+    def rows(self) -> AsyncGenerator[list[Row], None]:
+        """Yield all rows in key order, in batches. The end confirms that none is missing."""
+
+    def bodies(
+        self, blobs: Sequence[bytes], offset: int = 0
+    ) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
+        """Yield one body after another, in batches. The first of ``blobs`` starts at ``offset``."""
+
+
+class _NodeExport:
+    """Implements ``Export`` for a snapshot that the node keeps."""
 
     def __init__(self, client: BulkClient, token: str, info: ExportInfo) -> None:
         self.info = info
@@ -86,10 +103,6 @@ class Export:
         self._token = token
 
     async def rows(self) -> AsyncGenerator[list[Row], None]:
-        """Yield all rows in key order, in batches. The end confirms that none is missing or stale.
-
-        Raises: SnapshotGone, BulkRefused, BulkInterrupted.
-        """
         position: Message = [b"", bytes(16)]  # the last key, and the record sum up to it
         backoff = self._client.backoff()
         while True:
@@ -100,32 +113,40 @@ class Export:
                         while isinstance(message := await call.receive(), list):
                             rows, *position = message
                             backoff = self._client.backoff()
-                            yield [_row(*row) for row in rows]
+                            yield [row_of(*row) for row in rows]
                         return
             except BulkInterrupted as error:
                 await backoff.wait(error)
 
-    async def bodies(
+    def bodies(
         self, blobs: Sequence[bytes], offset: int = 0
     ) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
-        """Yield the bodies in the order of ``blobs``, in batches. The first starts at ``offset``.
+        return receive_bodies(
+            self._client, "export.bodies", lambda ids: [self._token, ids], blobs, offset
+        )
 
-        Raises: SnapshotGone, BulkRefused, BulkInterrupted.
-        """
-        cursor = _BodyCursor(blobs, offset)
-        backoff = self._client.backoff()
-        while ids := cursor.start_call():
-            arguments = [self._token, ids, cursor.offset]
-            try:
-                with _detecting_gone():
-                    async with self._client.call("export.bodies", arguments) as call:
-                        await call.finish()
-                        while (item := await call.receive()) is not None:
-                            if batch := cursor.advance(item):
-                                backoff = self._client.backoff()
-                                yield batch
-            except BulkInterrupted as error:
-                await backoff.wait(error)
+
+async def receive_bodies(
+    client: BulkClient,
+    route: str,
+    arguments_for: Callable[[list[bytes]], Message],
+    blobs: Sequence[bytes],
+    offset: int,
+) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
+    """Call ``route`` until it has supplied all of ``blobs``, in their order."""
+    cursor = _BodyCursor(blobs, offset)
+    backoff = client.backoff()
+    while ids := cursor.start_call():
+        try:
+            with _detecting_gone():
+                async with client.call(route, [*arguments_for(ids), cursor.offset]) as call:
+                    await call.finish()
+                    while (item := await call.receive()) is not None:
+                        if batch := cursor.advance(item):
+                            backoff = client.backoff()
+                            yield batch
+        except BulkInterrupted as error:
+            await backoff.wait(error)
 
 
 class _BodyCursor:
@@ -171,7 +192,7 @@ async def open_export(client: BulkClient) -> AsyncIterator[Export]:
     (info,) = await client.request("export.open", [token])
     renewing = asyncio.create_task(_renew_forever(client, token))
     try:
-        yield Export(client, token, msgspec.convert(info, ExportInfo))
+        yield _NodeExport(client, token, msgspec.convert(info, ExportInfo))
     finally:
         renewing.cancel()
         await asyncio.wait((renewing,))
@@ -198,7 +219,7 @@ def _detecting_gone() -> Iterator[None]:
         raise
 
 
-def _row(key: bytes, value: bytes, size_bytes: int | None) -> Row:
+def row_of(key: bytes, value: bytes, size_bytes: int | None) -> Row:
     if size_bytes is None:
         return Row(key, value, None)
     return Row(key, value, BodyRef(BlobId(key[PREFIX_BYTES:]), size_bytes))

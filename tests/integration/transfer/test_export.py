@@ -6,6 +6,7 @@ import pytest
 
 from sos.catalog.schema import keys, records
 from sos.tools.transfer.bulk_client import BulkRefused
+from sos.tools.transfer.downloaded_export import download_export
 from sos.tools.transfer.export_client import MissingBody, SnapshotGone, open_export
 from tests.support.cluster.bulk import all_bodies, all_rows, client_of
 from tests.support.cluster.nodes import Cluster
@@ -203,12 +204,23 @@ def test_only_the_snapshot_of_a_dead_client_expires(cluster):
     exporting(node, work)
 
 
-def test_node_without_room_refuses_the_snapshot(tmp_path):
-    with Cluster(
-        tmp_path, count=1, environment={"SOS_TEST_DISK_RESERVE_BYTES": str(1 << 50)}
-    ) as cluster:
-        (node,) = cluster.nodes
-        cluster.start()
-        with pytest.raises(BulkRefused, match="no room for a snapshot of its catalog: free"):
-            exporting(node, all_rows)
-        assert snapshots(node) == []
+def test_downloaded_snapshot_outlasts_deletes_and_gets_a_corrupt_body_from_a_peer(cluster):
+    node = cluster.nodes[0]
+    expected = dict(store(cluster, f"downloaded-{size}", size) for size in (3 << 20, 999, 20_000))
+    first, inline, _ = expected
+
+    async def run():
+        async with client_of(node.admin_port) as client, download_export(client) as export:
+            assert snapshots(node) == []
+            await asyncio.to_thread(delete_ok, node, "downloaded-20000")
+            rows = await all_rows(export)
+            assert len(rows) == export.info.row_count
+            assert (inline, 999) in [row.body for row in rows]
+            bodies = dict.fromkeys(expected, b"")
+            async for batch in export.bodies([*expected], 1 << 20):
+                for piece in batch:
+                    bodies[piece.blob] += piece.data
+            return bodies
+
+    corrupt_inline_body(*node.data.glob("catalog/*/data.mdb"), expected[inline])
+    assert asyncio.run(run()) == expected | {first: expected[first][1 << 20 :]}
