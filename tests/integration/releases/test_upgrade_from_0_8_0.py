@@ -2,7 +2,9 @@
 
 import json
 import os
+import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
@@ -203,6 +205,30 @@ def test_releases_redirects_settings_and_holds_survive_a_crash(tmp_path, old):
         later = narrowing | {"index": hold["index"] + 1}
         assert post(node, "/backup/narrow", **later).status == 409
         stop_and_verify(cluster)
+
+
+def test_lifecycle_continues_after_a_recorded_scan(tmp_path, old):
+    clock = tmp_path / "clock"
+    clock.write_text("0")
+    environment = {"SOS_TEST_CLOCK_FILE": str(clock), "SOS_TEST_SWEEP_PERIOD_S": "0.02"}
+    with Cluster(tmp_path, count=1, environment=environment) as cluster:
+        start_released(cluster, old)
+        (node,) = cluster.nodes
+        s3 = s3_client(node)
+        s3.create_bucket(Bucket="logs")
+        s3.put_object(Bucket="logs", Key="kept")
+        with ThreadPoolExecutor(8) as pool:  # Only the scan of a large bucket is recorded.
+            list(pool.map(lambda n: s3.put_object(Bucket="logs", Key=f"old/{n}"), range(1001)))
+        run_json(node, "bucket", "expiry", "set", "logs", "--prefix=old/", "--objects=1d", "--yes")
+        dump = [sys.executable, REPOSITORY / "scripts/dump_catalog.py", node.data]
+        until(lambda: b"lifecycle_scans" in subprocess.check_output(dump), "a record", WAIT_S)
+
+        node.kill()
+        start_upgraded(cluster, node)
+        assert node.status()["objects"] == 1002
+        clock.write_text(str(3 * 86_400))
+
+        until(lambda: node.status()["objects"] == 1, "the objects expire", WAIT_S)
 
 
 def test_mirror_remembers_revoked_keys_and_replaced_denies(tmp_path, old):
