@@ -63,6 +63,7 @@ nav:
       - operating/tls-and-proxies.md
       - operating/backup.md
       - operating/mirror.md
+      - operating/clocks.md
       - operating/monitoring.md
       - operating/upgrades.md
       - operating/runbooks.md

@@ -20,8 +20,9 @@ from image import PROGRAMS as IMAGE_PROGRAMS
 
 from tests.support.check.selection import Selection
 
-# The programs that inject network, disk and system call faults, and their Debian packages.
+# The programs that inject network, disk, clock and system call faults, and their Debian packages.
 FAULT_TOOLS = {
+    "faketime": "faketime",
     "ip": "iproute2",
     "iptables-legacy": "iptables",
     "mergerfs": "mergerfs",

@@ -70,7 +70,7 @@ class Inbox:
         on(m.ApplyNow, lambda _, sent: raft.apply_promptly(sent.index))
         on(m.NodeReport, self._take_report)
         on(m.Disk, lambda peer, sent: peers.take_disk(peer, sent.report()))
-        on(m.WallClock, lambda peer, sent: peers.take_clock(peer, sent.wall_ms))
+        on(m.WallClock, peers.take_clock_report)
         on(m.LogEnd, self._take_log_end)
         on(m.Tls, lambda peer, sent: peers.take_tls(peer, sent.report))
         on(m.Storage, lambda peer, sent: peers.take_storage(peer, sent.report))

@@ -58,6 +58,7 @@ from sos.cluster.schedulers.resync import ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch
 from sos.cluster.ticker import Ticker
+from sos.cluster.time.trusted_clock import TrustedClock
 from sos.cluster.trace_relay import TraceRelay
 from sos.cluster.write_checks import WriteChecks
 from sos.link.server import LinkServer
@@ -99,6 +100,7 @@ class Consensus:
     node_tls: TlsCoordinator
     peers: PeerState
     cluster_clock: ClusterClock
+    trusted_clock: TrustedClock
     feature_gate: FeatureGate
     proposer: Proposer
     core_proposals: CoreProposals

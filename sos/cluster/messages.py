@@ -198,7 +198,15 @@ def _seconds(milliseconds: object) -> float:
 
 
 class WallClock(Message, frozen=True, tag=17):
+    """A node's wall clock and, from level 21 on, its ``RunningTime``."""
+
     wall_ms: int
+    running: tuple[wire.Number, wire.Number] | None = None
+    is_synchronized: bool = False
+
+    def encode(self) -> bytes:
+        is_released = self.running is None and not self.is_synchronized
+        return self._encode_through("wall_ms" if is_released else "is_synchronized")
 
 
 class LogEnd(Message, frozen=True, tag=18):

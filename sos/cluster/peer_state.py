@@ -29,7 +29,8 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.leader_transfer import DiskReport
-from sos.cluster.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport
+from sos.cluster.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport, WallClock
+from sos.cluster.time.trusted_clock import RunningTime
 from sos.raft.member_list import MemberList
 
 REPORT_S: Final = 0.5
@@ -111,6 +112,7 @@ class PeerState:
         self._storage: _LatestByPeer[StorageReport] = _LatestByPeer(clock)
         self._tls: _LatestByPeer[TlsReport] = _LatestByPeer(clock)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
+        self._clock_reports: _LatestByPeer[WallClock] = _LatestByPeer(clock)
         self._unreached: _LatestByPeer[ConnectivityReport] = _LatestByPeer(clock)
         self._snapshot_downloads: _LatestByPeer[SnapshotProgress] = _LatestByPeer(
             clock, _UP_TO_DATE_S
@@ -315,6 +317,21 @@ class PeerState:
 
     def take_clock(self, peer: NodeId, wall_ms: int) -> None:
         self._clocks[peer] = (self._clock.monotonic(), wall_ms)
+
+    def take_clock_report(self, peer: NodeId, report: WallClock) -> None:
+        self.take_clock(peer, report.wall_ms)
+        self._clock_reports.take(peer, report)
+
+    def running_times(self) -> list[RunningTime]:
+        """Return the trusted times that peers have recently reported."""
+        reports = self._clock_reports.all_fresh().values()
+        return [RunningTime(*report.running) for report in reports if report.running is not None]
+
+    def synchronized_clocks_ms(self) -> list[int]:
+        """Return ``clock_ms`` for each peer that reports its clock as synchronized."""
+        reports = self._clock_reports.all_fresh()
+        clocks_ms = (self.clock_ms(peer) for peer in reports if reports[peer].is_synchronized)
+        return [clock_ms for clock_ms in clocks_ms if clock_ms is not None]
 
     def clock_ms(self, peer: NodeId) -> int | None:
         """Estimate the peer's wall clock now, if it has a fresh report."""

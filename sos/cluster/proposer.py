@@ -54,6 +54,14 @@ class Origin(Protocol):
     def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None: ...
 
 
+class _Nobody:
+    def answer(self, request_id: bytes, answer: Answer, payload: bytes = b"") -> None:
+        """Discard the answer to an operation that nobody waits for."""
+
+
+_NOBODY: Final = _Nobody()
+
+
 class Proposer:
     """Queues, batches and forwards the operations that pass through this core."""
 
@@ -64,15 +72,18 @@ class Proposer:
         clock: Clock,
         lowest_level: Callable[[], int] = lambda: LEVEL_BASE,
         awaits_level_reports: Callable[[], bool] = lambda: False,
+        first_row: Callable[[], Row | None] = lambda: None,
     ) -> None:
         """``lowest_level`` returns the highest feature level that every member supports.
 
         ``awaits_level_reports`` returns whether a connected member has yet to report its level.
+        ``first_row`` returns an operation that must precede the others in the next entry, if any.
         """
         self._raft = raft
         self._clock = clock
         self._lowest_level = lowest_level
         self._may_hear_more = awaits_level_reports
+        self._first_row = first_row
         self.level = LEVEL_BASE  # The highest level that this node has proposed.
         # Full disks block commits, so a new entry would only time out with an unknown outcome.
         self.is_blocked_by_full_disks = False
@@ -180,21 +191,20 @@ class Proposer:
             return  # In the log, these operations could no longer be refused.
         while self._queue and self._in_flight < _ENTRIES_IN_FLIGHT_MAX:
             batch: list[tuple[Row, Origin]] = []
-            operations: list[Operation] = []
             size = 0
             while self._queue and size < ENTRY_BYTES_TARGET:
                 row, origin, _ = self._queue.popleft()
-                request_id, first_index, command = row
                 batch.append((row, origin))
-                operations.append(
-                    Operation(
-                        request_id=RequestId(request_id), first_index=first_index, command=command
-                    )
-                )
-                size += command_weight(command)
+                size += command_weight(row[2])
             self._in_flight += 1
             self.entries_count += 1
             self.operations_count += len(batch)
+            if not self._raft.is_recovering and (first_row := self._first_row()) is not None:
+                batch.insert(0, (first_row, _NOBODY))
+            operations = [
+                Operation(request_id=RequestId(request_id), first_index=index, command=command)
+                for (request_id, index, command), _ in batch
+            ]
             self._raft.propose(encode_entry(operations), _EntryCallback(self, batch))
 
     def _refuse_overdue(self) -> None:

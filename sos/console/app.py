@@ -16,7 +16,6 @@ from aiohttp import HttpVersion10, web
 
 from sos import __version__
 from sos.base.reporting.telemetry import log
-from sos.base.timing.clock import node_clock
 from sos.config.https_files import HttpsFiles
 from sos.console.admin_client import AdminClient
 from sos.console.backend import ConsoleBackend
@@ -43,6 +42,7 @@ from sos.console.single_sign_on import SingleSignOn
 from sos.console.uploads import UploadTracker
 from sos.console.zip_download import ZipDownloads
 from sos.host.filesystem.user_files import read_file
+from sos.host.kernel_clock import node_clock
 from sos.s3.auth.signer import Signer
 from sos.s3.http.proxies import Origin
 

@@ -122,6 +122,7 @@ class NodeState:
     without_room: tuple[NodeId, ...] = ()  # The members that have no space for new blobs.
     is_provisioned: bool = False  # The core has applied ``Config.provisioning``.
     stalled: tuple[NodeId, ...] = ()  # The members that are connected, but whose disks hang.
+    trusted_offset_ms: int | None = None  # The trusted time minus the monotonic clock.
 
 
 class Message(wire.Fixed, frozen=True):

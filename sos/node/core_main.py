@@ -24,7 +24,7 @@ from sos.base.errors import (
 from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
 from sos.base.text.advice import LOST_DIRECTORY_ADVICE, has_advice, without_advice
-from sos.base.timing.clock import SystemIds, node_clock
+from sos.base.timing.clock import SystemIds
 from sos.base.timing.slowdown import slowdown
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.recovery.directory_checks import (
@@ -38,6 +38,7 @@ from sos.cluster.recovery.rebuild import note_damage
 from sos.config.model import Config
 from sos.host.cpu import event_loop
 from sos.host.cpu.cpu_wait import track_slowdown
+from sos.host.kernel_clock import node_clock
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import misplaced_path_refusal, start_refusal
 from sos.node import systemd

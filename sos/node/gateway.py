@@ -33,7 +33,7 @@ from sos.base.limits import DRAIN_S_MAX, MIB
 from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
-from sos.base.timing.clock import SystemIds, node_clock
+from sos.base.timing.clock import SystemIds
 from sos.base.timing.slowdown import slowdown
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
@@ -41,6 +41,7 @@ from sos.catalog.store.reader import CatalogReader, StoreReader
 from sos.host.cpu import event_loop
 from sos.host.cpu.cpu_wait import track_slowdown
 from sos.host.cpu.thread_pool import ThreadPool
+from sos.host.kernel_clock import node_clock
 from sos.host.memory.allocator import reuse_large_buffers
 from sos.host.memory.memory_monitor import MemoryMonitor
 from sos.host.storage.disk import SystemDisk

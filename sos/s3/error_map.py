@@ -223,6 +223,11 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return SnapshotAlreadyExists()
         case Rejection.TIME_OUTSIDE_WINDOW:
             return TimeOutsideHistory()
+        case Rejection.CLOCK_WAS_WRONG:
+            return TimeOutsideHistory(
+                message="The state of the bucket at that time is unknown, because the clock of "
+                "the store was wrong around then. Choose an earlier or a later time."
+            )
         case Rejection.SNAPSHOTS_TOO_MANY:
             return TooManySnapshots()
         case Rejection.NO_SUCH_KEY:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
+from sos.catalog.rules.trusted_time import enforced_lock
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.buckets.lifecycle import first_expiry
 from sos.catalog.schema.model import NULL_VERSION, Versioning
@@ -101,7 +102,7 @@ class ObjectReader:
             if bucket.versioning is not _NEVER_VERSIONED:
                 found = found._replace(is_versioned=True)
             if bucket.configured and has_lock(bucket):
-                found = found._replace(has_lock=True)
+                found = found._replace(has_lock=True, lock=enforced_lock(view, record))
             if bucket.configured and target.version is None:
                 rules = lifecycle(view, bucket)
                 found = found._replace(expiry=first_expiry(rules, target.key, record))

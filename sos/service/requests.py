@@ -156,7 +156,7 @@ class FoundObject(NamedTuple):
 
     - ``span`` is the requested part, or None if none was requested or it does not exist.
     - ``is_versioned`` says that versioning was ever enabled on the bucket.
-    - ``has_lock`` says that the bucket has object lock enabled.
+    - ``has_lock`` says that the bucket has object lock enabled, and ``lock`` is what it enforces.
     - ``expiry`` is when a lifecycle rule expires a current version.
     - ``data_key`` is set by ``ObjectReader.unlock``. Until then, ``data`` may be ciphertext.
     """
@@ -168,6 +168,7 @@ class FoundObject(NamedTuple):
     span: PartSpan | None = None
     is_versioned: bool = False
     has_lock: bool = False
+    lock: ObjectLock | None = None
     expiry: Expiry | None = None
     data_key: DataKey | None = None
     stripe: Stripe | None = None

@@ -10,6 +10,7 @@ from sos.service.bodies import BodyStore, Encoder
 from sos.service.bucket_snapshots import SnapshotService
 from sos.service.buckets import BucketService
 from sos.service.changes import ChangeService
+from sos.service.dating_clock import DatingClock
 from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
 from sos.service.ingest.versions import IngestService
@@ -39,6 +40,7 @@ class Services:
     """The services that the S3 handlers call, and the factory of the sessions that they take."""
 
     sessions: SessionFactory
+    clock: Clock  # It dates writes. Signatures are checked by the machine's clock.
     keys: DataKeys
     buckets: BucketService
     changes: ChangeService
@@ -68,6 +70,7 @@ class Services:
         encoder: Encoder | None = None,
     ) -> Self:
         """``executor`` encrypts and decrypts large bodies. None means the event loop's own."""
+        clock = DatingClock(clock, lambda: catalog.link.state.trusted_offset_ms)
         bodies = BodyStore(
             catalog.link,
             members=members,
@@ -97,6 +100,7 @@ class Services:
         sessions = SessionFactory(catalog, keys)
         return cls(
             sessions=sessions,
+            clock=clock,
             keys=keys,
             buckets=BucketService(clock),
             changes=ChangeService(sessions),

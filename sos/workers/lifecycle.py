@@ -51,8 +51,8 @@ _RECHECK_ROWS_MAX: Final = 10_000  # A search for new objects ends after this ma
 class ExpireDue(Job[None, None], frozen=True):
     """Aborts idle uploads, and applies the lifecycle rules."""
 
-    # Expiration is permanent, so a single wrong clock must not trigger it. The clocks of a majority
-    # of the members have passed this time.
+    # Expiration is permanent, so no wrong clock may trigger it. The trusted time, and the clocks of
+    # a majority of the members, have passed this time.
     now_ms: int
 
     async def run(self, access: CatalogClient, scan: LifecycleScan) -> None:

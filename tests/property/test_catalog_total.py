@@ -165,10 +165,12 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
 from sos.catalog.schema.snapshots.history import (
     CreateSnapshot,
     DeleteSnapshot,
+    RepairMarks,
     SetHistoryWindow,
     TrimHistory,
 )
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
+from sos.catalog.schema.trusted_time import ClockJump, RecordTime, TrustedTime, WrongDates
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 from tests.support.samples.erasure import encoded_body
@@ -771,6 +773,27 @@ history_commands = st.one_of(
         EndMirrorLeases, bucket=st.just("b") | buckets, now_ms=numbers, revokes=st.booleans()
     ),
     st.builds(RunSchedule, bucket=st.just("b") | buckets, now_ms=numbers),
+    st.builds(RepairMarks, bucket_id=st.just(2 << 16) | numbers, now_ms=numbers),
+    st.builds(
+        RecordTime,
+        time=st.builds(
+            TrustedTime,
+            trusted_ms=numbers,
+            jumps=st.lists(
+                st.builds(
+                    ClockJump,
+                    numbers,
+                    numbers | numbers.map(lambda size_ms: -size_ms),
+                    st.none() | numbers,
+                ),
+                max_size=2,
+            ).map(tuple),
+            wrong_dates=st.lists(
+                st.builds(WrongDates, numbers, numbers, numbers, numbers), max_size=2
+            ).map(tuple),
+        ),
+        if_revision=st.sampled_from([None, 0]),
+    ),
     st.builds(TrimHistory, bucket_id=st.just(2 << 16) | numbers, now_ms=numbers),
 )
 

@@ -17,6 +17,9 @@ class ManualClock:
     def wall_ms(self) -> int:
         return self._wall_ms
 
+    def is_synchronized(self) -> bool:
+        return False
+
     def advance(self, seconds: float) -> None:
         """Move both clocks ``seconds`` ahead."""
         self._monotonic += seconds

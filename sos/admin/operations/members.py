@@ -107,6 +107,10 @@ class LevelChange(Struct, frozen=True):
     previous: int
 
 
+class ClockAcceptance(Struct, frozen=True):
+    moved_s: int  # How far the trusted time has moved. It is negative for a clock that was behind.
+
+
 CHANGE_MEMBERS = Operation(
     "POST",
     "/member",
@@ -176,4 +180,11 @@ RAISE_LEVEL = Operation(
     errors=(Code.CONFLICT,),
     needs=Admin.CLUSTER,
     audit=Audit("cluster.raise_level"),
+)
+ACCEPT_CLOCK = Operation(
+    "POST",
+    "/cluster/accept-clock",
+    body=NoArguments,
+    reply=ClockAcceptance,
+    audit=Audit("cluster.accept_clock", result=("moved_s",)),
 )

@@ -7,6 +7,7 @@ from sos.admin.operations import members as ops
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
+from sos.admin.stores.clock import accept_clock
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cluster.root_key_sync import DIRECTORY_SIGNER
 from sos.host.platform import needs_supervisor
@@ -78,3 +79,9 @@ async def raise_level(call: Call, _: NoArguments) -> ops.LevelChange:
     """Activate this release's feature level for good, and return `level` and `previous`."""
     previous, level = await call.stores.replication.raise_level()
     return ops.LevelChange(level=level, previous=previous)
+
+
+@ROUTES.serves(ops.ACCEPT_CLOCK)
+async def accept_the_clock(call: Call, _: NoArguments) -> ops.ClockAcceptance:
+    """Set the trusted time to the members' clocks. `moved_s` is 0 if they agreed already."""
+    return ops.ClockAcceptance(moved_s=await accept_clock(call.stores.member) // 1000)

@@ -16,6 +16,7 @@ from sos.catalog.rules.history.leased_snapshots import has_own_history, leases_o
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.website_pin import website_of
 from sos.catalog.rules.task_state import pinned_snapshots
+from sos.catalog.rules.trusted_time import enforced_lock
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.buckets.object_lock import is_locked
 from sos.catalog.schema.buckets.website import SetWebsite
@@ -27,7 +28,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import SetSnapshotSchedule
 from sos.catalog.schema.snapshots.history import DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
-from sos.cluster.clocks import ClusterClock
+from sos.cluster.time.trusted_clock import TrustedClock
 
 _STEP_VERSIONS: Final = 200  # the most that are read or deleted between two yields to Raft
 _REQUEST_STEPS: Final = 5
@@ -40,10 +41,10 @@ class BucketDeletion:
     comes before anything is deleted. Apply checks each lock again, and no delete bypasses one.
     """
 
-    def __init__(self, catalog: OperatorCatalog, clock: Clock, cluster_clock: ClusterClock) -> None:
+    def __init__(self, catalog: OperatorCatalog, clock: Clock, trusted_clock: TrustedClock) -> None:
         self._catalog = catalog
         self._clock = clock
-        self._cluster_clock = cluster_clock
+        self._trusted_clock = trusted_clock
         self._batch_size = batch_sizes(clock, _STEP_VERSIONS)
 
     async def advance(
@@ -95,7 +96,7 @@ class BucketDeletion:
         now_ms = self._now_ms(bucket)
         for entry in page.versions:
             record = view.version(bucket.bucket_id, entry.key, entry.version)
-            lock = None if record is None else record.lock
+            lock = None if record is None else enforced_lock(view, record)
             if lock is not None and is_locked(lock, now_ms, bypasses=False):
                 raise Conflict(
                     f"nothing was deleted: {bucket.name} keeps its {_contents(bucket)}, because "
@@ -173,12 +174,12 @@ class BucketDeletion:
         return not isinstance(result, Rejection)
 
     def _now_ms(self, bucket: BucketRecord) -> int:
-        """Return the time that locks are compared with. One fast clock must not end a retention."""
-        majority_ms = self._cluster_clock.majority_time_ms()
-        if majority_ms is None and has_lock(bucket):
+        """Return the time that locks are compared with. No fast clock may end a retention."""
+        time = self._trusted_clock.update()
+        if time is None and has_lock(bucket):
             raise Unavailable("the clocks of a majority are not known yet: try again")
         now_ms = self._clock.wall_ms()
-        return min(now_ms, majority_ms or now_ms)
+        return now_ms if time is None else min(now_ms, time.earlier_ms)
 
 
 def _last_step(view: View, bucket: BucketRecord) -> DeleteBucket:

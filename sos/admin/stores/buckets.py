@@ -99,7 +99,7 @@ class Buckets:
         self, member: LocalMember, keys: AccessKeys, *, clock: Clock, opens_new_buckets: bool
     ) -> None:
         self._catalog = OperatorCatalog(member)
-        self._deletion = BucketDeletion(self._catalog, clock, member.consensus.cluster_clock)
+        self._deletion = BucketDeletion(self._catalog, clock, member.consensus.trusted_clock)
         self._keys = keys
         self._master_keys = member.master_keys
         self._clock = clock

@@ -14,6 +14,7 @@ class WarningCode(StrEnum):
     """The values are part of the status JSON."""
 
     BLOBS_DAMAGED = "blobs_damaged"
+    CLOCK_JUMPED = "clock_jumped"
     DATA_IN_QUARANTINE = "data_in_quarantine"
     DRIVES_SHARE_DISK = "drives_share_disk"
     NODE_REMOVED = "node_removed"

@@ -19,6 +19,10 @@ class Clock(Protocol):
         """Milliseconds since the Unix epoch. The value may jump in either direction."""
         ...
 
+    def is_synchronized(self) -> bool:
+        """Whether something other than the wall clock itself says that it is right."""
+        ...
+
 
 class IdSource(Protocol):
     """Random bytes for ids."""
@@ -35,6 +39,9 @@ class SystemClock:
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
 
+    def is_synchronized(self) -> bool:
+        return False  # ``sos.host.kernel_clock`` asks the kernel.
+
 
 class ShiftedClock(SystemClock):
     """A test clock for real nodes. A file, reread on each call, holds its offset in seconds."""
@@ -49,10 +56,8 @@ class ShiftedClock(SystemClock):
             self._offset_s = float(stream.read() or 0)
         return super().wall_ms() + round(self._offset_s * 1000)
 
-
-def node_clock(offset_file: str) -> Clock:
-    """The system clock, shifted by the offset in ``offset_file`` if a test names such a file."""
-    return ShiftedClock(offset_file) if offset_file else SystemClock()
+    def is_synchronized(self) -> bool:
+        return True  # A test must not wait for its jumps to be accepted.
 
 
 class SystemIds:

@@ -30,6 +30,7 @@ from sos.catalog.rules import (  # noqa: F401
     placement,
     quota,
     transaction,
+    trusted_time,
 )
 from sos.catalog.rules.feed import changes, webhooks  # noqa: F401
 from sos.catalog.rules.history import (  # noqa: F401
@@ -38,6 +39,7 @@ from sos.catalog.rules.history import (  # noqa: F401
     snapshots,
     tasks,
     trimming,
+    wrong_marks,
 )
 from sos.catalog.rules.mirror import management, rounds, staging  # noqa: F401
 from sos.catalog.rules.registry import RULES, decide, rule_for

@@ -24,6 +24,7 @@ from sos.catalog.rules.mirror.staging import growth_refusal, reindex, staged_imp
 from sos.catalog.rules.multipart import Assembled, assemble
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import key_refusal
+from sos.catalog.rules.trusted_time import expiry_time_ms
 from sos.catalog.rules.versions import BucketChange, has_lock, new_marker
 from sos.catalog.rules.view import CatalogView, Decision, FinishUpload, PutRow, Write
 from sos.catalog.schema.buckets.object_lock import is_locked, may_retain
@@ -126,7 +127,7 @@ def import_refusal(
     if current.origin.digest != command.follows:
         return Rejection.IMPORT_OUT_OF_ORDER
     if command.is_null and (replaced := view.version(bucket.bucket_id, command.key, NULL_VERSION)):
-        return _removal_refusal(replaced, command.now_ms)
+        return _removal_refusal(replaced, expiry_time_ms(view, command.now_ms))
     return None
 
 
@@ -233,12 +234,13 @@ def decide_revise_imported(
         else:
             changed = replace(changed, tags=command.tags)
     old, new = record.lock or ObjectLock(), command.lock
+    now_ms = expiry_time_ms(view, command.now_ms)
     if new is not None and new != old:
         if not has_lock(bucket):
             refusal = Rejection.BUCKET_WITHOUT_LOCK
         elif origin.has_client_lock:
             refusal = Rejection.WRITTEN_BY_CLIENT
-        elif not may_retain(old, new.mode, new.until_ms, command.now_ms, bypasses=False):
+        elif not may_retain(old, new.mode, new.until_ms, now_ms, bypasses=False):
             refusal = Rejection.OBJECT_LOCKED
         else:
             changed = replace(changed, lock=None if new == ObjectLock() else new)
@@ -259,7 +261,7 @@ def decide_delete_imported(
     if isinstance(found, Rejection):
         return Decision(found)
     bucket, record, _ = found
-    if (refusal := _removal_refusal(record, command.now_ms)) is not None:
+    if (refusal := _removal_refusal(record, expiry_time_ms(view, command.now_ms))) is not None:
         return Decision(refusal)
     change = BucketChange(view, bucket, position, command.now_ms)
     change.delete_version(command.key, command.version)

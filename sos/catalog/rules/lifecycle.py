@@ -12,6 +12,12 @@ from typing import Final, Literal
 from sos.catalog.rules.bucket import recounted
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.task_state import is_switching
+from sos.catalog.rules.trusted_time import (
+    age_start_ms,
+    dating_time_ms,
+    enforced_lock,
+    expiry_time_ms,
+)
 from sos.catalog.rules.versions import BucketChange, has_lock, lifecycle
 from sos.catalog.rules.view import (
     CatalogView,
@@ -105,21 +111,24 @@ def decide_expire(view: CatalogView, command: Expire, position: Position) -> Dec
     if is_paused(view, bucket.name):
         return Decision(Done(existed=False))
     rules = lifecycle(view, bucket)
-    change = BucketChange(view, bucket, position, command.now_ms)
+    now_ms = expiry_time_ms(view, command.now_ms)
+    date_ms = dating_time_ms(view, command.now_ms)
+    change = BucketChange(view, bucket, position, date_ms)
     # Handle noncurrent versions first. Expiring a current version makes it noncurrent, or replaces
     # the null version.
     for due in sorted(command.versions, key=lambda due: due.version is None):
         if due.rule < len(rules) and not is_switching(bucket, due.key):
-            _expire_version(change, view, bucket, rules[due.rule], due, command.now_ms)
+            _expire_version(change, view, bucket, rules[due.rule], due, now_ms, date_ms)
     aborted: dict[UploadId, UploadRecord] = {}
     for upload, rule in command.uploads:
         record = view.upload(upload)
         if record is None or record.bucket_id != bucket.bucket_id or rule >= len(rules):
             continue
         covers = rules[rule].covers(record.key, 0, ())
-        if covers and is_due(rules[rule].abort_ms(record.initiated_ms), command.now_ms):
+        initiated_ms = age_start_ms(view, record.initiated_ms)
+        if covers and is_due(rules[rule].abort_ms(initiated_ms), now_ms):
             aborted[upload] = record
-    writes = _abort(bucket, aborted, command.now_ms)
+    writes = _abort(bucket, aborted, date_ms)
     if changes := change.writes(writes, uploads=-len(aborted)):
         return Decision(Done(), changes)
     if writes:
@@ -134,7 +143,9 @@ def _expire_version(
     rule: LifecycleRule,
     due: DueVersion,
     now_ms: int,
+    date_ms: int,
 ) -> None:
+    """Expire a version if it is due at ``now_ms``. A delete marker gets ``date_ms``."""
     key = due.key
     current = change.current(key)
     if current is None:
@@ -147,10 +158,11 @@ def _expire_version(
         return
     if not rule.covers(key, current.size_bytes, current.tags):
         return
+    written_ms = age_start_ms(view, current.modified_ms)
     if not current.is_marker:
-        if is_due(rule.expiry_ms(current.modified_ms), now_ms):
-            change.delete(key, now_ms, Cause.EXPIRE)
-    elif not current.older and is_due(rule.marker_expiry_ms(current.modified_ms), now_ms):
+        if is_due(rule.expiry_ms(written_ms), now_ms):
+            change.delete(key, date_ms, Cause.EXPIRE)
+    elif not current.older and is_due(rule.marker_expiry_ms(written_ms), now_ms):
         change.delete_version(key, current.version, Cause.EXPIRE)
 
 
@@ -167,11 +179,11 @@ def _is_noncurrent_due(
     record = view.version(bucket.bucket_id, due.key, due.version)
     if record is None or not rule.covers(due.key, record.size_bytes, record.tags):
         return False
-    if has_lock(bucket) and is_locked(record.lock, now_ms, bypasses=False):
+    if has_lock(bucket) and is_locked(enforced_lock(view, record), now_ms, bypasses=False):
         return False
     kept = rule.newer_noncurrent or 0
     count, nearest = view.newer_versions(bucket.bucket_id, due.key, record.order, max(kept, 1))
-    since_ms = current_ms if nearest is None else nearest.modified_ms
+    since_ms = age_start_ms(view, current_ms if nearest is None else nearest.modified_ms)
     return count >= kept and is_due(rule.noncurrent_expiry_ms(since_ms), now_ms)
 
 

@@ -22,6 +22,7 @@ from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.imports import with_client_changes
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.trusted_time import enforced_lock, expiry_time_ms
 from sos.catalog.rules.versions import BucketChange, has_lock, lock_refusal, stored
 from sos.catalog.rules.view import (
     CatalogView,
@@ -267,7 +268,8 @@ def decide_put_object_lock(
         if command.mode is not None and command.until_ms <= command.now_ms:
             return Rejection.RETENTION_IN_THE_PAST
         retention = (command.mode, command.until_ms)
-        if not may_retain(lock, *retention, command.now_ms, bypasses=command.bypasses):
+        held, now_ms = enforced_lock(view, record) or lock, expiry_time_ms(view, command.now_ms)
+        if not may_retain(held, *retention, now_ms, bypasses=command.bypasses):
             return Rejection.OBJECT_LOCKED
         return replace(record, lock=ObjectLock(*retention, lock.legal_hold))
 
@@ -355,7 +357,8 @@ def _locked(
         return None
     if not command.modified_ms:
         return Rejection.DELETE_NEEDS_TIME
-    if is_locked(record.lock, command.modified_ms, bypasses=command.bypasses):
+    now_ms = expiry_time_ms(view, command.modified_ms)
+    if is_locked(enforced_lock(view, record), now_ms, bypasses=command.bypasses):
         return Rejection.OBJECT_LOCKED
     return None
 

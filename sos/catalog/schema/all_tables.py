@@ -64,6 +64,8 @@ The tables are listed below as "name (key): value".
 - ``lifecycle_pauses`` (bucket name, or empty for the cluster): Reason, start time.
 - ``lifecycle_scans`` (bucket name): The day and position of a large bucket's last scan.
 - ``conversions`` (bucket name): The index at which its conversion from MinIO was recorded.
+- ``trusted_time`` (one row): A time that has certainly been reached, the jumps of the clock that
+  are not accepted yet, and the periods in which writes got wrong dates.
 - ``bucket_snapshots``, ``bucket_snapshot_order`` (alias; bucket id, number, name): A bucket
   snapshot: name, number, times, creator.
 - ``running_tasks`` (name of the target bucket): The phase, cursor and counters of a rollback, fork

@@ -167,10 +167,12 @@ from sos.catalog.schema.snapshots.history import (
     CreateSnapshot,
     DeleteSnapshot,
     HistoryCommand,
+    RepairMarks,
     SetHistoryWindow,
     TrimHistory,
 )
 from sos.catalog.schema.transaction import PutKey, Transact, check_limits
+from sos.catalog.schema.trusted_time import RecordTime
 
 COMMAND_REGISTRY: Final[Registry[Command]] = Registry("command")
 command = COMMAND_REGISTRY.declare
@@ -1210,6 +1212,10 @@ command(25, Version(1, LEVEL_PROTECTION), fenced=True)(CancelTask)
 command(107, Version(1, LEVEL_SNAPSHOTS), fenced=False)(AdvanceTask)
 command(108, Version(1, LEVEL_SNAPSHOTS), fenced=True)(SetSnapshotSchedule)
 command(109, Version(1, LEVEL_SNAPSHOTS), fenced=False)(RunSchedule)
+command(28, Version(1, LEVEL_TRUSTED_TIME), fenced=False)(RepairMarks)
+
+# --- the trusted time -----------------------------------------------------------------------------
+command(27, Version(1, LEVEL_TRUSTED_TIME), fenced=False)(RecordTime)
 command(122, Version(1, LEVEL_MIRRORS), Version(2, LEVEL_PROTECTION), fenced=True)(SetMirrorLease)
 command(123, Version(1, LEVEL_MIRRORS), fenced=False)(EndMirrorLeases)
 
@@ -1601,6 +1607,7 @@ Command = (
     | ReviseImported
     | DeleteImported
     | RecordConversion
+    | RecordTime
     | Idempotent
 )
 

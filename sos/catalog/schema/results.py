@@ -108,6 +108,7 @@ class Rejection(Enum):
     WEBSITE_IS_OFF = 193  # The website is absent, only redirects, or lacks its pinned snapshot.
     SNAPSHOT_OUTDATED = 194  # The snapshot was never a release, and does not show the present.
     NO_FRONT_PAGE = 195
+    CLOCK_WAS_WRONG = 199  # The state of the bucket at that time is unknown.
     BUCKET_IS_MIRROR = 200
     MIRROR_INCOMPLETE = 201  # The mirror's first round has not ended.
     NO_SUCH_MIRROR = 202

@@ -36,6 +36,7 @@ from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.security.node_tls import NodeTlsRecord
 from sos.catalog.schema.security.secret_fields import Secret
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, SnapshotSchedule
+from sos.catalog.schema.trusted_time import TrustedTime
 
 Key = TypeVar("Key")
 Record = TypeVar("Record")
@@ -162,6 +163,10 @@ class Conversion:
 # The key is a bucket's name. The row outlives the bucket, which a backup can bring back.
 CONVERSIONS: Final[Table[str, Conversion]] = declare_table(
     0x48, "conversions", Conversion, lives.BOOKKEEPING, secret=None, tag=84, key=str.encode
+)
+# This table has one row from ``LEVEL_TRUSTED_TIME`` on.
+TRUSTED_TIME: Final[Table[None, TrustedTime]] = declare_table(
+    0x49, "trusted_time", TrustedTime, lives.BOOKKEEPING, secret=None, tag=85, key=state_key
 )
 # This table has a row while SSE-S3 is the default in every bucket.
 CLUSTER_ENCRYPTION: Final[Table[None, ClusterEncryption]] = declare_table(

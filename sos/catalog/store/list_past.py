@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from sos.base.names.snapshot_names import window_alias
-from sos.catalog.rules.history.reads import bucket_rows, is_in_window, is_same_object
+from sos.catalog.rules.history.reads import is_in_window, is_same_object, marks_from
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.keys import successor
 from sos.catalog.schema.model import BucketRecord, ObjectRecord, Window
@@ -101,7 +101,7 @@ def _second_of(view: RowReader, bucket_id: int, window: Window, number: int) -> 
     """Return the second of the change ``number``: the last one that started before it."""
 
     def number_at(time_s: int) -> int:
-        marks = bucket_rows(view, tables.TIME_MARKS, bucket_id, packed(window.opened, time_s))
+        marks = marks_from(view, bucket_id, window, time_s)
         return next((mark.number for mark in marks), NUMBER_MAX)
 
     seconds = range(window.since_ms // 1000, window.unmarked_s)

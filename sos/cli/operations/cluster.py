@@ -14,8 +14,9 @@ from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.encryption import ROTATE_CLUSTER_KEY, NewClusterKey
-from sos.admin.operations.members import RAISE_LEVEL
+from sos.admin.operations.members import ACCEPT_CLOCK, RAISE_LEVEL
 from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.base.text.durations import describe_duration
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.cluster_settings import set_setting, show
@@ -68,6 +69,32 @@ def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool
         click.echo(f"the cluster already had feature level {levels.level}")
     else:
         click.echo(f"raised the feature level from {levels.previous} to {levels.level}")
+
+
+@cluster.command("accept-clock", short_help="Declare that the clock is right after a jump.")
+@admin_option
+@data_option
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+def accept_clock(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool) -> None:
+    """Declare that the clocks of the nodes are right, although they have jumped.
+
+    After a jump, lifecycle rules, history and object locks keep to the store's trusted time.
+    `sos doctor` shows both times. This command sets the trusted time to the clock, so all that is
+    due by the clock expires. Check the clocks first.
+    """
+    if not yes:
+        require_terminal("accepting a wrong clock lets objects and locks expire early")
+        confirm("Accept the clock, and let all that is due by it expire?", is_required=True)
+    accepted, document = ask(admin, data, ACCEPT_CLOCK, NoArguments())
+    if as_json:
+        click.echo(json.dumps(document, indent=2))
+    elif accepted.moved_s == 0:
+        click.echo("no jump of the clock was waiting, so nothing changed")
+    else:
+        direction = "forward" if accepted.moved_s > 0 else "back"
+        distance = describe_duration(abs(accepted.moved_s), units_max=2)
+        click.echo(f"accepted the clock: the trusted time moved {direction} by {distance}")
 
 
 @cluster.command("rotate-key", short_help="Change the cluster key without downtime.")

@@ -223,6 +223,8 @@ def _member_parts(state: ClusterStatus, is_narrow: bool) -> Iterator[RenderableT
 def _feature_lines(state: ClusterStatus) -> Iterator[str]:
     """Describe the optional features that are in use."""
     yield from filter(None, (_backup_line(state), state.describe_pauses()))
+    if state.clock is not None and state.clock.may_be_downtime:  # Otherwise it is a warning.
+        yield state.clock.describe()
     yield from _history_lines(state)
     yield from _mirror_lines(state.mirrors)
     yield from (one.describe() for one in state.mirrored_by[:MIRRORS_SHOWN_MAX])

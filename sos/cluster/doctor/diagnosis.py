@@ -105,6 +105,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *_check_settings(status),
         *check_master_keys(status.master_key),
         *_check_backups(status),
+        *_check_clock(status),
         *_check_lifecycle(status),
         *check_node_tls(status),
         *check_mirrors(status.mirrors),
@@ -239,6 +240,7 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
     # ``check_members`` reports these problems, with better advice.
     covered = {(WarningCode.PEER_DOWN, row.name) for row in status.members if not row.reachable}
     covered |= {(WarningCode.PEER_WITHOUT_DATA, name) for name in status.without_data}
+    covered.add((WarningCode.CLOCK_JUMPED, ""))  # ``_check_clock`` reports it.
     unsettled = [drive.name for drive in status.drives if drive.name and not drive.is_settled]
     covered |= {(code, name) for code in WarningCode for name in unsettled}
     for warning in warnings_of(status):
@@ -372,11 +374,12 @@ def _check_backups(status: ClusterStatus) -> Iterator[Finding]:
 
     These are only notes, because neither one makes it unsafe to restart a node.
     """
-    if status.last_backup is not None and status.last_backup.age_s > _BACKUP_AGE_S_MAX:
+    last = status.last_backup
+    if last is not None and (last.age_s > _BACKUP_AGE_S_MAX or last.is_dated_in_future):
         yield Finding(
             severity=Severity.NOTE,
             runbook=Runbook.BACKUP_TOO_OLD,
-            what=f"the last successful backup ended {status.last_backup.describe_age()}",
+            what=f"the last successful backup ended {last.describe_age()}",
             do="read the log of the backup job, and run `sos backup create` again",
         )
     if status.backups_running and any(row.is_short_of_space for row in status.members):
@@ -385,6 +388,16 @@ def _check_backups(status: ClusterStatus) -> Iterator[Finding]:
             runbook=Runbook.DISK_LOW,
             what="a backup is running, so deleting objects frees no disk space until it ends",
             do="if you need the space now, interrupt the backup; its next run resumes",
+        )
+
+
+def _check_clock(status: ClusterStatus) -> Iterator[Finding]:
+    if (clock := status.clock) is not None:
+        yield Finding(
+            severity=Severity.NOTE if clock.may_be_downtime else Severity.AT_RISK,
+            runbook=Runbook.CLOCK_JUMPED,
+            what=clock.describe(),
+            do=clock.advice(),
         )
 
 

@@ -50,6 +50,7 @@ class Runbook(Enum):
     UPGRADE_UNFINISHED = "upgrade-is-unfinished"
     CHECKS_PENDING = "checks-are-pending"
     BACKUP_TOO_OLD = "backup-is-too-old"
+    CLOCK_JUMPED = "clock-has-jumped"
     LIFECYCLE_PAUSED = "lifecycle-rules-are-paused"
     MIRROR_BEHIND = "mirror-is-behind"
     MIRROR_FAILS = "mirror-has-stopped"

@@ -26,6 +26,7 @@ from sos.cluster.health.capacity_types import (
 )
 from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.mirror_types import MirrorStatus, RemoteMirror
+from sos.cluster.time.report import ClockStatus
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
     "role",
@@ -254,9 +255,12 @@ class BackupStatus(Struct, frozen=True, kw_only=True):
     age_s: int = 0
     index: int = 0
     size_bytes: int = 0
+    is_dated_in_future: bool = False  # A clock was wrong, so the age is unknown.
 
     def describe_age(self) -> str:
         """Return the age in its largest whole unit, such as "3 hours ago"."""
+        if self.is_dated_in_future:
+            return "at a date in the future, so its age is unknown"
         if self.age_s >= 60:
             return f"{describe_duration(self.age_s, units_max=1)} ago"
         return "less than a minute ago"
@@ -398,6 +402,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     history: HistoryStatus = HistoryStatus()
     drives: list[DriveStatus] = []  # Empty unless this is a store on several drives.
     advice: str = ""  # What to do about the most urgent drive, or else the first warning.
+    clock: ClockStatus | None = None  # None while the clocks agree with the trusted time.
 
     @property
     def replica_number(self) -> int | None:

@@ -17,6 +17,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RETIREMENTS, WHOLE_CLUSTER
+from sos.catalog.schema.trusted_time import TOLERANCE_MS
 from sos.cluster.health.capacity import raw_space, usable_bytes
 from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
 from sos.cluster.health.drive_types import DriveStatus
@@ -51,6 +52,7 @@ from sos.cluster.reporting.replication import (
     replication_from_rows,
 )
 from sos.cluster.reporting.stalls import leader_warnings
+from sos.cluster.time.report import ClockStatus
 from sos.host.storage.disk import name_exists
 
 _PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
@@ -144,6 +146,7 @@ def formed_status(
         last_backup=None if backups.last is None else _backup_status(backups.last, now_ms),
         backups_running=len(backups.holds),
         history=history,
+        clock=_clock_status(member),
         lifecycle_paused=is_paused,
         lifecycle_paused_buckets=paused_buckets,
         node_tls=member.consensus.node_tls.status(),
@@ -258,8 +261,28 @@ def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> 
         *shared_disk_warnings(_shown_rows(member) if own and own.is_drive else (), member.drives()),
         *_cluster_warnings(member),
         *coded(WarningCode.BLOBS_DAMAGED, _damaged_blob_warnings(member)),
+        *coded(WarningCode.CLOCK_JUMPED, _clock_warnings(member)),
         *coded(WarningCode.OTHER, others),
     ]
+
+
+def _clock_status(member: LocalMember) -> ClockStatus | None:
+    """Only a member that follows a leader knows the newest record and its peers' running time."""
+    trusted_clock = member.consensus.trusted_clock
+    time = trusted_clock.current
+    if time is None or not time.jumps or member.leader is None:
+        return None
+    wait_ms = trusted_clock.wait_ms(time)
+    return ClockStatus(
+        trusted_ms=time.trusted_ms,
+        offset_s=time.offset_ms // 1000,
+        accepted_in_s=None if wait_ms is None else wait_ms // 1000,
+    )
+
+
+def _clock_warnings(member: LocalMember) -> list[str]:
+    clock = _clock_status(member)
+    return [] if clock is None or clock.may_be_downtime else [clock.describe()]
 
 
 def _backup_status(backup: CompletedBackup, now_ms: int) -> BackupStatus:
@@ -268,6 +291,7 @@ def _backup_status(backup: CompletedBackup, now_ms: int) -> BackupStatus:
         age_s=max(0, now_ms - backup.finished_ms) // 1000,
         index=backup.index,
         size_bytes=backup.size_bytes,
+        is_dated_in_future=backup.finished_ms > now_ms + TOLERANCE_MS,
     )
 
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
+from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.feed.change_tables import FEEDS
 from sos.catalog.schema.feed.changes import (
@@ -20,10 +21,12 @@ from sos.catalog.schema.feed.changes import (
 )
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Result
+from sos.catalog.schema.trusted_time import TOLERANCE_MS
 from sos.catalog.store.changes import events_after, feeds_from
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import Pending
 from sos.cluster.schedulers.steps import StepWork
+from sos.cluster.time.trusted_clock import ClusterTime
 
 _FEEDS_LISTED_MAX: Final = 1000
 FEEDS_EXAMINED_MAX: Final = 50  # For each update, which runs on Raft's event loop.
@@ -53,19 +56,19 @@ class FeedExpiry:
             failure_event="feed.expiry.later",
         )
 
-    def _due(self, view: View, now_ms: int | None) -> list[_Command]:
+    def _due(self, view: View, time: ClusterTime | None) -> list[_Command]:
         feeds = dict(islice(feeds_from(view, self._next_id), FEEDS_EXAMINED_MAX))
         self._next_id = max(feeds) + 1 if len(feeds) == FEEDS_EXAMINED_MAX else 0
-        return [step for each in feeds.items() if (step := self._step(view, now_ms, *each))]
+        return [step for each in feeds.items() if (step := self._step(view, time, *each))]
 
     def _following(
-        self, view: View, now_ms: int | None, step: Command, result: Result
+        self, view: View, time: ClusterTime | None, step: Command, result: Result
     ) -> _Command | None:
         assert isinstance(step, _Command)
         owner = step if isinstance(step, TrimFeed) else view.bucket(step.bucket)
         if owner is None or result != Done() or (feed := view.get(FEEDS, owner.bucket_id)) is None:
             return None
-        return self._step(view, now_ms, owner.bucket_id, feed)
+        return self._step(view, time, owner.bucket_id, feed)
 
     def _pending(self, view: View) -> Iterator[Pending]:
         feeds = islice(feeds_from(view, 0), _FEEDS_LISTED_MAX)
@@ -73,7 +76,7 @@ class FeedExpiry:
             yield Pending("discarded-events", "cleanup")
 
     def _step(
-        self, view: View, now_ms: int | None, bucket_id: int, feed: FeedRange
+        self, view: View, time: ClusterTime | None, bucket_id: int, feed: FeedRange
     ) -> _Command | None:
         bucket = recording_bucket(view, bucket_id, feed)
         if bucket is None:
@@ -84,9 +87,7 @@ class FeedExpiry:
             return EndFeedLease(bucket=bucket.name, lease=setting.lease)
         if _has_discarded_events(view, bucket_id, feed):
             return TrimFeed(bucket_id=bucket_id, through=feed.floor)
-        through = self._last_expired(
-            view, bucket, feed, retention_s(bucket, setting) * 1000, now_ms
-        )
+        through = self._last_expired(view, bucket, feed, retention_s(bucket, setting) * 1000, time)
         return None if through is None else TrimFeed(bucket_id=bucket_id, through=through)
 
     def _has_expired(self, bucket_id: int, lease: int) -> bool:
@@ -105,22 +106,33 @@ class FeedExpiry:
         bucket: BucketRecord,
         feed: FeedRange,
         keep_ms: int,
-        majority_ms: int | None,
+        time: ClusterTime | None,
     ) -> EventPosition | None:
         """Return the end of the next batch of expired events. It never splits a transaction."""
-        if majority_ms is None:
+        if time is None:
             return None
         # One fast clock must not expire events early.
-        expired_ms = min(self._clock.wall_ms(), majority_ms) - keep_ms
+        expired_ms = min(self._clock.wall_ms(), time.earlier_ms) - keep_ms
         overdue_ms = expired_ms - min(keep_ms // 10, _SLACK_MS_MAX)
         last: EventPosition | None = None
         for count, (position, event) in enumerate(events_after(view, bucket, feed.floor)):
             is_inside = last is not None and event.in_transaction and position.number == last.number
             due_ms = overdue_ms if last is None else expired_ms
-            if not is_inside and (count >= TRIM_ROWS_MAX or event.time_ms > due_ms):
+            if not is_inside and (
+                count >= TRIM_ROWS_MAX or _age_start_ms(view, event.time_ms, time) > due_ms
+            ):
                 break
             last = position
         return last
+
+
+def _age_start_ms(view: View, date_ms: int, time: ClusterTime) -> int:
+    """An event that a fast clock dated in the future would keep all later events from expiring."""
+    if time.record is not None and date_ms > time.later_ms + TOLERANCE_MS:
+        for period in reversed(time.record.wrong_dates):
+            if date_ms <= period.end_ms + period.late_ms + TOLERANCE_MS:
+                return age_start_ms(view, period.end_ms)
+    return age_start_ms(view, date_ms)
 
 
 def _has_discarded_events(view: View, bucket_id: int, feed: FeedRange) -> bool:

@@ -9,9 +9,10 @@ from typing import Final
 
 from sos.base.reporting.telemetry import log
 from sos.catalog.rules.history.leased_snapshots import expired_snapshots
-from sos.catalog.rules.history.reads import histories
+from sos.catalog.rules.history.reads import histories, owning_bucket
 from sos.catalog.rules.history.schedules import is_due
 from sos.catalog.rules.history.trimming import needs_trim
+from sos.catalog.rules.history.wrong_marks import has_future_marks
 from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases
@@ -19,16 +20,18 @@ from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS
 from sos.catalog.schema.mirroring.mirrors import SweepMirror
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, RunSchedule
-from sos.catalog.schema.snapshots.history import TrimHistory
+from sos.catalog.schema.snapshots.history import HistoryOwner, RepairMarks, TrimHistory
 from sos.catalog.schema.snapshots.history_tables import TRIM_RANGES
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import Pending
 from sos.cluster.schedulers.steps import StepWork
+from sos.cluster.time.trusted_clock import ClusterTime
 
 BUCKETS_EXAMINED_MAX: Final = 100  # For each table and update, which runs on Raft's event loop.
 
-_Step = AdvanceTask | RunSchedule | TrimHistory | SweepMirror | EndMirrorLeases
+_ExpiringStep = TrimHistory | EndMirrorLeases  # These get the earlier time, and others the later.
+_Step = AdvanceTask | RunSchedule | RepairMarks | SweepMirror | _ExpiringStep
 
 
 class HistorySteps:
@@ -44,32 +47,47 @@ class HistorySteps:
             failure_event="history.step.later",
         )
 
-    def _due(self, view: View, now_ms: int | None) -> list[_Step]:
-        if now_ms is None:  # One fast clock must not expire history.
+    def _due(self, view: View, time: ClusterTime | None) -> list[_Step]:
+        if time is None:  # One fast clock must not expire history.
             return []
         rows = view.scan_rows(SCHEDULES.prefix, SCHEDULES.row_key(self._last_schedule) + b"\0")
         schedules = [SCHEDULES.decode(*row) for row in islice(rows, BUCKETS_EXAMINED_MAX)]
         owners = list(islice(histories(view, self._next_history), BUCKETS_EXAMINED_MAX))
         self._last_schedule = schedules[-1].bucket if len(schedules) == BUCKETS_EXAMINED_MAX else ""
         self._next_history = owners[-1].bucket_id + 1 if len(owners) == BUCKETS_EXAMINED_MAX else 0
-        due = (one.bucket for one in schedules if is_due(view, one, now_ms))
-        expired = (one.bucket for one in owners if expired_snapshots(view, one.bucket, now_ms))
-        untrimmed = (one.bucket_id for one in owners if needs_trim(view, one, now_ms))
+        date_ms, expiry_ms = time.later_ms, time.earlier_ms
+        due = (schedule.bucket for schedule in schedules if is_due(view, schedule, date_ms))
+        expired = (
+            owner.bucket for owner in owners if expired_snapshots(view, owner.bucket, expiry_ms)
+        )
+        untrimmed = (owner.bucket_id for owner in owners if needs_trim(view, owner, expiry_ms))
+        misdated = (owner.bucket_id for owner in owners if _needs_repair(view, owner, time))
         return [
-            *(RunSchedule(bucket=bucket, now_ms=now_ms) for bucket in due),
-            *(AdvanceTask(target=task.target, now_ms=now_ms) for task in running_tasks(view)),
-            *(EndMirrorLeases(bucket=bucket, now_ms=now_ms) for bucket in expired),
-            *(TrimHistory(bucket_id=bucket_id, now_ms=now_ms) for bucket_id in untrimmed),
-            *([SweepMirror(now_ms=now_ms)] if view.has_rows(LEFTOVERS.prefix) else []),
+            *(RepairMarks(bucket_id=bucket_id, now_ms=date_ms) for bucket_id in misdated),
+            *(RunSchedule(bucket=bucket, now_ms=date_ms) for bucket in due),
+            *(AdvanceTask(target=task.target, now_ms=date_ms) for task in running_tasks(view)),
+            *(EndMirrorLeases(bucket=bucket, now_ms=expiry_ms) for bucket in expired),
+            *(TrimHistory(bucket_id=bucket_id, now_ms=expiry_ms) for bucket_id in untrimmed),
+            *([SweepMirror(now_ms=date_ms)] if view.has_rows(LEFTOVERS.prefix) else []),
         ]
 
 
-def _following(view: View, now_ms: int | None, step: Command, result: Result) -> _Step | None:
+def _needs_repair(view: View, owner: HistoryOwner, time: ClusterTime) -> bool:
+    bucket = owning_bucket(view, owner)
+    if time.record is None or bucket is None or bucket.window is None:
+        return False
+    return has_future_marks(time.record, bucket.window, time.later_ms)
+
+
+def _following(view: View, time: ClusterTime | None, step: Command, result: Result) -> _Step | None:
     """Repeat a step until apply reports that nothing is left to do."""
     assert isinstance(step, _Step)
     if isinstance(step, RunSchedule) and isinstance(result, Rejection):
         log.warning("history.schedule.skipped", bucket=step.bucket, why=result.name)
-    return replace(step, now_ms=now_ms) if result == Done() and now_ms is not None else None
+    if result != Done() or time is None:
+        return None
+    now_ms = time.earlier_ms if isinstance(step, _ExpiringStep) else time.later_ms
+    return replace(step, now_ms=now_ms)
 
 
 def _pending(view: View) -> Iterator[Pending]:

@@ -24,8 +24,8 @@ class LeaderJob:
     safe to interrupt, and to overlap with its predecessor.
     """
 
-    # Returns the job to start, if any. It gets the time that a majority of the clocks has passed,
-    # or None if that is unknown. It runs on the core's event loop, so it must be quick.
+    # Returns the job to start, if any. It gets the time by which things expire, or None if that
+    # is unknown. It runs on the core's event loop, so it must be quick.
     next_job: Callable[[View, int | None], Job[Any, Any] | None]
     pause_s: Callable[[Config], float]  # From the end of a job to the next call of ``next_job``.
     failure_event: str  # The name under which the core logs a failure.
@@ -42,11 +42,11 @@ class LeaderJobScheduler:
         self._due_at_s = 0.0
         self._is_cancelled = False
 
-    def update(self, view: View, majority_time_ms: int | None) -> None:
+    def update(self, view: View, expiry_ms: int | None) -> None:
         """Start the job if it is due. The leader calls this twice a second."""
         if self._slot.is_running or self._clock.monotonic() < self._due_at_s:
             return
-        if (job := self._declared.next_job(view, majority_time_ms)) is not None:
+        if (job := self._declared.next_job(view, expiry_ms)) is not None:
             self._is_cancelled = False
             self._slot.start(job, self._ended)
 

@@ -12,19 +12,22 @@ from sos.catalog.schema.commands import Command
 from sos.catalog.schema.results import Result
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import Pending
+from sos.cluster.time.trusted_clock import ClusterTime
 
 
 @value()
 class StepWork:
     """One kind of stepwise work. Its progress is in the catalog, so a new leader continues it.
 
-    The functions run on Raft's event loop, and must be quick. Their time is one that the clocks of
-    a majority have passed, or None if that is unknown. A command must be safe to repeat.
+    The functions run on Raft's event loop, and must be quick. Their time is None while the
+    cluster's time is unknown. A command must be safe to repeat.
     """
 
-    due: Callable[[View, int | None], Iterable[Command]]
+    due: Callable[[View, ClusterTime | None], Iterable[Command]]
     # Returns the step that follows a committed one at once, without a search by ``due``.
-    following: Callable[[View, int | None, Command, Result], Command | None] = lambda *_: None
+    following: Callable[[View, ClusterTime | None, Command, Result], Command | None] = lambda *_: (
+        None
+    )
     pending: Callable[[View], Iterable[Pending]] = lambda _: ()  # Any node may call this.
     reset: Callable[[], None] = lambda: None  # Forgets what was observed in the last term.
     failure_event: str = "core.propose.later"
@@ -39,13 +42,13 @@ class StepRunner:
         *,
         open_view: Callable[[], View],
         propose: Callable[[Command], Awaitable[Result]],
-        majority_time_ms: Callable[[], int | None],
+        read_time: Callable[[], ClusterTime | None],
     ) -> None:
         self.work = work
         self.running: asyncio.Task[None] | None = None
         self._open_view = open_view
         self._propose = propose
-        self._majority_time_ms = majority_time_ms
+        self._read_time = read_time
         self._is_search_due = False
 
     def reset(self) -> None:
@@ -55,10 +58,10 @@ class StepRunner:
         self.running = None
         self.work.reset()
 
-    def update(self, view: View, now_ms: int | None) -> None:
+    def update(self, view: View, time: ClusterTime | None) -> None:
         """Start the steps that are due, or let them join the next turn of the running ones."""
         self._is_search_due = self.running is not None and not self.running.done()
-        if not self._is_search_due and (steps := list(self.work.due(view, now_ms))):
+        if not self._is_search_due and (steps := list(self.work.due(view, time))):
             self.running = asyncio.get_running_loop().create_task(self._run(steps))
             # A bug or corruption reaches the event loop's handler, which stops the process.
             self.running.add_done_callback(lambda task: task.cancelled() or task.result())
@@ -75,11 +78,11 @@ class StepRunner:
             steps = self._next_turn(committed)
 
     def _next_turn(self, committed: list[tuple[Command, Result]]) -> list[Command]:
-        now_ms = self._majority_time_ms()
+        time = self._read_time()
         with self._open_view() as view:
-            following = (self.work.following(view, now_ms, *each) for each in committed)
+            following = (self.work.following(view, time, *each) for each in committed)
             steps = [step for step in following if step is not None]
             if steps and self._is_search_due:
                 self._is_search_due = False
-                return list(dict.fromkeys([*self.work.due(view, now_ms), *steps]))
+                return list(dict.fromkeys([*self.work.due(view, time), *steps]))
         return steps

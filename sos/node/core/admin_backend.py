@@ -42,6 +42,7 @@ from sos.node.core.state import CoreState
 from sos.peer.refusals import RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
+from sos.service.dating_clock import DatingClock
 
 if TYPE_CHECKING:
     from sos.admin.stores.identities import Identities
@@ -95,7 +96,8 @@ class CoreAdminBackend:
 
     def open_stores(self, replica: Replica, disks: NodeDisks, ids: IdSource) -> None:
         """Begin to serve the routes that need a cluster."""
-        member, clock = replica.member, self._clock
+        member = replica.member
+        clock = DatingClock(self._clock, lambda: member.consensus.trusted_clock.offset_ms)
         keys = AccessKeys(member, replica.root_key, ids=ids, clock=clock)
         indexer = cache(_new_indexer)
         is_open = self._config.s3.new_bucket_acl == "open"
@@ -107,8 +109,8 @@ class CoreAdminBackend:
             disks=disks,
             keys=keys,
             identities=partial(_open_identities, member, keys, indexer, clock, ids),
-            logins=partial(_open_logins, member, indexer, self._config.s3.region, clock, ids),
-            mirrors=partial(_open_mirrors, member, clock),
+            logins=partial(_open_logins, member, indexer, self._config.s3.region, self._clock, ids),
+            mirrors=partial(_open_mirrors, member, self._clock),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),
             exemptions=exemptions,

@@ -56,6 +56,7 @@ class GatewayState:
             is_removed=self._is_removed,
             is_disk_full=member.storage.disk.is_full,
             is_clock_off=member.consensus.cluster_clock.is_own_clock_off,
+            trusted_offset_ms=member.consensus.trusted_clock.offset_ms,
             other_domains=self._other_domains(),
             reported_level=member.peers.lowest_reported_level(members.nodes),
             tls=member.consensus.node_tls.local.credentials.state,

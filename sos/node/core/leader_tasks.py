@@ -12,6 +12,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import EndHold, RaiseGcWatermark, RaiseLevel
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
+from sos.catalog.schema.trusted_time import RecordTime
 from sos.catalog.store.views import View
 from sos.cluster import messages
 from sos.cluster.health.status_types import LeaderTable, Pending
@@ -26,6 +27,7 @@ from sos.cluster.schedulers.history_steps import HistorySteps
 from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
 from sos.cluster.schedulers.resync import MemberView
 from sos.cluster.schedulers.steps import StepRunner, StepWork
+from sos.cluster.time.trusted_clock import ClusterTime
 from sos.config.model import Config
 from sos.node.leader_jobs import LEADER_JOBS
 from sos.raft.epochs import count_of
@@ -60,10 +62,11 @@ class LeaderTasks:
             StepRunner,
             open_view=member.store.view,
             propose=member.propose,
-            majority_time_ms=member.consensus.cluster_clock.majority_time_ms,
+            read_time=member.consensus.trusted_clock.update,
         )
         self._after_report = [
             runner(StepWork(due=self._due_level)),
+            runner(StepWork(due=self._due_time)),
             runner(INDEX_BACKFILLS),
             runner(StepWork(due=self._due_mark)),
             runner(StepWork(due=self._due_hold, reset=self._hold_leases.reset)),
@@ -96,7 +99,7 @@ class LeaderTasks:
             runner.reset()
         self._upgraded_at_s = None
 
-    def run(self, own_disk: DiskReport) -> None:
+    def run(self, own_disk: DiskReport, time: ClusterTime | None) -> None:
         """Run the tasks that follow each full report, and update ``table``."""
         member = self._member
         levels = (
@@ -113,7 +116,7 @@ class LeaderTasks:
         self._schedule_resyncs(views)
         with member.store.view() as view:
             for job in self._jobs:
-                job.update(view, member.consensus.cluster_clock.majority_time_ms())
+                job.update(view, None if time is None else time.earlier_ms)
         self._start_steps(*self._after_report)
         to_remove = member.membership.changes.member_to_remove
         member.replication.under_replication.update(views, to_remove)
@@ -162,32 +165,38 @@ class LeaderTasks:
     def _start_steps(self, *runners: StepRunner) -> None:
         member = self._member
         if member.raft.is_leader and not member.consensus.proposer.is_blocked_by_full_disks:
-            now_ms = member.consensus.cluster_clock.majority_time_ms()
+            time = member.consensus.trusted_clock.update()
             with member.store.view() as view:
                 for runner in runners:
-                    runner.update(view, now_ms)
+                    runner.update(view, time)
 
-    def _due_level(self, view: View, now_ms: int | None) -> Iterator[RaiseLevel]:
+    def _due_level(self, view: View, time: ClusterTime | None) -> Iterator[RaiseLevel]:
         if self._wanted_level is not None:
             yield RaiseLevel(level=self._wanted_level)
 
-    def _due_mark(self, view: View, now_ms: int | None) -> Iterator[SetNodeOut]:
+    def _due_time(self, view: View, time: ClusterTime | None) -> Iterator[RecordTime]:
+        if (command := self._member.consensus.trusted_clock.record_of_jump()) is not None:
+            if command.if_revision is not None:
+                log.warning("core.clock.jumped", unaccepted_s=command.time.offset_ms // 1000)
+            yield command
+
+    def _due_mark(self, view: View, time: ClusterTime | None) -> Iterator[SetNodeOut]:
         if (mark := self._wanted_mark) is not None:
             log.warning("core.member.out" if mark.is_out else "core.member.back", member=mark.name)
             yield mark
 
-    def _due_watermark(self, view: View, now_ms: int | None) -> Iterator[RaiseGcWatermark]:
+    def _due_watermark(self, view: View, time: ClusterTime | None) -> Iterator[RaiseGcWatermark]:
         watermark = self._gc_samples.floor()
         if watermark is not None and watermark > view.gc_watermark():
             yield RaiseGcWatermark(watermark_index=watermark)
 
-    def _due_hold(self, view: View, now_ms: int | None) -> Iterator[EndHold]:
+    def _due_hold(self, view: View, time: ClusterTime | None) -> Iterator[EndHold]:
         """End the holds whose backups have stopped renewing them."""
         for expired in self._hold_leases.expired(view.backups().holds):
             log.warning("backup.hold.expired", hold=expired.hold.hex(), index=expired.index)
             yield EndHold(hold=expired.hold, if_renewals=expired.renewals)
 
-    def _due_capacities(self, view: View, now_ms: int | None) -> Iterator[RecordCapacities]:
+    def _due_capacities(self, view: View, time: ClusterTime | None) -> Iterator[RecordCapacities]:
         """If placement uses them, commit the zones and capacities that have changed."""
         policy, storage = placement_policy(view), self._member.peers.storage
         if policy.is_placed and (nodes := changed_capacities(policy, view.members(), storage)):

@@ -45,6 +45,7 @@ from sos.cluster.recovery import rebuild
 from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
 from sos.cluster.reporting.metrics import CoreMetrics
+from sos.cluster.time.stop_record import StopRecord
 from sos.config.master_key import MasterKeys
 from sos.host.storage.io_errors import (
     is_caused_by_full_disk,
@@ -272,6 +273,7 @@ class CoreProcess:
             scrape=self._admin_backend.scrape,
             is_new_cluster=not was_formed and directory.identity.node in member_nodes(record),
             kept_comparison=kept_comparison,
+            time_at_last_stop=self._stop_record(record).read(),
             stop=self.stop_now,
         )
         replica = build_replica(resources)
@@ -378,12 +380,17 @@ class CoreProcess:
         await self._transport.close()
         if replica is not None:
             await self._write_clean_mark(replica.member)
+            if (time := replica.member.consensus.trusted_clock.unrecorded_time()) is not None:
+                await self._stop_record(replica.member.record).write(time)
             replica.close()
             # The reason tells the operator what to do next, so it is repeated as the last line.
             if (reason := replica.member_list.removal_reason) is not None:
                 log.error("core.stopped", why=reason)
                 return
         log.info("core.stopped")
+
+    def _stop_record(self, record: FormationRecord) -> StopRecord:
+        return StopRecord(self._disk, self._config.node.data, record.cluster_id)
 
     def _clean_mark(self, disks: DiskMonitor) -> CleanMark:
         in_service = [disk.path for disk in disks.record.disks if disk.state.is_read]

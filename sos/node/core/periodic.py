@@ -116,7 +116,10 @@ class Reporter:
     ) -> None:
         member, raft = self.member, self.member.raft
         self._send(peers, messages.Disk.of(disk))
-        self._send(peers, messages.WallClock(self._clock.wall_ms()))
+        trusted_clock = member.consensus.trusted_clock
+        time = trusted_clock.update()
+        clock, running = self._clock, trusted_clock.running_time()
+        self._send(peers, messages.WallClock(clock.wall_ms(), running, clock.is_synchronized()))
         self._send(peers, messages.LogEnd(*raft.log_end, *raft.last_applied))
         member.consensus.node_tls.report()
         member.consensus.proposer.is_blocked_by_full_disks = (
@@ -128,7 +131,7 @@ class Reporter:
         self._member_list.refresh()
         self._report_to_leader(storage)
         if member.raft.is_leader:
-            self._leader_tasks.run(disk)
+            self._leader_tasks.run(disk, time)
             if not member.consensus.proposer.is_blocked_by_full_disks:
                 member.consensus.node_tls.lead()
             if self._admission is not None:
@@ -185,14 +188,12 @@ class Reporter:
     def _record_locally(self, report: NodeReport, disk: DiskReport, storage: StorageReport) -> None:
         """Record this node's reports as if a peer had sent them."""
         member, raft = self.member, self.member.raft
-        wall_ms = self._clock.wall_ms()
         member.peers.take_report(member.node, report, commit_index=raft.commit_index)
         member.peers.take_disk(member.node, disk)
         member.peers.take_synced_index(member.node, raft.log_end[0])
         member.storage.sync_times.waits.publish(member.peers.disk_wait_s(raft.members))
         member.peers.take_storage(member.node, storage)
-        member.peers.take_clock(member.node, wall_ms)
-        member.consensus.cluster_clock.check_own_clock(wall_ms)
+        member.consensus.cluster_clock.check_own_clock(self._clock.wall_ms())
 
     def _report_to_leader(self, storage: StorageReport) -> None:
         """Send the leader this node's connectivity, space and snapshot download progress."""

@@ -16,7 +16,8 @@ from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
 from sos.catalog.schema.bulk_commands import is_bulk_entry
-from sos.catalog.schema.codec import decode_formation, has_long_report
+from sos.catalog.schema.codec import decode_formation, encode_command, has_long_report
+from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
@@ -57,7 +58,7 @@ from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.peer_state import PeerState
 from sos.cluster.prefetch import Prefetcher
-from sos.cluster.proposer import CoreProposals, Proposer
+from sos.cluster.proposer import CoreProposals, Proposer, Row
 from sos.cluster.read_barrier import Barriers
 from sos.cluster.reporting.member_status import member_views
 from sos.cluster.root_key_sync import RootKeySync
@@ -71,6 +72,7 @@ from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.ticker import Ticker
+from sos.cluster.time.trusted_clock import RunningTime, TrustedClock
 from sos.cluster.trace_relay import TraceRelay
 from sos.cluster.write_checks import WriteChecks
 from sos.config.blob_dirs import home_directory
@@ -124,6 +126,7 @@ class CoreResources:
     scrape: Callable[[], Awaitable[bytes]]
     is_new_cluster: bool
     kept_comparison: Comparison | None
+    time_at_last_stop: RunningTime | None
     stop: Callable[[BaseException], None]
 
 
@@ -219,11 +222,24 @@ def _build_consensus(
         connected=transport.connected,
         is_new_cluster=given.is_new_cluster,
     )
+    cluster_clock = ClusterClock(
+        members=lambda: raft.members, clocks_ms=partial(_clocks_ms, node, clock, peers)
+    )
+    trusted_clock = TrustedClock(
+        clock=clock,
+        open_view=store.view,
+        majority_time_ms=cluster_clock.majority_time_ms,
+        peers=peers,
+        created_ms=decode_formation(formation.record).created_ms,
+        at_last_stop=given.time_at_last_stop,
+    )
+    trusted_clock.update()  # The gateways must not date a write before they know the time.
     proposer = Proposer(
         raft,
         clock=clock,
         lowest_level=feature_gate.supported_level,
         awaits_level_reports=feature_gate.awaits_reports,
+        first_row=partial(_time_row, trusted_clock, raft, given.ids),
     )
     core_proposals = CoreProposals(
         proposer, clock=clock, session=given.ids.random_bytes(8), applied=lambda: raft.applied_index
@@ -240,7 +256,8 @@ def _build_consensus(
         core_proposals=core_proposals,
         ticker=events.ticker,
         digests=DigestMonitor(node, peers),
-        cluster_clock=ClusterClock(members=lambda: raft.members, clocks_ms=peers.clocks_ms),
+        cluster_clock=cluster_clock,
+        trusted_clock=trusted_clock,
         barriers=Barriers(raft),
         feeds=FeedNotifier(
             raft,
@@ -260,6 +277,21 @@ def _build_consensus(
             stop=given.stop,
         ),
     )
+
+
+def _clocks_ms(
+    node: NodeId, clock: Clock, peers: PeerState, members: MemberList
+) -> dict[NodeId, int]:
+    """Return the voters' clocks. This node's own may have been set since its last report."""
+    peers.take_clock(node, clock.wall_ms())
+    return peers.clocks_ms(members)
+
+
+def _time_row(trusted_clock: TrustedClock, raft: RaftNode, ids: IdSource) -> Row | None:
+    """Return the record of the trusted time that the leader's next entry must begin with."""
+    if (command := trusted_clock.record_for_entry()) is None:
+        return None
+    return ids.random_bytes(ID_BYTES), raft.applied_index, encode_command(command)
 
 
 def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -> Replication:

@@ -30,6 +30,7 @@ from sos.cluster.bootstrap.identity import (
 from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.health.drive_types import DriveState
 from sos.cluster.node_tls import key_file
+from sos.cluster.time.stop_record import STOP_RECORD_NAME
 from sos.config import addresses_file
 from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME, STORE_NAME, given_path
 from sos.config.https_files import HttpsFiles
@@ -52,7 +53,7 @@ _NOT_DATA: Final = (
     RESTORING_NAME,
     f"{RECORD_NAME}.tmp",
 )
-_RUNNING_STATE: Final = (addresses_file.FILE_NAME, key_file.FILE_NAME, BOOTS_NAME)
+_RUNNING_STATE: Final = (addresses_file.FILE_NAME, key_file.FILE_NAME, BOOTS_NAME, STOP_RECORD_NAME)
 _RUNNING_STATE_BYTES_MAX: Final = 1 << 20
 _NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)
 _IO_ERRORS: Final = (*DISK_FAULT_ERRNOS, errno.ENOTCONN)

@@ -57,7 +57,7 @@ class LockHandlers:
         found = await self._versions.find(exchange, operation)
         if not found.has_lock:
             raise self._versions.error(Rejection.BUCKET_WITHOUT_LOCK, exchange, operation)
-        lock = found.record.lock
+        lock = found.lock
         if operation.selector == _LEGAL_HOLD:
             if lock is None or lock.legal_hold is None:
                 raise NoSuchObjectLockConfiguration(operation.key)

@@ -256,8 +256,7 @@ def _restricted_headers(
     GetObject).
     """
     record, headers = found.record, []
-    if record.lock is not None and found.has_lock:  # Otherwise nothing enforces a mirrored lock.
-        lock = record.lock
+    if (lock := found.lock) is not None:
         if not authorization.may_disclose("s3:getobjectretention", record):
             lock = ObjectLock(legal_hold=lock.legal_hold)
         if not authorization.may_disclose("s3:getobjectlegalhold", record):

@@ -16,6 +16,7 @@ from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, LIST_KEYS_MAX, OBJECT_BYTES_MAX, PARTS_MAX
 from sos.base.reporting.telemetry import log
 from sos.catalog.rules.multipart import whole_algorithm
+from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.schema.commands import AbortUpload, CreateUpload, ListedPart, PartsContent
 from sos.catalog.schema.fields import FULL_ALGORITHMS, NO_HEADERS
 from sos.catalog.schema.model import ChecksumAlgorithm, Stored
@@ -247,6 +248,7 @@ def _find_idle(
     idle = []
     for upload in filter(_is_import, page.uploads):
         times_ms = (part.modified_ms for part in view.parts(upload.upload).values())
-        if now_ms - max(times_ms, default=upload.initiated_ms) > IDLE_UPLOAD_MS:
+        last_ms = age_start_ms(view, max(times_ms, default=upload.initiated_ms))
+        if now_ms - last_ms > IDLE_UPLOAD_MS:
             idle.append(upload)
     return idle, (page.last_key, page.last_upload) if page.truncated else None

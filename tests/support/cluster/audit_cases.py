@@ -36,6 +36,7 @@ ADMIN_CASES = {
     "bucket.quota": Case(_NAME | {"objects": 5}),
     "bulk.session": Case({}),
     "cluster.raise_level": Case({}),
+    "cluster.accept_clock": Case({}),
     "cluster.rotate-key": Case({"sealed_key": HIDDEN}, runs=False),
     "cluster.set_erasure": Case({"erasure": "off", "dry_run": True}),
     "cluster.set_erasure_after": Case({"erasure_after_s": 3600}),

@@ -86,6 +86,7 @@ class SimClock:
         self._origin = world.now
         self.rate = 1.0
         self.wall_offset_ms = 0
+        self.is_ntp_on = False
         self._last = self._offset
         self.spent_s = 0.0  # The time spent within the current event, for example in a slow sync.
 
@@ -96,6 +97,9 @@ class SimClock:
 
     def wall_ms(self) -> int:
         return self._world.wall_ms() + self.wall_offset_ms
+
+    def is_synchronized(self) -> bool:
+        return self.is_ntp_on and not self.wall_offset_ms
 
     def set_rate(self, rate: float) -> None:
         self._offset += (self._world.now - self._origin) * self.rate

@@ -167,6 +167,7 @@ HISTORY_ROWS = {
     ),
     "history_mark": (tables.TIME_MARKS, (2, 3, 5), TimeMark(3, 5, 7)),
     "history_mark_2": (tables.TIME_MARKS, (2, 3, 5), TimeMark(3, 5, 7, 4000)),
+    "history_mark_3": (tables.TIME_MARKS, (2, 3, 5), TimeMark(3, 5, 7, None, 4)),
     "history_last_tags": (tables.LAST_TAGS, (_IMAGE, "etag"), LastTags((("a", "b"),))),
     "history_trim": (tables.TRIM_RANGES, (2, 7), TrimRange(7, 9, b"cursor")),
     "history_owner": (tables.HISTORIES, 2, HistoryOwner(2, "bucket")),

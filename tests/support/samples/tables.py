@@ -16,6 +16,7 @@ from sos.catalog.schema.security.encryption_default import ClusterEncryption
 from sos.catalog.schema.security.identities import SessionEnding
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
+from sos.catalog.schema.trusted_time import ClockJump, TrustedTime, WrongDates
 from tests.support.samples.catalog import NODES, blob_id
 from tests.support.samples.identities import (
     KEY,
@@ -65,6 +66,18 @@ TABLE_ROWS = {
         backups.BackupState(
             holds=(backups.GcHold(hold=b"h" * 16, index=1, lease_s=2, renewals=3),),
             last=backups.CompletedBackup(finished_ms=4, index=5, size_bytes=6),
+        ),
+    ),
+    "trusted_time": (
+        tables.TRUSTED_TIME,
+        None,
+        TrustedTime(
+            trusted_ms=9,
+            revision=2,
+            jumps=(ClockJump(8, -7, 6),),
+            accepted=ClockJump(1, 2),
+            unconfirmed_since_ms=3,
+            wrong_dates=(WrongDates(1, 2, 3, 4),),
         ),
     ),
     "conversion": (tables.CONVERSIONS, "bucket", tables.Conversion(index=5)),

@@ -53,6 +53,8 @@ from sos.catalog.schema.fields import ORIGIN_BYTES
 from sos.catalog.schema.mirroring.mirrors import SharedObject, StageChanges
 from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId, StoredHeaders
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.history import RepairMarks
+from sos.catalog.schema.trusted_time import ClockJump, RecordTime, TrustedTime
 from tests.support.samples.catalog import (
     COMMANDS,
     EIGHTH_COMMANDS,
@@ -119,6 +121,10 @@ ALL_COMMANDS |= {
     "set_lifecycle_progress": SetLifecycleProgress(
         bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
     ),
+    "record_time": RecordTime(
+        time=TrustedTime(trusted_ms=9, revision=2, jumps=(ClockJump(8, -7, 6),)), if_revision=1
+    ),
+    "repair_marks": RepairMarks(bucket_id=2, now_ms=9),
     "record_conversion": RecordConversion(bucket="bucket"),
     "key_with_creator": replace(ALL_COMMANDS["create_sealed_key"], creator="user ann"),
     "user_key_with_creator": replace(_CHANGE, keys=(replace(_CHANGE.keys[0], creator="root"),)),

@@ -205,6 +205,7 @@ REJECTED: dict[Rejection, str] = {
     Rejection.BUCKET_NEVER_VERSIONED: "InvalidArgument",
     Rejection.NO_SUCH_SNAPSHOT: "NoSuchSnapshot",
     Rejection.SNAPSHOT_EXISTS: "SnapshotAlreadyExists",
+    Rejection.CLOCK_WAS_WRONG: "TimeOutsideHistory",
     Rejection.TIME_OUTSIDE_WINDOW: "TimeOutsideHistory",
     Rejection.SNAPSHOTS_TOO_MANY: "TooManySnapshots",
     Rejection.BUCKET_HAS_HISTORY: "BucketNotEmpty",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from sos.catalog.rules.task_state import pinned_snapshots
+from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema.mirroring.mirror_leases import SNAPSHOT_OWNER, MirrorLease, MirrorLeases
 from sos.catalog.schema.model import BucketRecord
@@ -46,7 +47,11 @@ def expired_snapshots(view: CatalogView, name: str, now_ms: int) -> list[BucketS
     if (bucket := view.bucket(name)) is None:
         return []
     leases = leases_of(view, bucket).leases
-    expired = (one for one in leases if one.renewed_ms + one.lease_s * 1000 <= now_ms)
+    expired = (
+        lease
+        for lease in leases
+        if age_start_ms(view, lease.renewed_ms) + lease.lease_s * 1000 <= now_ms
+    )
     return removable(view, bucket, expired)
 
 

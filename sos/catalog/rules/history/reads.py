@@ -30,7 +30,7 @@ from sos.catalog.schema.model import (
     Versioning,
     Window,
 )
-from sos.catalog.schema.snapshots.history import BucketSnapshot, HistoryOwner, ImageSpan
+from sos.catalog.schema.snapshots.history import BucketSnapshot, HistoryOwner, ImageSpan, TimeMark
 from sos.catalog.schema.snapshots.history_tables import (
     HISTORIES,
     IMAGE_LOG,
@@ -118,6 +118,11 @@ def window_start_ms(window: Window, now_ms: int) -> int:
     return max(window.since_ms, now_ms - window.keep_s * 1000)
 
 
+def marks_from(view: Rows, bucket_id: int, window: Window, time_s: int) -> Iterator[TimeMark]:
+    """Yield the window's time marks, from the second ``time_s`` on."""
+    return bucket_rows(view, TIME_MARKS, bucket_id, packed(window.opened, time_s))
+
+
 def state_at(view: Rows, bucket: BucketRecord, at_ms: int, now_ms: int) -> tuple[int, int] | None:
     """Return the number and time of the last state that the window has at the start of a second.
 
@@ -126,7 +131,7 @@ def state_at(view: Rows, bucket: BucketRecord, at_ms: int, now_ms: int) -> tuple
     window = bucket.window
     if window is None or not window_start_ms(window, now_ms) <= at_ms <= now_ms:
         return None
-    marks = bucket_rows(view, TIME_MARKS, bucket.bucket_id, packed(window.opened, at_ms // 1000))
+    marks = marks_from(view, bucket.bucket_id, window, at_ms // 1000)
     time_ms = at_ms // 1000 * 1000
     if (mark := next(marks, None)) is None:
         return NUMBER_MAX if bucket.switch is None else bucket.switch.number, time_ms

@@ -10,9 +10,8 @@ at or after it, or the current state if there is none. An idle bucket writes no 
 - The time of a change comes from the node that proposes it, so `--at` is as exact as the nodes'
   clocks.
 - Marks never go back. A change with an earlier time belongs to the newest mark, as does a change of
-  an ACL or a lock. After a clock has run ahead, no mark is written until the others reach its time.
-  Opening a new window ends that. A node that knows that its clock is far off answers writes with
-  503.
+  an ACL or a lock. ``wrong_marks`` deals with the marks of a clock that was wrong. A node that
+  knows that its clock is far from the others' answers writes with 503.
 - During a switch, marks name the switch's number, so no time leads to half of a rollback. Writes
   outside its prefix count as made at its end, so such a mark also holds the time at which the
   rollback began. A snapshot from that mark reports this time.

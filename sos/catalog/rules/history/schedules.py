@@ -4,6 +4,10 @@
 then at each multiple of the interval, by the clocks of a majority. Missed times are skipped. It
 deletes only its own oldest snapshots, and none while lifecycle rules are paused for the whole
 cluster.
+
+From ``LEVEL_TRUSTED_TIME`` on, a schedule survives a fast clock. A due time that is more than one
+interval away is due at once, and a snapshot makes no older one surplus until the trusted time has
+reached its date.
 """
 
 from __future__ import annotations
@@ -12,6 +16,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
+from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
@@ -22,12 +28,15 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import (
+    TIME_MAX_MS,
     RunSchedule,
     SetSnapshotSchedule,
     SnapshotSchedule,
 )
 from sos.catalog.schema.snapshots.history import BucketSnapshot
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, WHOLE_CLUSTER
+from sos.catalog.schema.snapshots.history_tables import SNAPSHOTS
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, TRUSTED_TIME, WHOLE_CLUSTER
+from sos.catalog.schema.trusted_time import TOLERANCE_MS
 
 _OWNER: Final = "schedule"
 _DELETED_MAX: Final = 100  # The snapshots that one command deletes.
@@ -57,10 +66,15 @@ def decide_set_schedule(
 
 def is_due(view: CatalogView, schedule: SnapshotSchedule, now_ms: int) -> bool:
     """Return whether ``RunSchedule`` has anything to do. It waits for the end of a switch."""
-    if now_ms < schedule.due_ms and not _may_delete(view, schedule):
+    if not _is_time_to_snapshot(view, schedule, now_ms) and not _may_delete(view, schedule):
         return False
     bucket = view.bucket(schedule.bucket)
     return bucket is not None and bucket.switch is None
+
+
+def _is_time_to_snapshot(view: CatalogView, schedule: SnapshotSchedule, now_ms: int) -> bool:
+    is_too_far = schedule.due_ms > now_ms + schedule.every_s * 1000 + TOLERANCE_MS
+    return schedule.due_ms <= now_ms or (is_too_far and view.level() >= LEVEL_TRUSTED_TIME)
 
 
 def _may_delete(view: CatalogView, schedule: SnapshotSchedule) -> bool:
@@ -82,7 +96,7 @@ def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Posit
     advance = PutRow(SCHEDULES, bucket.name, schedule)
     snapshot = BucketSnapshot(
         bucket=bucket.name,
-        name=f"auto-{datetime.fromtimestamp(now_ms // 1000, UTC):%Y%m%d-%H%M%S}",
+        name=_free_name(view, bucket, now_ms // 1000),
         number=position.number,
         time_ms=now_ms,
         created_ms=now_ms,
@@ -95,11 +109,23 @@ def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Posit
     return Decision(Done(), [*writes, PutBucket(bucket), advance])
 
 
+def _free_name(view: CatalogView, bucket: BucketRecord, time_s: int) -> str:
+    """Name a snapshot for this second, or for the next one whose name no fast clock has taken."""
+    while True:
+        name = f"auto-{datetime.fromtimestamp(time_s, UTC):%Y%m%d-%H%M%S}"
+        is_taken = view.get(SNAPSHOTS, alias_of(bucket.name, name)) is not None
+        if not is_taken or view.level() < LEVEL_TRUSTED_TIME or time_s >= TIME_MAX_MS // 1000:
+            return name
+        time_s += 1
+
+
 def _delete_surplus(
     view: CatalogView, bucket: BucketRecord, schedule: SnapshotSchedule, position: Position
 ) -> list[Write]:
     """Delete the schedule's oldest snapshots. One that is in use waits an interval."""
     own = [one for one in snapshots_of(view, bucket.bucket_id) if one.owner == _OWNER]
+    if (time := view.get(TRUSTED_TIME, None)) is not None and time.offset_ms > 0:
+        own = [snapshot for snapshot in own if snapshot.created_ms <= time.trusted_ms]
     pinned = snapshots_in_use(view, bucket)
     surplus = [one for one in own[: -schedule.keep] if one.name not in pinned]
     schedule = replace(schedule, has_surplus=len(surplus) > _DELETED_MAX)

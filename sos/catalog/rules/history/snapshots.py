@@ -8,6 +8,7 @@ from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import find_snapshot, snapshots_of, state_at
 from sos.catalog.rules.history.trimming import queue_trim, snapshot_removal
 from sos.catalog.rules.history.website_pin import snapshots_in_use
+from sos.catalog.rules.history.wrong_marks import is_state_unknown
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
 from sos.catalog.schema.commands import Position
@@ -40,6 +41,8 @@ def decide_create_snapshot(
         past = state_at(view, bucket, command.at_ms, command.now_ms)
         if past is None:
             return Decision(Rejection.TIME_OUTSIDE_WINDOW)
+        if is_state_unknown(view, bucket, command.at_ms, command.now_ms):
+            return Decision(Rejection.CLOCK_WAS_WRONG)
         past_number, time_ms = past
         number = min(past_number, number)
     snapshot = BucketSnapshot(

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from sos.catalog.rules.encryption_default import encryption_refusal, has_cluster_default
 from sos.catalog.rules.history.reads import Difference, is_same_object
+from sos.catalog.rules.trusted_time import enforced_lock, expiry_time_ms
 from sos.catalog.rules.versions import default_retention, has_lock, lifecycle
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.buckets.lifecycle import first_expiry
@@ -22,7 +23,7 @@ def needs_write(view: CatalogView, task: BucketTask, target: BucketRecord, one: 
     if task.kind is not TaskKind.ROLLBACK or not is_same_object(one.old, one.new):
         return True
     lock = restored_lock(view, task, target, one)
-    return lock is not None and not _is_locked_by(one.old, lock, task.started_ms)
+    return lock is not None and not _is_locked_by(view, task, one.old, lock)
 
 
 def restored_lock(
@@ -34,21 +35,25 @@ def restored_lock(
     version = view.version(target.bucket_id, one.key, one.new.version)
     if version is not None and version.order == one.new.order:  # Null versions share one id.
         return None
-    return _active_lock(one.new, task.started_ms)
+    return _active_lock(view, task, one.new)
 
 
-def _active_lock(record: ObjectRecord, now_ms: int) -> ObjectLock | None:
-    lock = record.lock
-    if lock is None or is_retained(lock, now_ms):
+def _active_lock(view: CatalogView, task: BucketTask, record: ObjectRecord) -> ObjectLock | None:
+    lock = enforced_lock(view, record)
+    if lock is None or is_retained(lock, expiry_time_ms(view, task.started_ms)):
         return lock
     return ObjectLock(legal_hold=True) if lock.legal_hold else None
 
 
-def _is_locked_by(record: ObjectRecord | None, lock: ObjectLock, now_ms: int) -> bool:
+def _is_locked_by(
+    view: CatalogView, task: BucketTask, record: ObjectRecord | None, lock: ObjectLock
+) -> bool:
     """Return whether ``record`` has all the protection that ``lock`` gives."""
-    if record is None or record.lock is None or (lock.legal_hold and not record.lock.legal_hold):
+    held = None if record is None else enforced_lock(view, record)
+    if held is None or (lock.legal_hold and not held.legal_hold):
         return False
-    return may_retain(lock, record.lock.mode, record.lock.until_ms, now_ms, bypasses=False)
+    now_ms = expiry_time_ms(view, task.started_ms)
+    return may_retain(lock, held.mode, held.until_ms, now_ms, bypasses=False)
 
 
 def encryption_conflict(
@@ -83,14 +88,14 @@ def _effects(
         return
     # A removed mirror has locks that it neither enforces nor shows, so its rollback loses none.
     is_hidden = task.kind is TaskKind.ROLLBACK and not has_lock(target)
-    lock = None if is_hidden else _active_lock(new, task.started_ms)
+    lock = None if is_hidden else _active_lock(view, task, new)
     if old is not None and not needs_write(view, task, target, one):
         if (old.acl, old.owner) != (new.acl, new.owner):
             yield TaskEffect.ACL_NOT_REVERTED if old.acl or old.owner else TaskEffect.ACL_DROPPED
-        if lock is not None and not _is_locked_by(old, lock, task.started_ms):
+        if lock is not None and not _is_locked_by(view, task, old, lock):
             yield TaskEffect.LOCK_NOT_REVERTED
-        present = _active_lock(old, task.started_ms) if has_lock(target) else None
-        if present is not None and not _is_locked_by(new, present, task.started_ms):
+        present = _active_lock(view, task, old) if has_lock(target) else None
+        if present is not None and not _is_locked_by(view, task, new, present):
             yield TaskEffect.LOCK_ADDED
         return
     if new.acl or new.owner:

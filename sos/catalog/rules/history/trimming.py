@@ -15,8 +15,15 @@ from itertools import islice, takewhile
 
 from sos.base.errors import Corruption
 from sos.catalog.rules.blob import References
-from sos.catalog.rules.history.reads import bucket_rows, owning_bucket, snapshots_of, spans_after
+from sos.catalog.rules.history.reads import (
+    bucket_rows,
+    marks_from,
+    owning_bucket,
+    snapshots_of,
+    spans_after,
+)
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.rules.view import (
     CatalogView,
     Decision,
@@ -154,7 +161,12 @@ def _expired_marks(
     if bucket.switch is not None or view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None:
         return []
     start = (window.opened, now_ms // 1000 - window.keep_s)
-    return list(takewhile(lambda mark: (mark.opened, mark.time_s) < start, marks))
+
+    def has_expired(mark: TimeMark) -> bool:
+        last_ms = age_start_ms(view, mark.time_s * 1000 + 999)
+        return (mark.opened, last_ms // 1000) < start
+
+    return list(takewhile(has_expired, marks))
 
 
 def _expire(
@@ -168,7 +180,7 @@ def _expire(
     if window is None or window.opened != marks[-1].opened:
         return history, writes
     since_s = marks[-1].time_s + 1
-    kept = bucket_rows(view, TIME_MARKS, bucket_id, packed(window.opened, since_s))
+    kept = marks_from(view, bucket_id, window, since_s)
     floor = next((mark.number for mark in kept), position.number)
     writes.append(queue_trim(view, bucket_id, window.floor, floor))
     return history._replace(window=window._replace(floor=floor, since_ms=since_s * 1000)), writes

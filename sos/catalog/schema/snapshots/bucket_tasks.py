@@ -30,7 +30,7 @@ EVERY_MAX_S: Final = 366 * 86_400
 SCHEDULE_KEEP_MAX: Final = 1000
 # Starts the name of an unfinished fork. No command or request can hold a bucket name this long.
 HIDDEN_PREFIX: Final = "~" * 100
-_TIME_MAX_MS: Final = 253_402_300_799_999  # The end of the year 9999, the last that has a date.
+TIME_MAX_MS: Final = 253_402_300_799_999  # The end of the year 9999, the last that has a date.
 
 
 class TaskKind(Enum):
@@ -212,7 +212,7 @@ class SetSnapshotSchedule:
     bucket: BucketName
     every_s: Annotated[int, _at_most(EVERY_MAX_S)]
     keep: Annotated[int, _at_most(SCHEDULE_KEEP_MAX)]
-    now_ms: Annotated[int, _at_most(_TIME_MAX_MS)]
+    now_ms: Annotated[int, _at_most(TIME_MAX_MS)]
     access_epoch: int = 0
 
 
@@ -221,7 +221,7 @@ class RunSchedule:
     """Delete surplus snapshots of the schedule, or else take the one that is due."""
 
     bucket: BucketName
-    now_ms: Annotated[int, _at_most(_TIME_MAX_MS)]
+    now_ms: Annotated[int, _at_most(TIME_MAX_MS)]
 
 
 TaskCommand = (

@@ -11,7 +11,7 @@ from typing import Annotated, Final, NamedTuple
 
 from sos.base.names.snapshot_names import alias_of, is_snapshot_name
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, Tags, refuse, text
+from sos.catalog.schema.fields import SINCE_V2, SINCE_V3, BucketName, Codec, Tags, refuse, text
 from sos.catalog.schema.model import AccessKeyId
 
 SNAPSHOTS_MAX: Final = 10_000  # In one bucket.
@@ -72,6 +72,8 @@ class TimeMark:
     number: int
     # During the rollback of a prefix, ``number`` lacks the writes to other keys since this time.
     frozen_ms: int | None = field(default=None, metadata=SINCE_V2)
+    # A wrong clock has hidden the times of the changes between this second and ``time_s``.
+    unknown_since_s: int | None = field(default=None, metadata=SINCE_V3)
 
 
 class LastTags(NamedTuple):
@@ -136,4 +138,12 @@ class TrimHistory:
     now_ms: int
 
 
-HistoryCommand = CreateSnapshot | DeleteSnapshot | SetHistoryWindow | TrimHistory
+@value()
+class RepairMarks:
+    """Take one bounded step in replacing the time marks that lie in the future."""
+
+    bucket_id: int
+    now_ms: int
+
+
+HistoryCommand = CreateSnapshot | DeleteSnapshot | SetHistoryWindow | TrimHistory | RepairMarks

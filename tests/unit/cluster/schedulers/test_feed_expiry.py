@@ -18,6 +18,7 @@ from sos.catalog.schema.feed.changes import (
 from sos.catalog.schema.feed.cursors import CursorExpired
 from sos.cluster.schedulers.feed_expiry import FEEDS_EXAMINED_MAX, FeedExpiry
 from sos.cluster.schedulers.steps import StepRunner
+from sos.cluster.time.trusted_clock import ClusterTime
 from tests.support.clock import ManualClock
 from tests.support.samples.catalog import ROOT, create_bucket, put, put_key, run, transact
 from tests.support.samples.feed import keys_of, read, set_feed, set_notification, timed_delete
@@ -40,8 +41,12 @@ class Leader:
             FeedExpiry(self.clock).work,
             open_view=catalog.store.view,
             propose=self.propose,
-            majority_time_ms=lambda: self.clock.wall_ms() - self.ahead_ms,
+            read_time=self.time,
         )
+
+    def time(self):
+        majority_ms = self.clock.wall_ms() - self.ahead_ms
+        return ClusterTime(majority_ms, majority_ms)
 
     async def propose(self, command):
         if not self.is_available:
@@ -61,7 +66,7 @@ class Leader:
 
     async def update(self):
         with self.catalog.store.view() as view:
-            self.expiry.update(view, self.clock.wall_ms() - self.ahead_ms)
+            self.expiry.update(view, self.time())
         if self.expiry.running is not None:
             await self.expiry.running
 

@@ -27,7 +27,7 @@ def run(left, after_first):
         due=lambda *_: +left,
         following=lambda view, now_ms, step, result: step if left[step] else None,
     )
-    runner = StepRunner(work, open_view=nullcontext, propose=propose, majority_time_ms=lambda: 0)
+    runner = StepRunner(work, open_view=nullcontext, propose=propose, read_time=lambda: None)
     asyncio.run(update())
     return "".join(proposed)
 

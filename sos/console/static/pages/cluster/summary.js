@@ -64,7 +64,7 @@ function backupStat({ last_backup: last, backups_running: running }) {
   const [unitS, unit] = AGE_UNITS.find(([seconds]) => last.age_s >= seconds) ?? [];
   const age = unit ? `${plural(Math.floor(last.age_s / unitS), unit)} ago` : "Just now";
   const detail = `${formatBytes(last.size_bytes)}, ${formatTime(last.finished_ms / 1000)}`;
-  return stat("Last backup", age, activity || detail);
+  return stat("Last backup", last.is_dated_in_future ? "Unknown" : age, activity || detail);
 }
 
 const TLS_STATES = { required: "Encrypted", optional: "TLS optional", off: "Not encrypted" };

@@ -1,0 +1,103 @@
+"""Keeps a wrong clock from ending anything early. Pure.
+
+A command carries the time of the node that proposed it. That time may date a write, but whatever
+deletes by age, or ends a lock, goes through the functions here. Below ``LEVEL_TRUSTED_TIME`` the
+catalog has no record, and each function returns its argument.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.view import CatalogView, Decision, PutRow, Rows
+from sos.catalog.schema.buckets.lifecycle import DAY_MS
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.fields import NUMBER_MAX
+from sos.catalog.schema.model import ObjectLock, ObjectRecord
+from sos.catalog.schema.results import Done
+from sos.catalog.schema.tables import TRUSTED_TIME
+from sos.catalog.schema.trusted_time import (
+    RECORD_AGE_MS_MAX,
+    ClockJump,
+    RecordTime,
+    TrustedTime,
+    WrongDates,
+)
+
+
+@rule_for(RecordTime)
+def decide_record_time(view: CatalogView, command: RecordTime, position: Position) -> Decision:
+    """Store the record. The result says whether it was stored."""
+    old = view.get(TRUSTED_TIME, None)
+    if command.if_revision != (None if old is None else old.revision):
+        return Decision(Done(existed=False))
+    return Decision(Done(), [PutRow(TRUSTED_TIME, None, command.time)])
+
+
+def expiry_time_ms(view: Rows, now_ms: int) -> int:
+    """Lower a command's time to one that has certainly been reached.
+
+    Only a rule may call this. Between commands, the record of an idle store can be of any age.
+    """
+    time = view.get(TRUSTED_TIME, None)
+    if time is None:
+        return now_ms
+    # Without a jump, the record's age must not delay the end of a short lock.
+    return min(now_ms, time.earlier_ms + (0 if time.jumps else RECORD_AGE_MS_MAX))
+
+
+def dating_time_ms(view: Rows, now_ms: int) -> int:
+    """Raise the time at which something was found expired to the date for its deletion."""
+    time = view.get(TRUSTED_TIME, None)
+    return now_ms if time is None else max(now_ms, min(time.later_ms, NUMBER_MAX))
+
+
+def age_start_ms(view: Rows, date_ms: int) -> int:
+    """Return the time from which the age of something with this date counts.
+
+    That is the date itself, unless a slow clock may have given it.
+    """
+    time = view.get(TRUSTED_TIME, None)
+    if time is None:
+        return date_ms
+    for period in time.wrong_dates:
+        if period.start_ms <= date_ms <= period.end_ms:
+            date_ms = min(date_ms + period.early_ms, period.end_ms)
+    return date_ms
+
+
+def enforced_lock(view: Rows, record: ObjectRecord) -> ObjectLock | None:
+    """Return the version's lock. A default retention counts from ``age_start_ms``.
+
+    A version does not store where its retention came from. A default retention is recognized by
+    its end, which follows the version's date by whole days, to the millisecond.
+    """
+    lock = record.lock
+    if lock is None or lock.mode is None:
+        return lock
+    length_ms = lock.until_ms - record.modified_ms
+    if length_ms <= 0 or length_ms % DAY_MS:
+        return lock
+    until_ms = age_start_ms(view, record.modified_ms) + length_ms
+    return lock._replace(until_ms=min(until_ms, NUMBER_MAX))
+
+
+def doubtful_periods(time: TrustedTime) -> Iterator[WrongDates]:
+    """Yield the periods with wrong dates, and those that a jump which still waits would add."""
+    yield from time.wrong_dates
+    earlier_jumps_ms = 0
+    for jump in time.jumps:
+        if (period := early_dates(jump, earlier_jumps_ms)) is not None:
+            yield period
+        earlier_jumps_ms += jump.size_ms
+
+
+def early_dates(jump: ClockJump, earlier_jumps_ms: int = 0) -> WrongDates | None:
+    """Return the period in which writes were dated too early, if ``jump`` leaves one in doubt."""
+    if jump.doubted_since_ms is None:
+        return None
+    if jump.size_ms < 0:  # The clock is still wrong, so the true time can be any later one.
+        return WrongDates(jump.doubted_since_ms, NUMBER_MAX, early_ms=NUMBER_MAX)
+    end_ms = jump.at_ms + earlier_jumps_ms + jump.size_ms
+    return WrongDates(jump.doubted_since_ms, end_ms, early_ms=jump.size_ms)

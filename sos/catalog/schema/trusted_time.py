@@ -1,0 +1,77 @@
+"""The store's trusted time, and what the store knows about wrong clocks. Pure.
+
+``sos.cluster.time`` decides what the record says. The rules only read it, through
+``sos.catalog.rules.trusted_time``.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, NamedTuple
+
+from sos.base.values import value
+from sos.catalog.schema.fields import Codec, number
+
+# Times that differ by no more than this agree. A smaller jump of the clock goes unnoticed.
+TOLERANCE_MS: Final = 60_000
+# The leader puts a new record in front of any command that would find one of this age.
+RECORD_AGE_MS_MAX: Final = TOLERANCE_MS // 2
+
+
+def _signed_number(item: object) -> int:
+    return -number(-item) if type(item) is int and item < 0 else number(item)
+
+
+class ClockJump(NamedTuple):
+    """At the trusted time ``at_ms``, the clock moved by ``size_ms`` against the trusted time."""
+
+    at_ms: int
+    size_ms: Annotated[int, Codec(_signed_number)]
+    # If the clock turns out to be ahead of the trusted time, the dates that writes got since this
+    # time are too early. None if the store may simply have been switched off.
+    doubted_since_ms: int | None = None
+
+
+class WrongDates(NamedTuple):
+    """Between two true times, writes got dates that were too early or too late by up to so much."""
+
+    start_ms: int
+    end_ms: int
+    early_ms: int = 0
+    late_ms: int = 0
+
+
+@value()
+class TrustedTime:
+    """A time that has certainly been reached, and how the clock differs from it."""
+
+    trusted_ms: int
+    revision: int = 0  # Rises whenever ``jumps`` changes.
+    # The jumps that are not accepted yet, the oldest first. A backward jump is the only one.
+    jumps: tuple[ClockJump, ...] = ()
+    accepted: ClockJump | None = None  # The last large accepted jump, which another may undo.
+    # The kernel has not reported the clock as synchronized since this date. None while it does.
+    unconfirmed_since_ms: int | None = None
+    wrong_dates: tuple[WrongDates, ...] = ()  # The oldest first.
+
+    @property
+    def offset_ms(self) -> int:
+        """How far the clock is ahead of the trusted time. It is negative if the clock is behind."""
+        return sum(jump.size_ms for jump in self.jumps)
+
+    @property
+    def earlier_ms(self) -> int:
+        """The earlier of the trusted time and the clock, by which things expire."""
+        return self.trusted_ms + min(self.offset_ms, 0)
+
+    @property
+    def later_ms(self) -> int:
+        """The later of the trusted time and the clock, by which writes are dated."""
+        return self.trusted_ms + max(self.offset_ms, 0)
+
+
+@value()
+class RecordTime:
+    """Replace the record, unless it has changed since the proposer read ``if_revision``."""
+
+    time: TrustedTime
+    if_revision: int | None  # None if there was no record.

@@ -1,0 +1,178 @@
+"""Decides which jumps of the clock the trusted time follows. Pure.
+
+The trusted time advances only with running time, so it never passes the true time by itself. A
+store that was switched off and a clock that is wrong look the same: the clock has jumped. The jump
+waits in the record, and meanwhile nothing expires by it. The trusted time follows the jump when
+
+- the kernel reports the clock as synchronized, or the operator accepts the clock;
+- the clock has kept a jump of up to 90 days for 12 running hours; or
+- the clock has been behind for 12 running hours, and for longer than the store had existed. Such a
+  store was probably created with a wrong clock.
+
+A jump that the clock takes back leaves only a note of the wrong dates that writes got meanwhile.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from sos.base.values import value
+from sos.catalog.rules.trusted_time import early_dates
+from sos.catalog.schema.buckets.lifecycle import DAY_MS
+from sos.catalog.schema.trusted_time import TOLERANCE_MS, ClockJump, TrustedTime, WrongDates
+
+WAIT_MS: Final = DAY_MS // 2
+JUMP_MS_MAX: Final = 90 * DAY_MS
+_ITEMS_MAX: Final = 16  # The record holds this many jumps and periods. More are merged.
+
+
+@value()
+class ClockReading:
+    """What the clocks of a majority show."""
+
+    clock_ms: int
+    is_synchronized: bool
+    # Whether this process has seen the clock before. A jump is then no downtime.
+    was_running: bool
+
+
+def first_time(reading: ClockReading) -> TrustedTime:
+    """Return the record of a store that has no evidence but the clock."""
+    since_ms = None if reading.is_synchronized else max(reading.clock_ms - TOLERANCE_MS, 0)
+    return TrustedTime(trusted_ms=reading.clock_ms, unconfirmed_since_ms=since_ms)
+
+
+def has_jumped(time: TrustedTime, clock_ms: int) -> bool:
+    """Return whether the clock has made a jump that ``time`` does not list."""
+    return abs(clock_ms - time.trusted_ms - time.offset_ms) > TOLERANCE_MS
+
+
+def after_reading(time: TrustedTime, reading: ClockReading, *, created_ms: int) -> TrustedTime:
+    """Return the record that follows from ``reading``. The store was created at ``created_ms``."""
+    old_jumps = time.jumps
+    is_new_jump = has_jumped(time, reading.clock_ms)
+    if is_new_jump:
+        time = _after_jump(time, reading)
+    if reading.is_synchronized:
+        time = accept_clock(time)
+    while wait_ms(time, created_ms=created_ms) == 0:
+        time = _accept_oldest(time)
+    if not reading.is_synchronized and time.unconfirmed_since_ms is None:
+        time = replace(time, unconfirmed_since_ms=time.later_ms)
+    has_changed = is_new_jump or time.jumps != old_jumps
+    return replace(time, revision=time.revision + has_changed)
+
+
+def accept_clock(time: TrustedTime) -> TrustedTime:
+    """Return the record for a clock that is known to be right."""
+    while time.jumps:
+        time = _accept_oldest(time)
+    accepted = None if _set_back_ms(time) else time.accepted  # No return is to be expected.
+    return replace(time, accepted=accepted, unconfirmed_since_ms=None)
+
+
+def wait_ms(time: TrustedTime, *, created_ms: int) -> int | None:
+    """Return the running time until the oldest jump is accepted, or None if it will not be."""
+    if not time.jumps:
+        return None
+    jump = time.jumps[0]
+    needed_ms = _needed_ms(time, jump, created_ms)
+    return None if needed_ms is None else max(jump.at_ms + needed_ms - time.trusted_ms, 0)
+
+
+def total_wait_ms(time: TrustedTime, *, created_ms: int) -> int | None:
+    """Return the running time until every jump is accepted, or None if one will not be."""
+    waited_ms = 0
+    while time.jumps:
+        if (next_ms := wait_ms(time, created_ms=created_ms)) is None:
+            return None
+        waited_ms += next_ms
+        time = _accept_oldest(replace(time, trusted_ms=time.trusted_ms + next_ms))
+    return waited_ms
+
+
+def _needed_ms(time: TrustedTime, jump: ClockJump, created_ms: int) -> int | None:
+    if jump.size_ms > 0:
+        return WAIT_MS if jump.size_ms <= JUMP_MS_MAX + _set_back_ms(time) else None
+    return WAIT_MS if -jump.size_ms <= JUMP_MS_MAX else max(WAIT_MS, jump.at_ms - created_ms)
+
+
+def _set_back_ms(time: TrustedTime) -> int:
+    """Return how far the trusted time has followed a clock backward, which may yet return."""
+    return 0 if time.accepted is None else max(-time.accepted.size_ms, 0)
+
+
+def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
+    """Drop the jumps that the clock has taken back, and add one for the remaining difference."""
+    gap_ms = reading.clock_ms - time.trusted_ms
+    kept, undone = list(time.jumps), list[ClockJump]()
+    while kept and (kept[-1].size_ms < 0 or _total_ms(kept) > gap_ms + TOLERANCE_MS):
+        undone.append(kept.pop())
+    kept_ms = _total_ms(kept)
+    doubts_ms = [jump.doubted_since_ms for jump in undone]
+    if (late_ms := _total_ms(undone)) > 0:
+        end_ms = max(reading.clock_ms, time.trusted_ms)
+        time = _with_period(time, WrongDates(undone[-1].at_ms + kept_ms, end_ms, late_ms=late_ms))
+    size_ms = gap_ms - kept_ms
+    if size_ms < -TOLERANCE_MS:
+        # Writes are now dated by the trusted time, which lacks any downtime before this jump.
+        doubts_ms.append(time.trusted_ms)
+    elif size_ms > TOLERANCE_MS:
+        if time.accepted is not None and 0 < _set_back_ms(time) <= 2 * size_ms:
+            doubts_ms.append(time.accepted.at_ms)  # The clock was behind after all.
+        if not undone:
+            if reading.was_running:  # The clock may have been behind until now.
+                doubts_ms.append(time.unconfirmed_since_ms)
+            else:  # The clock may have been set while the store was off.
+                time = replace(time, unconfirmed_since_ms=None)
+    if abs(size_ms) > TOLERANCE_MS:
+        kept.append(ClockJump(time.trusted_ms, size_ms, _earliest(doubts_ms)))
+    if len(kept) > _ITEMS_MAX:
+        older, newer = kept[-2:]
+        doubt_ms = _earliest([older.doubted_since_ms, newer.doubted_since_ms])
+        kept[-2:] = [ClockJump(newer.at_ms, older.size_ms + newer.size_ms, doubt_ms)]
+    return replace(time, jumps=tuple(kept))
+
+
+def _accept_oldest(time: TrustedTime) -> TrustedTime:
+    jump, *others = time.jumps
+    trusted_ms = max(time.trusted_ms + jump.size_ms, 0)
+    accepted = time.accepted
+    if jump.size_ms < 0:
+        # The dates were too late since the jump that this one undoes, or else since any time.
+        start_ms = 0
+        if accepted is not None and accepted.size_ms + TOLERANCE_MS >= -jump.size_ms:
+            start_ms = accepted.at_ms
+        time = _with_period(time, WrongDates(start_ms, trusted_ms, late_ms=-jump.size_ms))
+        time = replace(time, unconfirmed_since_ms=None)
+        accepted = ClockJump(trusted_ms, jump.size_ms)
+    else:
+        if (period := early_dates(jump)) is not None:
+            time = _with_period(time, period)
+        if accepted is None or 2 * jump.size_ms >= abs(accepted.size_ms):
+            accepted = jump
+    jumps = tuple(other._replace(at_ms=other.at_ms + jump.size_ms) for other in others)
+    return replace(time, trusted_ms=trusted_ms, jumps=jumps, accepted=accepted)
+
+
+def _with_period(time: TrustedTime, period: WrongDates) -> TrustedTime:
+    periods = [*time.wrong_dates, period]
+    if len(periods) > _ITEMS_MAX:
+        older, newer = periods[:2]
+        merged = WrongDates(
+            start_ms=min(older.start_ms, newer.start_ms),
+            end_ms=max(older.end_ms, newer.end_ms),
+            early_ms=older.early_ms + newer.early_ms,
+            late_ms=max(older.late_ms, newer.late_ms),
+        )
+        periods[:2] = [merged]
+    return replace(time, wrong_dates=tuple(periods))
+
+
+def _total_ms(jumps: list[ClockJump]) -> int:
+    return sum(jump.size_ms for jump in jumps)
+
+
+def _earliest(times_ms: list[int | None]) -> int | None:
+    return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
