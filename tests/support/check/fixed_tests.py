@@ -162,6 +162,18 @@ FEATURES: Final = {
         quick="integration/transfer/test_backup.py::test_documented_backup_and_restore",
         fault="integration/transfer/test_export.py::*_the_leader_is_killed",
     ),
+    "backups of full stores": Feature(
+        quick="integration/transfer/test_export.py::test_downloaded_snapshot_*",
+        fault="integration/transfer/test_backup_of_full_store.py::test_catalog_that_is_larger_*",
+    ),
+    "backups without a mount or a right clock": Feature(
+        quick="unit/tools/test_retention.py unit/tools/test_destination_locks.py",
+        fault="integration/transfer/test_backup_surroundings.py",
+    ),
+    "rollbacks to lost data": Feature(
+        quick="unit/catalog/test_bucket_tasks.py::*_is_lost_after_the_check*",
+        fault="integration/s3/test_rollback_of_lost_objects.py::test_rollback_keeps_*",
+    ),
     "import": Feature(
         quick="unit/tools/test_s3_client.py integration/transfer/test_import_sos.py",
         fault="crash/test_transfer_failpoints.py::test_killed_import_resumes_without_duplicates",

@@ -122,6 +122,18 @@ def test_memory_shortage_follows_the_limit():
             assert monitor.is_short() is is_short
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="a full backlog drops packets only on Linux")
+def test_command_for_a_silent_address_does_not_wait_for_a_spin_up():
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as listener:
+        endpoint = AdminEndpoint(host="127.0.0.1", port=listener.getsockname()[1])
+        with (
+            socket.create_connection(listener.getsockname()),
+            closing(HttpConnection(endpoint, 60, connect_s=0.1)) as admin,
+            pytest.raises(RequestFailed, match="no connection within"),
+        ):
+            admin.request("GET", "/status", b"", {})
+
+
 def test_command_for_a_stopped_node_reports_the_refusal():
     with listen() as listener:
         endpoint = AdminEndpoint(host="127.0.0.1", port=listener.getsockname()[1])
