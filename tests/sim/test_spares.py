@@ -161,6 +161,24 @@ def test_may_stop_waits_for_a_slow_disk(cluster):
     assert took_s > 20.0
 
 
+def test_slow_disks_under_steady_writes_stay_spares(cluster):
+    for machine in cluster.machines.values():
+        machine.sync_range_s = (0.1, 0.3)
+        hang(cluster, machine, 0.0)
+
+    def write_and_look():
+        start_a_write(cluster)
+        tolerances.append(status(cluster.leader())["tolerance"]["catalog"])
+        cluster.world.at(0.2, write_and_look)
+
+    tolerances = []
+    write_and_look()
+    cluster.world.run_for(35.0)
+
+    assert set(tolerances) == {1}
+    assert may_stop(cluster, "n1", cluster.leader())[0] == []
+
+
 def test_many_questions_share_their_log_entries(cluster):
     asked = cluster.leader()
     backend, before = asked.core._admin_backend, asked.member.raft.commit_index

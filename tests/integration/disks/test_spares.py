@@ -1,6 +1,5 @@
 """Real nodes on modelled hard disks count a member as a spare only if its disks work (P27)."""
 
-import json
 import os
 import threading
 from contextlib import ExitStack, contextmanager, suppress
@@ -241,9 +240,9 @@ def hang_beside_0_8_0(directory, role):
         with hung(disks[old.data], disks[third.data]):
             start_a_write(leader)
             wait_for_health(new, "unavailable", 25)
-            for asked in (new, old):
-                answer = json.loads(run(asked, "member", "may-stop", leader.name, "--json").stdout)
-                assert not answer["may_stop"]
+            assert may_stop(new, leader).exit_code == 1
+            # An older node answers from the leader's last table, which can be a second old.
+            until(lambda: "no evidence" in may_stop(old, leader).stdout, "a refusal", 10)
         wait_for_health(new, "healthy")
         assert new.status()["level"] < LEVEL_TRUSTED_TIME
 
