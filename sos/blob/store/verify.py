@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Generator, Iterator, Sequence
 from enum import Enum
+from threading import Lock
 from typing import Final, Protocol
 
 from sos.base.checksum import combine_crc64nvme
@@ -132,11 +133,22 @@ class ReplicaChecker:
     async def slices(self, expected: Expected) -> AsyncGenerator[int, None]:
         """Run ``check_slices`` in a thread. Each slice is read only when it is requested."""
         reading = check_slices(self._disk, self._directory, expected)
+        # After a cancellation, a thread may still be reading. The file is closed after that read.
+        lock = Lock()
+
+        def read_next() -> int | None:
+            with lock:
+                return next(reading, None)
+
+        def close() -> None:
+            with lock:
+                reading.close()
+
         try:
-            while (count := await self._threads.submit(next, reading, None)) is not None:
+            while (count := await self._threads.submit(read_next)) is not None:
                 yield count
         finally:
-            await self._threads.submit(reading.close)
+            await self._threads.submit(close)
 
 
 def groups(records: Sequence[Expected]) -> Iterator[list[Expected]]:

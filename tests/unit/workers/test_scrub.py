@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
 from contextlib import closing
 from pathlib import Path
@@ -818,3 +819,33 @@ def test_names_of_many_lost_blobs_take_a_small_share_of_the_time(bed: Bed, monke
         watch.run(30, lambda: watch.clock.advance(60))
 
     assert scan.call_count == 2
+
+
+def test_check_that_is_cancelled_during_a_read_closes_its_file(bed: Bed) -> None:
+    is_reading, may_continue, closed = threading.Event(), threading.Event(), []
+    read, close = SystemFile.pread, SystemFile.close
+
+    def slow_read(file, count, offset):
+        is_reading.set()
+        may_continue.wait()
+        return read(file, count, offset)
+
+    async def cancel_check() -> None:
+        await bed.store(1, 3 * MIB)
+        record = bed.catalog.record(blob(1))
+        expected = Expected(blob_id=blob(1), size_bytes=record.size_bytes, crc64=record.crc64)
+        slices = ReplicaChecker(str(bed.directory), bed.threads).slices(expected)
+        with (
+            patch.object(SystemFile, "pread", slow_read),
+            patch.object(SystemFile, "close", lambda file: closed.append(close(file))),
+        ):
+            check = asyncio.ensure_future(anext(slices))
+            await asyncio.to_thread(is_reading.wait)
+            check.cancel()
+            await asyncio.wait([check], timeout=0.1)
+            may_continue.set()
+            await asyncio.wait([check])
+            assert check.cancelled()
+            assert closed
+
+    bed.run(cancel_check())
