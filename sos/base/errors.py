@@ -204,6 +204,18 @@ def is_shortage(error: BaseException | None) -> bool:
     return False
 
 
+def forget_frames(error: BaseException) -> None:
+    """Drop the traceback and the causes of an error that has been handled.
+
+    A task or a stream often keeps its error, whose frames refer to it in turn. Such a cycle would
+    keep the frames' buffers in memory until a garbage collection.
+    """
+    causes = error.__cause__, error.__context__
+    error.__traceback__ = error.__cause__ = error.__context__ = None
+    for cause in filter(None, causes):
+        forget_frames(cause)
+
+
 def shortage_of(error: OSError) -> Unavailable | None:
     """The request error for ``error`` if it is a lack of descriptors or memory, else None."""
     what = SHORTAGE_ERRNOS.get(error.errno or 0)

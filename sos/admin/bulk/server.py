@@ -28,7 +28,14 @@ from sos.admin.bulk.frames import (
 )
 from sos.admin.channel import open_stream
 from sos.admin.signing import RequestSignature
-from sos.base.errors import NotFound, OutcomeUnknown, Refusal, Unavailable, is_shortage
+from sos.base.errors import (
+    NotFound,
+    OutcomeUnknown,
+    Refusal,
+    Unavailable,
+    forget_frames,
+    is_shortage,
+)
 from sos.base.packing import pack
 from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import AccessKeyRecord
@@ -164,8 +171,8 @@ class BulkServer:
                 await self._serve_call(stream, root, client)
         except InvalidFrame as error:
             log.warning("bulk.frame.invalid", client=client, why=str(error))
-        except (OSError, asyncio.IncompleteReadError, Unavailable):
-            pass  # The client has left, or it reconnects.
+        except (OSError, asyncio.IncompleteReadError, Unavailable) as error:
+            forget_frames(error)  # The client has left, or it reconnects.
         finally:
             writer.transport.abort()
 
@@ -206,10 +213,12 @@ class BulkServer:
         except ConnectionError:
             raise
         except Refusal as error:
+            forget_frames(error)
             return error.status, str(error)
         except ValueError as error:
             return 400, str(error)
         except (Unavailable, OutcomeUnknown) as error:
+            forget_frames(error)
             return 503, str(error)
         except Exception as error:  # noqa: BLE001 - a bug must end only its own call
             if is_shortage(error):

@@ -17,7 +17,7 @@ from collections import deque
 from functools import partial
 from typing import Final, NamedTuple
 
-from sos.base.errors import DiskFull, Unavailable
+from sos.base.errors import DiskFull, Unavailable, forget_frames
 from sos.base.limits import MIB
 from sos.base.timing.clock import Clock
 from sos.blob.store.batch import SmallBlob, store_group
@@ -130,8 +130,7 @@ class GroupCommit:
         try:
             self._syncs_s.append(store_group(self._spool, blobs, self._clock))
         except (DiskFull, Unavailable) as error:
-            # The frames would keep the bodies in memory until a garbage collection.
-            error.__traceback__ = error.__cause__ = error.__context__ = None
+            forget_frames(error)
             if len(blobs) == 1:
                 return [error]
         else:

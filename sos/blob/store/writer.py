@@ -12,7 +12,7 @@ from functools import partial
 from types import TracebackType
 from typing import Final, Protocol, Self, runtime_checkable
 
-from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, shortage_of
+from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, forget_frames, shortage_of
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import BLOCK_BYTES, MIB
@@ -293,9 +293,10 @@ class BlobSink:
 
     def _reap(self) -> None:
         assert self._job is not None
-        if self._error is None:
-            self._error = self._job.exception()
-        self._job = None
+        error, self._job = self._job.exception(), None
+        if isinstance(error, DiskFull | Unavailable):
+            forget_frames(error)
+        self._error = self._error or error
 
     # --- in a thread ------------------------------------------------------------------------------
     def _take_partial(self) -> None:

@@ -55,24 +55,35 @@ class MemoryMonitor:
             os.close(self._figures)
 
     async def trim_periodically(self) -> None:
-        """Trim the heap periodically until cancelled."""
+        """Trim the heap periodically until cancelled.
+
+        The collector counts objects and not bytes, so it may ignore a few cycles that keep large
+        buffers. Above the limit, they are collected here.
+        """
         while True:
             await asyncio.sleep(until_tick_s(TRIM_INTERVAL_S))
+            if self._held_bytes() > self._short_at_bytes:
+                self._collect_if_due()
             self._trim_now()
 
     def is_short(self) -> bool:
         """Return whether new work should be rejected. This takes microseconds unless it is true."""
         if self._held_bytes() <= self._short_at_bytes:
             return False
-        if time.monotonic() - self._collected_at < _SHORT_TRIM_INTERVAL_S:
+        if not self._collect_if_due():
             return True
-        gc.collect()
         self._trim_now()
-        self._collected_at = time.monotonic()
         held_bytes = self._held_bytes()
         if held_bytes > self._short_at_bytes:
             log.warning("gateway.memory.short", bytes=held_bytes, bytes_max=self._short_at_bytes)
         return held_bytes > self._short_at_bytes
+
+    def _collect_if_due(self) -> bool:
+        if time.monotonic() - self._collected_at < _SHORT_TRIM_INTERVAL_S:
+            return False
+        gc.collect()
+        self._collected_at = time.monotonic()
+        return True
 
     def _trim_now(self) -> None:
         self._forget()

@@ -75,6 +75,7 @@ class FileWriter:
         written = []
         for outcome in outcomes:
             if isinstance(outcome, BaseException):
+                row = ()  # The error and this frame form a cycle, which must not keep blocks.
                 raise outcome
             written.append(outcome)
         return written

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import platform
 import subprocess
@@ -58,6 +59,19 @@ def test_fragmented_free_memory_is_returned(trim_periodically: Callable[[], None
     trim_periodically()
     assert before - _resident_kib() > 30 * 1024
     assert len(kept) == 3_000
+
+
+def test_buffers_in_cycles_are_freed_above_the_limit(trim_periodically):
+    gc.disable()
+    try:
+        cycle = [bytearray(b"x") * (60 * BLOCK_BYTES)]
+        cycle.append(cycle)
+        del cycle
+        before = _resident_kib()
+        trim_periodically()
+        assert before - _resident_kib() > 30 * 1024
+    finally:
+        gc.enable()
 
 
 def test_unused_pooled_buffers_are_freed(trim_periodically: Callable[[], None]) -> None:
