@@ -11,6 +11,7 @@ from typing import Any, Final, cast
 from sos.base.disk_health import stretches_deadlines
 from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, SlowDisk, Unavailable
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
+from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.reporting.trace import Batch, Poll
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import disk_stretched, slowdown, stretched_timeout
@@ -74,6 +75,7 @@ class CoreLink:
         self.is_disk_hung: Callable[[], bool] = lambda: False
         self.is_disk_behind: Callable[[float], bool] = lambda _: False
         self.disk_checked_at_ms: Callable[[], int | None] = lambda: None
+        self.refused_uploads: Callable[[], RefusedUploads | None] = lambda: None
         self._address = address
         self._hello = encode_frame(m.Hello(VERSION, gateway, token))
         self._operations = Operations(clock=clock, session=ids.random_bytes(8))
@@ -327,7 +329,11 @@ class CoreLink:
             sooner = self._loop.call_later(_BEHIND_HEARTBEAT_S, self._send_heartbeat)
             self._heartbeat.cancel()
             self._heartbeat = sooner
-        self.send(m.Heartbeat(self.is_disk_hung(), wait_s, self.disk_checked_at_ms()))
+        self.send(
+            m.Heartbeat(
+                self.is_disk_hung(), wait_s, self.disk_checked_at_ms(), self.refused_uploads()
+            )
+        )
 
     def _schedule_sweep(self) -> None:
         if self._sweeper is None:

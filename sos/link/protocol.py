@@ -19,6 +19,7 @@ from msgspec import Meta
 from sos.base import wire
 from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
+from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.reporting.trace import Batch, Poll
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, Member, NodeId
@@ -192,6 +193,7 @@ class Heartbeat(Message, frozen=True, tag=12):
     is_disk_hung: bool
     disk_wait_s: float  # The age of the oldest unfinished blob I/O, rounded down.
     disk_checked_at_ms: int | None = None
+    refused_uploads: RefusedUploads | None = None
 
 
 class WatchFeed(Message, frozen=True, tag=13):

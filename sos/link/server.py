@@ -6,6 +6,7 @@ import asyncio
 import socket
 from typing import Protocol, cast
 
+from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.link import protocol as m
 from sos.link.address import Address
 from sos.link.protocol import (
@@ -47,6 +48,7 @@ class GatewayConnection(asyncio.Protocol):
         self.is_disk_hung = False
         self.disk_wait_s = 0.0
         self.disk_checked_at_ms: int | None = None
+        self.refused_uploads: RefusedUploads | None = None
         self._server = server
         self._handler = handler
         self._buffer = FrameBuffer()
@@ -101,6 +103,7 @@ class GatewayConnection(asyncio.Protocol):
             self.is_alive, self.is_disk_hung = True, message.is_disk_hung
             self.disk_wait_s = message.disk_wait_s
             self.disk_checked_at_ms = message.disk_checked_at_ms
+            self.refused_uploads = message.refused_uploads
         elif type(message) is m.Serving:
             self.is_serving = True
         elif type(message) is m.LossesReported:

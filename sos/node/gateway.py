@@ -60,6 +60,7 @@ from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
 from sos.s3.settings import S3Settings
 from sos.s3.tracer import Tracer
+from sos.s3.upload_health import UploadHealth
 from sos.s3.website.port import WebsitePort
 from sos.workers.snapshot_transfer import verify_in_child
 
@@ -164,6 +165,8 @@ async def serve(
             clock, SystemIds(), gateway=inheritance.gateway, gateway_count=config.node.gateways
         )
         link.on_trace(tracer.answer)
+        uploads = UploadHealth(clock, inheritance.gateway if config.node.gateways > 1 else None)
+        link.refused_uploads = uploads.report
         app = S3App(
             settings=settings,
             ids=SystemIds(),
@@ -176,6 +179,7 @@ async def serve(
             other_domains=link.other_domains,
             trusted_proxies=config.s3.trusted_proxies,
             tracer=tracer,
+            upload_health=uploads,
         )
         tls = None
         if config.s3.tls_cert:
@@ -254,6 +258,7 @@ async def serve(
                 run_in_background(folders.watch, stack)
         services = open_app(app, gateway, settings, stack, folders, website)
         serving.set_result(services)
+        run_in_background(partial(uploads.check_forever, services.bodies.try_upload), stack)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
         _watch_disk(gateway, DeviceProbe(config, clock, die), link, health, stack)

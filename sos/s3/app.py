@@ -16,6 +16,7 @@ from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Un
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.reporting.telemetry import REQUEST_ID, log
 from sos.catalog.schema.model import ANONYMOUS
+from sos.host.memory.memory_budget import MemoryBudget
 from sos.s3.audit import ChangeAudit
 from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
 from sos.s3.console_redirect import console_redirect
@@ -45,6 +46,7 @@ from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, may_name_bucket
 from sos.s3.routing.target import Target, parse_target
 from sos.s3.tracer import Tracer
+from sos.s3.upload_health import UploadHealth
 from sos.service.encryption.key_requests import CustomerKeyError
 
 if TYPE_CHECKING:
@@ -108,6 +110,7 @@ class S3App:
         other_domains: Callable[[], Awaitable[tuple[str, ...]]] | None = None,
         trusted_proxies: Sequence[str] = (),
         tracer: Tracer | None = None,
+        upload_health: UploadHealth | None = None,
     ) -> None:
         """``tls_bytes_max`` limits the memory that TLS read-ahead uses for all request bodies.
 
@@ -119,7 +122,8 @@ class S3App:
         self._proxies = TrustedProxies(trusted_proxies)
         self._has_proxies = bool(trusted_proxies)
         self._other_domains = other_domains
-        self._tls_bytes_left = tls_bytes_max
+        self._tls_memory = MemoryBudget(tls_bytes_max)
+        self._upload_health = upload_health or UploadHealth(clock)
         self._is_memory_short = is_memory_short
         self._clock = clock
         self._tracer = tracer or Tracer(clock, ids)
@@ -176,9 +180,12 @@ class S3App:
         started = time.perf_counter()
         record = RequestRecord(connection, request_id)
         body_start: int | None = None  # offset in the bytes written to the connection
+        if not body.complete:
+            self._upload_health.began(record, body)
         try:
             try:
                 response = await (serve or self._serve)(wire, body, record)
+                self._upload_health.succeeded(record, wire)
             except ClientGone:
                 raise
             except Exception as error:  # noqa: BLE001 - even a bug gets an error document
@@ -215,6 +222,7 @@ class S3App:
             connection.abort()
         finally:
             REQUEST_ID.reset(context)
+            self._upload_health.ended(record)
             if record.waiting_since_s is not None:
                 connection.stop_waiting()
         record.session = None  # the session refers to the record, which would be a cycle
@@ -269,6 +277,8 @@ class S3App:
         """Turn the error that is being handled into a response."""
         failure = _as_s3_error(error, wire, record)
         record.error_code = failure.code
+        if self._dispatch is not None:  # A node that is starting has a finding of its own.
+            self._upload_health.failed(record, wire, failure, error)
         if failure.close:
             connection.close_after_response()
         if record.render_error is not None:
@@ -343,7 +353,7 @@ class S3App:
             try:
                 return await store()
             finally:
-                self._tls_bytes_left += ahead_bytes
+                self._tls_memory.release(ahead_bytes)
         raw_body: RawBody = body
         if self._settings.minio_compat and lacks_payload_hash(head):
             head, raw_body = await add_payload_hash(head, body)
@@ -365,7 +375,7 @@ class S3App:
                 )
             )
         finally:
-            self._tls_bytes_left += ahead_bytes
+            self._tls_memory.release(ahead_bytes)
         if self._folders is not None and target.label == "DeleteBucket":
             await self._folders.scan()
         return response
@@ -404,9 +414,9 @@ class S3App:
         The caller must release the returned number of bytes. Raises: SlowDown.
         """
         ahead_bytes = _tls_ahead_bytes(body) if self._settings.scheme == "https" else 0
-        if ahead_bytes > self._tls_bytes_left:
+        if ahead_bytes > self._tls_memory.free_bytes:
             raise SlowDown(message="No memory is left for another upload.", close=True)
-        self._tls_bytes_left -= ahead_bytes
+        self._tls_memory.take(ahead_bytes)
         body.is_throttled = False
         return ahead_bytes
 

@@ -28,6 +28,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, Scheme
 from sos.catalog.schema.results import Rejection
 from sos.service.placed_writer import PlacedWriter, as_bytes
+from sos.service.server_side_copy import one_piece
 from sos.service.write_window import WriteWindow
 
 if TYPE_CHECKING:
@@ -207,6 +208,13 @@ class BodyStore:
                 if size > INLINE_BYTES_MAX:
                     return await self._stage_blob(blob, bucket, upload, _chain(head, chunks))
             return StagedInline(blob, b"".join(head), upload.digests())
+
+    async def try_upload(self) -> None:
+        """Write the smallest blob as an upload would, and drop it. Raises: Unavailable."""
+        self.check_space(for_blob=True)
+        data = bytes(INLINE_BYTES_MAX + 1)
+        write = partial(self._write_blob, self._new_blob_id(), size_bytes=len(data))
+        await self.drop(await self._window.run(write, one_piece(data)))
 
     def part_bytes(self, bucket: str) -> int | None:
         """See ``Encoder.part_bytes``."""

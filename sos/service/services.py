@@ -42,6 +42,7 @@ class Services:
     sessions: SessionFactory
     clock: Clock  # It dates writes. Signatures are checked by the machine's clock.
     keys: DataKeys
+    bodies: BodyStore
     buckets: BucketService
     changes: ChangeService
     snapshots: SnapshotService
@@ -100,6 +101,7 @@ class Services:
         sessions = SessionFactory(catalog, keys)
         return cls(
             sessions=sessions,
+            bodies=bodies,
             clock=clock,
             keys=keys,
             buckets=BucketService(clock),

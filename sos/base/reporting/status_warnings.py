@@ -21,6 +21,7 @@ class WarningCode(StrEnum):
     PEER_DOWN = "peer_down"
     PEER_WITHOUT_DATA = "peer_without_data"
     ROOT_KEY_REVOKED = "root_key_revoked"
+    UPLOADS_REFUSED = "uploads_refused"
     WRITES_STALLED = "writes_stalled"
     OTHER = "other"
 

@@ -18,6 +18,7 @@ from sos.cluster.doctor.memory import check_memory
 from sos.cluster.doctor.mirrors import check_mirrors, check_remote_mirrors
 from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.doctor.upgrade import check_level
+from sos.cluster.doctor.uploads import check_uploads
 from sos.cluster.doctor.webhooks import check_webhooks
 from sos.cluster.health.spares import disks_blocking_writes
 from sos.cluster.health.status_types import (
@@ -98,6 +99,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         *check_memory(status),
         *check_capacity(status),
     ]
+    about_members += check_uploads(status, about_members)
     findings = [
         *for_drives(status, about_members),
         *_check_versions(status),
@@ -244,6 +246,8 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
     unsettled = [drive.name for drive in status.drives if drive.name and not drive.is_settled]
     covered |= {(code, name) for code in WarningCode for name in unsettled}
     for warning in warnings_of(status):
+        if warning.code == WarningCode.UPLOADS_REFUSED:
+            continue  # ``check_uploads`` reports it.
         if (warning.code, warning.peer) not in covered:
             severity, runbook, do = _BY_WARNING_CODE.get(warning.code, _OTHER_WARNING)
             if runbook is Runbook.OTHER_WARNINGS:

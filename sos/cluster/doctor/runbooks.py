@@ -17,6 +17,7 @@ class Runbook(Enum):
     NOT_FORMED = "cluster-is-not-formed"
     NOT_READY = "node-is-not-ready"
     WRITES_STALL = "writes-stall"
+    UPLOADS_REFUSED = "node-refuses-uploads"
     NOT_A_MEMBER = "node-is-not-a-member"
     REMOVED = "node-was-removed"
     NOT_IN_SYNC = "member-is-not-in-sync"

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.text.durations import approximate_duration
 from sos.base.values import value
 from sos.catalog.schema.model import Scheme
@@ -76,6 +77,7 @@ class StorageReport(Struct, frozen=True, kw_only=True):
     is_drive: bool = False  # All members with this flag run on one machine.
     allows_shared_disks: bool = False
     cache: CatalogCache | None = None
+    refused_uploads: RefusedUploads | None = None
     requested_memory_bytes: int | None = None  # --memory-bytes, if it exceeds the real memory.
 
     @property

@@ -7,6 +7,7 @@ from typing import Final
 from sos.base.disk_health import HUNG_S
 from sos.base.limits import COMMIT_S_MAX
 from sos.base.names.node_id import name_of
+from sos.base.reporting.log_text import printable
 from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.terms import Terms
@@ -27,7 +28,25 @@ def leader_warnings(leader: LocalMember) -> list[StatusWarning]:
         *_hung_disk_warnings(leader),
     ]
     stalls = coded(WarningCode.WRITES_STALLED, _write_stall_warnings(leader))
-    return coded(WarningCode.OTHER, others) + stalls
+    return coded(WarningCode.OTHER, others) + stalls + refused_upload_warnings(leader)
+
+
+def refused_upload_warnings(member: LocalMember) -> list[StatusWarning]:
+    """Return a warning for each node that refuses all uploads. A follower knows only of itself."""
+    warnings = []
+    for row in member.raft.members.members:
+        storage = member.peers.storage(NodeId(row.node))
+        if storage is None or (refused := storage.refused_uploads) is None:
+            continue
+        name = Terms(member.drives()).name(row.name)
+        subject = name if refused.gateway is None else f"gateway {refused.gateway} of {name}"
+        size = " above 16 KiB" if refused.only_blobs else ""
+        text = (
+            f"{subject} has refused every upload{size} for {refused.duration_s} s, the last with: "
+            f"{printable(refused.reason)}"
+        )
+        warnings.append(StatusWarning(WarningCode.UPLOADS_REFUSED, text, row.name))
+    return warnings
 
 
 def _write_stall_warnings(leader: LocalMember) -> list[str]:

@@ -51,7 +51,7 @@ from sos.cluster.reporting.replication import (
     counted_replication,
     replication_from_rows,
 )
-from sos.cluster.reporting.stalls import leader_warnings
+from sos.cluster.reporting.stalls import leader_warnings, refused_upload_warnings
 from sos.cluster.time.report import ClockStatus
 from sos.host.storage.disk import name_exists
 
@@ -352,8 +352,13 @@ def _cluster_warnings(member: LocalMember) -> list[StatusWarning]:
     if member.leader == member.node:
         return leader_warnings(member)
     if (table := _table(member)).warnings is not None:
-        return warnings_of(table)
-    return member.membership.discovery.warnings_without_leader()
+        shown = warnings_of(table)
+    else:
+        shown = member.membership.discovery.warnings_without_leader()
+    # A leader of an older release ignores this node's report of refused uploads.
+    known = {(warning.code, warning.peer) for warning in shown}
+    own = refused_upload_warnings(member)
+    return shown + [warning for warning in own if (warning.code, warning.peer) not in known]
 
 
 def _retirement_warnings(member: LocalMember) -> list[str]:

@@ -20,6 +20,7 @@ def own_storage(member: LocalMember, config: Config) -> StorageReport:
     if config.node.let_disks_sleep:  # The gateways check the data directory, which comes first.
         times = (gateway.disk_checked_at_ms for gateway in member.link.connections)
         disks[0] = replace(disks[0], checked_at_ms=max(filter(None, times), default=None))
+    refusals = filter(None, (gateway.refused_uploads for gateway in member.link.connections))
     return StorageReport(
         zone=config.node.zone,
         is_drive=config.drive is not None,
@@ -30,6 +31,7 @@ def own_storage(member: LocalMember, config: Config) -> StorageReport:
         journal_bytes=journal.retained_bytes,
         preallocated_bytes=journal.preallocated_bytes + member.store.preallocated_bytes,
         cache=_catalog_cache(member, disks[0], space.live_bytes),
+        refused_uploads=max(refusals, key=lambda refused: refused.duration_s, default=None),
         requested_memory_bytes=config.requested_memory_bytes,
     )
 

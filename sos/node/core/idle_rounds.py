@@ -77,6 +77,7 @@ class IdleRounds:
         return (
             report and replace(report, free_bytes=_rounded(report.free_bytes or 0)),
             [replace(disk, free_bytes=_rounded(disk.free_bytes), used_bytes=0) for disk in disks],
+            storage and storage.refused_uploads,
             peers.disk(node),
             peers.tls(node),
             clock_ms and round((clock_ms / 1000 - self._clock.monotonic()) / _CLOCK_STEP_S),

@@ -33,6 +33,10 @@ FEATURES: Final = {
         """,
         fault="integration/node/test_clocks.py::test_one_skewed_clock_expires_no_object",
     ),
+    "budgets and refused uploads": Feature(
+        quick="unit/host/test_memory_budgets.py unit/s3/test_upload_health.py",
+        fault="integration/s3/test_budgets.py::test_full_disk*",
+    ),
     "quotas": Feature(
         quick="unit/catalog/test_quotas.py",
         fault="integration/s3/test_quotas.py::test_quota_holds_after_the_leader_is_killed",
