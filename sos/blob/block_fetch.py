@@ -16,7 +16,6 @@ from typing import Final
 from sos.base.disk_health import READ_ELSEWHERE_S
 from sos.base.errors import BlobLost, Corruption, ReplicasUnreachable, Unavailable
 from sos.base.limits import BLOCK_BYTES, KIB
-from sos.base.timing.slowdown import disk_stretched
 from sos.blob.drive_caches import DriveCaches
 from sos.blob.location import Location, Stripe
 from sos.blob.rate_limit import Throttle
@@ -129,7 +128,7 @@ class BlockFetcher:
     def is_up(self, holders: Sequence[PeerAddress]) -> bool:
         """Return whether any of the holders is expected to answer promptly."""
         return any(
-            not self._files.is_behind(disk_stretched(READ_ELSEWHERE_S))
+            not self._files.is_behind(self._peers.slowdown.disk_stretched(READ_ELSEWHERE_S))
             if holder.node == self._self_id
             else not (self._peers.is_down(holder) or holder.node in self._unreachable())
             for holder in holders
@@ -238,7 +237,9 @@ class BlockFetcher:
         if not local:
             return [*others]
         is_worth_trying = count > BLOCK_BYTES or len(others) < len(wanted.holders)
-        if is_worth_trying and not self._files.is_behind(disk_stretched(READ_ELSEWHERE_S)):
+        if is_worth_trying and not self._files.is_behind(
+            self._peers.slowdown.disk_stretched(READ_ELSEWHERE_S)
+        ):
             return [None, *others]
         responsive = sum(not self._peers.is_suspect(holder.node) for holder in others)
         return [*others[:responsive], None, *others[responsive:]]

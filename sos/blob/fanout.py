@@ -17,7 +17,7 @@ from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavai
 from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import disk_stretched, slowdown, stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
@@ -50,7 +50,15 @@ class WrittenBlob:
 class FanOut:
     """One write in progress, with a replica stream for each member."""
 
-    def __init__(self, *, blob_id: BlobId, quorum: int, clock: Clock, substitutes: int = 0) -> None:
+    def __init__(
+        self,
+        *,
+        blob_id: BlobId,
+        quorum: int,
+        clock: Clock,
+        slowdown: Slowdown,
+        substitutes: int = 0,
+    ) -> None:
         self.blob_id = blob_id
         self.streams: list[ReplicaStream] = []
         self._has_moved = False
@@ -59,6 +67,7 @@ class FanOut:
         self._has_substitutes = substitutes > 0
         self._quorum_min = max(quorum - substitutes, 1)
         self._clock = clock
+        self._slowdown = slowdown
         self._started = clock.monotonic()
         self._held_s = 0.0  # Time spent waiting only for members beyond the quorum.
         self._size_bytes = 0
@@ -103,7 +112,9 @@ class FanOut:
         """Wait for lagging members beyond the quorum while the grace time lasts, then drop them."""
         before = self._clock.monotonic()
         budget_s = (
-            stretched(_LAG_GRACE_S) + _LAG_GRACE_SHARE * (before - self._started) - self._held_s
+            self._slowdown.stretched(_LAG_GRACE_S)
+            + _LAG_GRACE_SHARE * (before - self._started)
+            - self._held_s
         )
         if budget_s > 0:
             await self._wait(budget_s)
@@ -147,7 +158,7 @@ class FanOut:
     def _is_overloaded(self, began_s: float) -> bool:
         """Whether a substitute would be as slow as the members, and the client would give up."""
         is_late = self._clock.monotonic() - began_s > BLOB_DURABLE_S_MAX / 2
-        return is_late and deadline_factor(slowdown.disk_wait_s()) == DEADLINE_FACTOR_MAX
+        return is_late and deadline_factor(self._slowdown.disk_wait_s()) == DEADLINE_FACTOR_MAX
 
     async def wait_for_rest(self, seconds: float, is_suspect: Callable[[NodeId], bool]) -> None:
         """Wait up to ``seconds`` for the remaining members, except suspect ones.
@@ -201,7 +212,7 @@ class FanOut:
     async def _wait_for_disks(self, seconds: float) -> bool:
         """Like ``_wait``, but stretched, also if the disks become slow meanwhile."""
         waited_s = 0.0
-        while (allowed_s := disk_stretched(seconds)) > waited_s:
+        while (allowed_s := self._slowdown.disk_stretched(seconds)) > waited_s:
             if await self._wait(allowed_s - waited_s):
                 return True
             waited_s = allowed_s

@@ -30,7 +30,6 @@ from sos.base.limits import (
     SMALL_BLOB_BYTES_MAX,
 )
 from sos.base.timing.clock import Clock, SystemClock
-from sos.base.timing.slowdown import stretched
 from sos.blob.fanout import FanOut, WrittenBlob
 from sos.blob.replica_deleter import ReplicaDeleter
 from sos.blob.replica_stream import Piece, ReplicaStream, SmallTarget
@@ -88,7 +87,9 @@ class BlobWriter:
         self._on_late_holder = on_late_holder
         self._clock = clock or SystemClock()
         self._room = room or UploadMemory()
-        self._slow_peers = SlowPeers(self._clock, buffer_bytes_max=self._room.held_bytes_max)
+        self._slow_peers = SlowPeers(
+            self._clock, buffer_bytes_max=self._room.held_bytes_max, slowdown=peers.slowdown
+        )
         self._background: set[asyncio.Task[None]] = set()
         # The replicas that are still being written after their write has returned.
         self._late: dict[tuple[BlobId, NodeId], ReplicaStream] = {}
@@ -115,7 +116,13 @@ class BlobWriter:
         QueueFull (no memory for another upload), FatalStop.
         """
         assert quorum >= 1
-        upload = FanOut(quorum=quorum, clock=self._clock, blob_id=blob_id, substitutes=substitutes)
+        upload = FanOut(
+            quorum=quorum,
+            clock=self._clock,
+            slowdown=self._peers.slowdown,
+            blob_id=blob_id,
+            substitutes=substitutes,
+        )
         with self._room.upload(), self._slow_peers.watching(upload):
             return await self._write(upload, chunks, members, quorum, size_bytes)
 
@@ -142,8 +149,12 @@ class BlobWriter:
             took = self._clock.monotonic() - started
             # A healthy member may be a whole group commit behind. Reporting its replica later
             # would cost a probe and a log entry.
-            wanted_s = max(STRAGGLER_WAIT_S_MIN, min(took, stretched(SLOW_SYNC_S)), took / 2)
-            straggler_wait_s = min(stretched(STRAGGLER_WAIT_S_MAX), wanted_s)
+            wanted_s = max(
+                STRAGGLER_WAIT_S_MIN,
+                min(took, self._peers.slowdown.stretched(SLOW_SYNC_S)),
+                took / 2,
+            )
+            straggler_wait_s = min(self._peers.slowdown.stretched(STRAGGLER_WAIT_S_MAX), wanted_s)
             quorum_at = self._clock.monotonic()
             await upload.wait_for_rest(straggler_wait_s, self.is_slow)
         except BaseException:

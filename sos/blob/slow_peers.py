@@ -18,7 +18,7 @@ from typing import Final
 
 from sos.base.disk_health import BACKLOG_S, is_replica_slow
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import disk_stretched, stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.fanout import FanOut
 from sos.blob.replica_stream import ReplicaStream
 from sos.catalog.schema.model import NodeId
@@ -35,9 +35,10 @@ _OVERDUE_S: Final = 1.0
 class SlowPeers:
     """Tracks the lag of each member, including this node, and the data buffered for it."""
 
-    def __init__(self, clock: Clock, *, buffer_bytes_max: int) -> None:
+    def __init__(self, clock: Clock, *, buffer_bytes_max: int, slowdown: Slowdown) -> None:
         """All uploads pause while more than ``buffer_bytes_max`` is buffered."""
         self._clock = clock
+        self._slowdown = slowdown
         self._buffer_bytes_max = buffer_bytes_max
         self._uploads: dict[FanOut, None] = {}
         # Streams that outlive their write, with the time at which the write returned.
@@ -55,7 +56,7 @@ class SlowPeers:
 
         ``write_s`` is the time that the quorum took, if the write waited for ``node``.
         """
-        if is_replica_slow(behind_s, write_s=write_s, cpu_factor=stretched(1.0)):
+        if is_replica_slow(behind_s, write_s=write_s, cpu_factor=self._slowdown.cpu.factor):
             self._late_at[node] = self._clock.monotonic()
         else:
             self._late_at.pop(node, None)
@@ -100,14 +101,14 @@ class SlowPeers:
         since = self._lingering.get(node, {}).values()
         return len(since) >= BACKLOG_BLOBS and self._clock.monotonic() - min(
             since
-        ) >= disk_stretched(BACKLOG_S)
+        ) >= self._slowdown.disk_stretched(BACKLOG_S)
 
     def shed_load(self) -> None:
         """Drop members whose buffered data is not draining. Called while uploads wait for
         memory.
         """
         now = self._clock.monotonic()
-        if now - self._polled_at < stretched(_OVERDUE_S):
+        if now - self._polled_at < self._slowdown.stretched(_OVERDUE_S):
             return
         self._polled_at = now
         overdue: Counter[NodeId] = Counter()

@@ -15,7 +15,7 @@ import msgspec
 
 from sos.base.errors import DiskFull
 from sos.base.reporting.telemetry import log
-from sos.base.timing.slowdown import stretched_timeout
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.store.layout import FAN_OUT
 from sos.cluster.bootstrap.identity_file import Identity
 from sos.cluster.messages import Comparison
@@ -43,9 +43,12 @@ class _Mark(msgspec.Struct, frozen=True, kw_only=True):
 class CleanMark:
     """Reads and writes the mark. No gateway may use the blob directories meanwhile."""
 
-    def __init__(self, disk: Disk, identity: Identity, directories: Sequence[str]) -> None:
+    def __init__(
+        self, disk: Disk, identity: Identity, directories: Sequence[str], *, slowdown: Slowdown
+    ) -> None:
         """``directories`` are the blob directories in service, that of the data directory first."""
         self._disk = disk
+        self._slowdown = slowdown
         self._identity = identity
         self._directories = directories
         self._path = f"{directories[0]}/{_NAME}"
@@ -56,7 +59,7 @@ class CleanMark:
             mark = self._load()
             if mark is None or mark.next_boot != self._identity.boot:
                 return None
-            async with stretched_timeout(_READ_S_MAX):
+            async with self._slowdown.timeout(_READ_S_MAX):
                 digest = await asyncio.to_thread(self._digest)
             if digest != mark.directories:
                 raise ValueError("the blob directories changed while the node was stopped")
@@ -67,7 +70,7 @@ class CleanMark:
 
     async def write(self, comparison: Comparison) -> None:
         try:
-            async with stretched_timeout(_WRITE_S_MAX):
+            async with self._slowdown.timeout(_WRITE_S_MAX):
                 await asyncio.to_thread(self._store, comparison)
         except (OSError, DiskFull, ValueError) as error:
             log.info("core.clean_mark.unwritten", why=str(error) or repr(error))

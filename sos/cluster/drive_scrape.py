@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from sos.base.names.node_id import name_of
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.cluster.messages import MetricsAnswer, MetricsQuestion
 from sos.raft.node import RaftNode
 
@@ -20,8 +20,11 @@ _ANSWER_S_MAX: Final = 6.0  # Even when CPU is short. Prometheus gives up after 
 class DriveScrape:
     """Asks the other drives for their page of metrics, and answers their questions."""
 
-    def __init__(self, raft: RaftNode, scrape: Callable[[], Awaitable[bytes]]) -> None:
+    def __init__(
+        self, raft: RaftNode, scrape: Callable[[], Awaitable[bytes]], *, slowdown: Slowdown
+    ) -> None:
         self._raft = raft
+        self._slowdown = slowdown
         self._scrape = scrape
         self._count = 0
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
@@ -39,7 +42,7 @@ class DriveScrape:
         answer = self._waiting[number] = asyncio.get_running_loop().create_future()
         try:
             self._raft.send_app(peer, MetricsQuestion(number).encode())
-            async with asyncio.timeout(min(stretched(_ANSWER_S), _ANSWER_S_MAX)):
+            async with asyncio.timeout(min(self._slowdown.stretched(_ANSWER_S), _ANSWER_S_MAX)):
                 return zlib.decompress(await answer)
         except (TimeoutError, zlib.error):
             return b""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -12,12 +12,7 @@ from typing import Any, Final
 from sos.base.disk_health import stretches_deadlines
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.names.node_id import name_of
-from sos.base.timing.slowdown import (
-    disk_stretched,
-    slowdown,
-    stretched,
-    stretched_timeout,
-)
+from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.schema.commands import Command
@@ -172,6 +167,7 @@ class LocalMember:
     drives: Callable[[], list[DriveStatus]]  # As the supervisor of several drives sees them.
     drive_scrape: DriveScrape
     write_checks: WriteChecks
+    slowdown: Slowdown
 
     @property
     def node(self) -> NodeId:
@@ -197,7 +193,9 @@ class LocalMember:
         after losing its quorum stays connected, but stops sending heartbeats.
         """
         return (
-            self.last_leader if self.raft.leader_silent_s < stretched(LEADER_SILENT_S_MAX) else None
+            self.last_leader
+            if self.raft.leader_silent_s < self.slowdown.stretched(LEADER_SILENT_S_MAX)
+            else None
         )
 
     @property
@@ -258,12 +256,14 @@ class LocalMember:
 
     async def serves_slowly(self, *, within_s: float) -> bool:
         """Return whether only the wait for slow disks keeps this node from being ready."""
-        is_slow = stretches_deadlines(slowdown.disk_wait_s())
-        has_hung = self.storage.sync_times.waits.unfinished_s() > disk_stretched(READ_BARRIER_S_MAX)
+        is_slow = stretches_deadlines(self.slowdown.disk_wait_s())
+        has_hung = self.storage.sync_times.waits.unfinished_s() > self.slowdown.disk_stretched(
+            READ_BARRIER_S_MAX
+        )
         can_serve = self.link.is_serving and not self.master_keys.missing()
         if not (is_slow and can_serve) or has_hung or self.storage.disk.is_full:
             return False
-        index = await _index_from(self.raft.barrier, within_s)
+        index = await _index_from(self.raft.barrier, self.slowdown.timeout(within_s))
         return index is not None and index - self.raft.applied_index <= _DELAYED_ENTRIES_MAX
 
     async def passes_barrier(self, *, within_s: float | None = None) -> bool:
@@ -271,10 +271,17 @@ class LocalMember:
 
         Only the default deadline allows for slow disks.
         """
-        return await _index_from(self.consensus.barriers.request, within_s) is not None
+        timeout = (
+            self.slowdown.disk_timeout(_BARRIER_S_MAX)
+            if within_s is None
+            else self.slowdown.timeout(within_s or _BARRIER_S_MAX)
+        )
+        return await _index_from(self.consensus.barriers.request, timeout) is not None
 
 
-async def _index_from(request: Callable[[BarrierDone], None], within_s: float | None) -> int | None:
+async def _index_from(
+    request: Callable[[BarrierDone], None], timeout: AbstractAsyncContextManager[None]
+) -> int | None:
     done: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
 
     def passed(index: int | None) -> None:
@@ -282,9 +289,8 @@ async def _index_from(request: Callable[[BarrierDone], None], within_s: float | 
             done.set_result(index)
 
     request(passed)
-    stretch = disk_stretched if within_s is None else stretched
     try:
-        async with stretched_timeout(within_s or _BARRIER_S_MAX, stretch):
+        async with timeout:
             return await done
     except TimeoutError:
         return None

@@ -23,7 +23,7 @@ from sos.base.limits import PEER_DEAD_S
 from sos.base.names.node_id import name_of
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.capacity_types import StorageReport
@@ -79,8 +79,9 @@ class ApplyBacklog:
 class _LatestByPeer(Generic[_Message]):
     """The latest message of one kind from each peer. A message expires after ``fresh_s``."""
 
-    def __init__(self, clock: Clock, fresh_s: float = _FRESH_S) -> None:
+    def __init__(self, clock: Clock, fresh_s: float = _FRESH_S, *, slowdown: Slowdown) -> None:
         self._clock = clock
+        self._slowdown = slowdown
         self._fresh_s = fresh_s
         self._messages: dict[NodeId, tuple[float, _Message]] = {}
 
@@ -92,7 +93,11 @@ class _LatestByPeer(Generic[_Message]):
 
     def fresh(self, peer: NodeId) -> _Message | None:
         at, message = self._messages.get(peer, (0.0, None))
-        return message if self._clock.monotonic() - at <= stretched(self._fresh_s) else None
+        return (
+            message
+            if self._clock.monotonic() - at <= self._slowdown.stretched(self._fresh_s)
+            else None
+        )
 
     def all_fresh(self) -> dict[NodeId, _Message]:
         return {
@@ -105,27 +110,30 @@ class PeerState:
     report.
     """
 
-    def __init__(self, *, clock: Clock) -> None:
+    def __init__(self, *, clock: Clock, slowdown: Slowdown) -> None:
         self._clock = clock
+        self._slowdown = slowdown
         self._reports: dict[NodeId, _ReceivedReport] = {}
-        self._disks: _LatestByPeer[DiskReport] = _LatestByPeer(clock)
-        self._storage: _LatestByPeer[StorageReport] = _LatestByPeer(clock)
-        self._tls: _LatestByPeer[TlsReport] = _LatestByPeer(clock)
+        self._disks: _LatestByPeer[DiskReport] = _LatestByPeer(clock, slowdown=slowdown)
+        self._storage: _LatestByPeer[StorageReport] = _LatestByPeer(clock, slowdown=slowdown)
+        self._tls: _LatestByPeer[TlsReport] = _LatestByPeer(clock, slowdown=slowdown)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
-        self._clock_reports: _LatestByPeer[WallClock] = _LatestByPeer(clock)
-        self._unreached: _LatestByPeer[ConnectivityReport] = _LatestByPeer(clock)
+        self._clock_reports: _LatestByPeer[WallClock] = _LatestByPeer(clock, slowdown=slowdown)
+        self._unreached: _LatestByPeer[ConnectivityReport] = _LatestByPeer(clock, slowdown=slowdown)
         self._snapshot_downloads: _LatestByPeer[SnapshotProgress] = _LatestByPeer(
-            clock, _UP_TO_DATE_S
+            clock, _UP_TO_DATE_S, slowdown=slowdown
         )
         self._table: tuple[float, NodeId, LeaderTable] | None = None
         # A peer's level is kept while it is disconnected, on the assumption that it returns with
         # the same release.
         self._levels: dict[NodeId, int] = {}
-        self._recent_levels: _LatestByPeer[int] = _LatestByPeer(clock, ABSENT_LEVEL_S)
+        self._recent_levels: _LatestByPeer[int] = _LatestByPeer(
+            clock, ABSENT_LEVEL_S, slowdown=slowdown
+        )
         self._durable_index: dict[
             NodeId, int
         ] = {}  # The highest committed index that each peer is known to have stored durably.
-        self._log_ends: _LatestByPeer[LogEnd] = _LatestByPeer(clock)
+        self._log_ends: _LatestByPeer[LogEnd] = _LatestByPeer(clock, slowdown=slowdown)
         # The end of each peer's durable log, and when it was last seen to move.
         self._synced: dict[NodeId, tuple[int, float]] = {}
         self._intact: set[NodeId] = set()  # The connected peers whose logs still reach that index.
@@ -346,7 +354,9 @@ class PeerState:
 
     def _fresh(self, peer: NodeId, seconds: float) -> _ReceivedReport | None:
         received = self._reports.get(peer)
-        if received is None or self._clock.monotonic() - received.at > stretched(seconds):
+        if received is None or self._clock.monotonic() - received.at > self._slowdown.stretched(
+            seconds
+        ):
             return None
         return received
 
@@ -383,7 +393,7 @@ class PeerState:
             return None
         at, peer, table = self._table
         age_s = self._clock.monotonic() - at
-        if peer != leader or age_s > stretched(_FRESH_S):
+        if peer != leader or age_s > self._slowdown.stretched(_FRESH_S):
             return None
         if age_s > PEER_DEAD_S and table.members:  # The leader may have failed since.
             rows = [replace(row, in_sync=False, awaits_fragments=False) for row in table.members]

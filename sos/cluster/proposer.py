@@ -19,7 +19,7 @@ from sos.base.errors import OutcomeUnknown
 from sos.base.features import LEVEL_BASE, LEVEL_RECOVERY_EPOCH
 from sos.base.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.codec import (
     command_level,
     command_weight,
@@ -70,6 +70,7 @@ class Proposer:
         raft: RaftNode,
         *,
         clock: Clock,
+        slowdown: Slowdown,
         lowest_level: Callable[[], int] = lambda: LEVEL_BASE,
         awaits_level_reports: Callable[[], bool] = lambda: False,
         first_row: Callable[[], Row | None] = lambda: None,
@@ -81,6 +82,7 @@ class Proposer:
         """
         self._raft = raft
         self._clock = clock
+        self._slowdown = slowdown
         self._lowest_level = lowest_level
         self._may_hear_more = awaits_level_reports
         self._first_row = first_row
@@ -187,7 +189,7 @@ class Proposer:
             self._gather_timer.cancel()
             self._gather_timer = None
         self._refuse_overdue()
-        if self._in_flight and self.stalled_s > _admission_s():
+        if self._in_flight and self.stalled_s > _admission_s(self._slowdown):
             return  # In the log, these operations could no longer be refused.
         while self._queue and self._in_flight < _ENTRIES_IN_FLIGHT_MAX:
             batch: list[tuple[Row, Origin]] = []
@@ -209,7 +211,7 @@ class Proposer:
 
     def _refuse_overdue(self) -> None:
         """Refuse the queued operations that have too little time left to commit."""
-        overdue_s = self._clock.monotonic() - _admission_s()
+        overdue_s = self._clock.monotonic() - _admission_s(self._slowdown)
         while self._queue and self._queue[0][2] < overdue_s:
             row, origin, _ = self._queue.popleft()
             origin.answer(row[0], Answer.QUEUE_FULL)
@@ -276,7 +278,7 @@ class Proposer:
         self._refuse_overdue()
         now = self._clock.monotonic()
         for request_id, (_, origin, sent_s) in list(self._forwarded.items()):
-            if sent_s + disk_stretched(COMMIT_S_MAX) > now:
+            if sent_s + self._slowdown.disk_stretched(COMMIT_S_MAX) > now:
                 break  # The dictionary is ordered by deadline.
             del self._forwarded[request_id]
             origin.answer(request_id, Answer.UNKNOWN)
@@ -310,9 +312,9 @@ class _EntryCallback:
         self._proposer.entry_done(self._batch, outcome)
 
 
-def _admission_s() -> float:
+def _admission_s(slowdown: Slowdown) -> float:
     """Return how long an operation may wait for its place in the log."""
-    return disk_stretched(COMMIT_S_MAX) / 2
+    return slowdown.disk_stretched(COMMIT_S_MAX) / 2
 
 
 def _ignore(seconds: float) -> None:
@@ -356,10 +358,17 @@ class CoreProposals:
     """
 
     def __init__(
-        self, proposer: Proposer, *, clock: Clock, session: bytes, applied: Callable[[], int]
+        self,
+        proposer: Proposer,
+        *,
+        clock: Clock,
+        slowdown: Slowdown,
+        session: bytes,
+        applied: Callable[[], int],
     ) -> None:
         self._proposer = proposer
-        self._operations = Operations(clock=clock, session=session)
+        self._slowdown = slowdown
+        self._operations = Operations(clock=clock, slowdown=slowdown, session=session)
         self._applied = applied
         # A retry resends all refused commands, so a timer for each would multiply in every round.
         self._is_retry_due = False

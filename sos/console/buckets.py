@@ -14,6 +14,7 @@ from sos.admin import console_calls
 from sos.admin.messages import JsonObject
 from sos.base.errors import Conflict
 from sos.base.names.admin_actions import Admin
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import BucketSetting
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, Caller, read_json
@@ -186,6 +187,7 @@ class _S3Access:
         self._s3 = s3
         self._caller = caller
         self.bucket = bucket
+        self.slowdown = Slowdown()  # The console's process measures no waits.
 
     async def read(self) -> publishing.Access:
         policy = await self._document(_POLICY)

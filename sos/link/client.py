@@ -14,7 +14,7 @@ from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.reporting.trace import Batch, Poll
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.timing.slowdown import disk_stretched, slowdown, stretched_timeout
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.codec import decode_result, encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobId
@@ -66,10 +66,12 @@ class CoreLink:
         gateway: int,
         token: str,
         clock: Clock,
+        slowdown: Slowdown,
         ids: IdSource,
         waits: DiskWaits | None = None,
     ) -> None:
         self.state = NodeState()
+        self.slowdown: Final = slowdown
         self.waits: Final = waits or DiskWaits(clock)
         # The results are sent with every heartbeat.
         self.is_disk_hung: Callable[[], bool] = lambda: False
@@ -78,8 +80,8 @@ class CoreLink:
         self.refused_uploads: Callable[[], RefusedUploads | None] = lambda: None
         self._address = address
         self._hello = encode_frame(m.Hello(VERSION, gateway, token))
-        self._operations = Operations(clock=clock, session=ids.random_bytes(8))
-        self._rounds = BarrierRounds(clock=clock)
+        self._operations = Operations(clock=clock, slowdown=slowdown, session=ids.random_bytes(8))
+        self._rounds = BarrierRounds(clock=clock, slowdown=slowdown)
         self._unsent_catch_up: m.CatchUp | None = None
         self._on_catch_up_ended: Callable[[], None] | None = None
         self._reports: dict[int, asyncio.Future[None]] = {}
@@ -184,7 +186,7 @@ class CoreLink:
         """Whether a disk explains a timeout, and missing members do not."""
         voters = [member for member in self.state.members if member.is_voter]
         has_majority = 2 * sum(voter.is_reachable for voter in voters) > len(voters)
-        wait_s = max(slowdown.disk_wait_s(), self.waits.unfinished_s())
+        wait_s = max(self.slowdown.disk_wait_s(), self.waits.unfinished_s())
         return has_majority and stretches_deadlines(wait_s)
 
     def _timeout_error(self, text: str) -> Unavailable:
@@ -209,7 +211,7 @@ class CoreLink:
         """
         if not self._has_domains.is_set():
             try:
-                async with stretched_timeout(_DOMAINS_S_MAX):
+                async with self.slowdown.timeout(_DOMAINS_S_MAX):
                     await self._has_domains.wait()
             except TimeoutError as error:
                 raise NoMajority("too few members have reported since this node started") from error
@@ -233,7 +235,7 @@ class CoreLink:
         self._reports[report] = answer
         self.send(m.Holders(report, tuple(gained), tuple(lost), checked_index))
         try:
-            async with stretched_timeout(COMMIT_S_MAX, disk_stretched):
+            async with self.slowdown.disk_timeout(COMMIT_S_MAX):
                 await answer
         except TimeoutError as error:
             raise Unavailable("the replica report was not confirmed") from error
@@ -245,7 +247,7 @@ class CoreLink:
         if self._transport is not None:
             self.send(m.LossesReported())
             with suppress(TimeoutError):
-                async with stretched_timeout(_CLEAN_STOP_S):
+                async with self.slowdown.timeout(_CLEAN_STOP_S):
                     await self._clean_stop_seen.wait()
 
     def watch_feed(self, bucket_id: int, watch: Watch, on_change: Callable[[], None]) -> None:

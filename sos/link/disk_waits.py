@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 
 from sos.base.disk_health import COMMON_PAUSE_S_MAX
 from sos.base.timing.clock import Clock
+from sos.base.timing.cpu_waits import CpuWaits
 
 _Result = TypeVar("_Result")
 
@@ -30,7 +31,10 @@ def new_waits_memory() -> memoryview:
 class DiskWaits:
     """Any thread of the core writes, and every process of the node reads."""
 
-    def __init__(self, clock: Clock, memory: memoryview | None = None) -> None:
+    def __init__(
+        self, clock: Clock, memory: memoryview | None = None, cpu: CpuWaits | None = None
+    ) -> None:
+        self.cpu: Final = cpu or CpuWaits()  # Of this process.
         self._clock = clock
         self._numbers = (memory or new_waits_memory()).cast("d")
         self._lock = threading.Lock()

@@ -23,7 +23,7 @@ from sos.base.errors import (
 )
 from sos.base.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.link.protocol import DISKS_FULL, Answer, Barrier
 
 # After this long without a leader, the client gets 503.
@@ -72,9 +72,10 @@ class _Operation:
 class Operations:
     """The pending proposals of one gateway process. Each keeps its request id across resends."""
 
-    def __init__(self, *, clock: Clock, session: bytes) -> None:
+    def __init__(self, *, clock: Clock, slowdown: Slowdown, session: bytes) -> None:
         assert len(session) == 8
         self._clock = clock
+        self._slowdown = slowdown
         self._session = session
         self._count = 0
         self._waiting: dict[bytes, _Operation] = {}
@@ -170,7 +171,9 @@ class Operations:
     def expire(self, error: Callable[[str], Unavailable] = NoMajority) -> None:
         """Fail the expired operations. One that no leader has accepted has a shorter deadline."""
         now = self._clock.monotonic()
-        stretch = cache(disk_stretched)  # Thousands of operations share a few deadlines.
+        stretch = cache(
+            self._slowdown.disk_stretched
+        )  # Thousands of operations share a few deadlines.
         for operation in list(self._waiting.values()):
             is_definite = not operation.was_unknown and not operation.is_in_flight
             began_s, deadline_s = operation.began_s, operation.deadline_s
@@ -206,8 +209,9 @@ class Operations:
 class BarrierRounds:
     """A gateway's read barriers. One round is in flight, and later callers share the next."""
 
-    def __init__(self, *, clock: Clock) -> None:
+    def __init__(self, *, clock: Clock, slowdown: Slowdown) -> None:
         self._clock = clock
+        self._slowdown = slowdown
         self._next: list[tuple[float, asyncio.Future[Barrier]]] = []
         self._in_flight: list[tuple[float, asyncio.Future[Barrier]]] = []
         self._number = 0
@@ -261,7 +265,7 @@ class BarrierRounds:
 
     def expire(self, error: Unavailable) -> None:
         """Fail the expired waiters with ``error``."""
-        extension_s = disk_stretched(READ_BARRIER_S_MAX) - READ_BARRIER_S_MAX
+        extension_s = self._slowdown.disk_stretched(READ_BARRIER_S_MAX) - READ_BARRIER_S_MAX
         now = self._clock.monotonic() - extension_s
         for waiters in (self._in_flight, self._next):
             if waiters and waiters[0][0] <= now:

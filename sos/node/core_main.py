@@ -25,7 +25,7 @@ from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
 from sos.base.text.advice import LOST_DIRECTORY_ADVICE, has_advice, without_advice
 from sos.base.timing.clock import SystemIds
-from sos.base.timing.slowdown import slowdown
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.recovery.directory_checks import (
     OpenDirectory,
@@ -37,7 +37,7 @@ from sos.cluster.recovery.force_recover import recall
 from sos.cluster.recovery.rebuild import note_damage
 from sos.config.model import Config
 from sos.host.cpu import event_loop
-from sos.host.cpu.cpu_wait import track_slowdown
+from sos.host.cpu.cpu_wait import track_cpu_waits
 from sos.host.kernel_clock import node_clock
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import misplaced_path_refusal, start_refusal
@@ -138,15 +138,20 @@ def _note_damage(config: Config, opened: OpenDirectory, error: StartRefused | Fa
     return is_noted
 
 
-async def serve(inheritance: Inheritance, opened: OpenDirectory, stop: asyncio.Event) -> int:
-    """Run the core until ``stop`` is set."""
+async def serve(
+    inheritance: Inheritance,
+    opened: OpenDirectory,
+    stop: asyncio.Event,
+    cpu: CpuWaits | None = None,
+) -> int:
+    """Run the core until ``stop`` is set. ``cpu`` is given if a gateway shares the process."""
     clock = node_clock(inheritance.config.test.clock_file)
-    disk = TimedDisk(SyncTimes(clock, inheritance.waits_memory))
+    disk = TimedDisk(SyncTimes(clock, inheritance.waits_memory, cpu or track_cpu_waits()))
     core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
     watch_directory(inheritance.config.node.data, core.stop_now)
-    track_slowdown()
-    slowdown.disk_wait_s = disk.times.waits.assumed_s
-    waiting = asyncio.create_task(systemd.report_started_after_wait(inheritance.config))
+    waiting = asyncio.create_task(
+        systemd.report_started_after_wait(inheritance.config, core.slowdown)
+    )
     try:
         return await core.run(stop)
     finally:

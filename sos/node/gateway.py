@@ -34,12 +34,13 @@ from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import SystemIds
-from sos.base.timing.slowdown import slowdown
+from sos.base.timing.cpu_waits import CpuWaits
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.store.reader import CatalogReader, StoreReader
 from sos.host.cpu import event_loop
-from sos.host.cpu.cpu_wait import track_slowdown
+from sos.host.cpu.cpu_wait import track_cpu_waits
 from sos.host.cpu.thread_pool import ThreadPool
 from sos.host.kernel_clock import node_clock
 from sos.host.memory.allocator import reuse_large_buffers
@@ -117,9 +118,12 @@ def report_failure(error: BaseException) -> int:
 
 
 async def serve(
-    inheritance: Inheritance, health: GatewayHealth | None, stop: asyncio.Event
+    inheritance: Inheritance,
+    health: GatewayHealth | None,
+    stop: asyncio.Event,
+    cpu: CpuWaits | None = None,
 ) -> None:
-    """Serve until ``stop`` is set, and drain."""
+    """Serve until ``stop`` is set, and drain. ``cpu`` is given if the core shares the process."""
     config = inheritance.config
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
     # Otherwise the heap shrinks after each block of an upload. ``MemoryMonitor`` trims it later.
@@ -128,15 +132,15 @@ async def serve(
     die = partial(_exit_on_disk_error, inheritance)
     metrics, clock = Metrics(), node_clock(config.test.clock_file)
     waits = DiskWaits(clock, inheritance.waits_memory)
-    if not config.node.single_process:  # Otherwise the core tracks this loop.
-        track_slowdown()
-        slowdown.disk_wait_s = partial(health.disk_wait_s, waits) if health else waits.assumed_s
+    disk_wait_s = partial(health.disk_wait_s, waits) if health else waits.assumed_s
+    slowdown = Slowdown(cpu or track_cpu_waits(), disk_wait_s)
     async with AsyncExitStack() as stack:
         link = CoreLink(
             address=inheritance.link_address(),
             gateway=inheritance.gateway,
             token=inheritance.link_token,
             clock=clock,
+            slowdown=slowdown,
             ids=SystemIds(),
             waits=waits,
         )
@@ -207,7 +211,7 @@ async def serve(
             lambda: server.waiting.count,
         )
         if health:
-            run_in_background(partial(health.shed_clients_forever, server, link.waits), stack)
+            run_in_background(partial(health.shed_clients_forever, server, link), stack)
         website = WebsitePort(
             app,
             domains=config.s3.website_domains,

@@ -182,7 +182,12 @@ async def open_gateway(
     credentials = NodeCredentials(link.state.tls, inheritance.local_ports)
     link.on_state(lambda new: credentials.update(new.tls))
     identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, credentials=credentials)
-    peers = PeerClient(identity, ids=platform.ids, belongs=lambda node: members.has_any((node,)))
+    peers = PeerClient(
+        identity,
+        ids=platform.ids,
+        belongs=lambda node: members.has_any((node,)),
+        slowdown=link.slowdown,
+    )
     stack.push_async_callback(peers.close)
     peer_rows = PeerRows(members=members, peers=peers, self_id=state.node)
     position_streams = OpenStreams(credentials)
@@ -247,6 +252,7 @@ async def open_gateway(
         held_bytes_max=memory_sizes(config).uploads,
         ids=platform.ids,
         clock=platform.clock,
+        slowdown=link.slowdown,
     )
     notices.serve(peer_server)
     serve_positions(peer_server, position_streams, quorum_reads.position)

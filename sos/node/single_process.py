@@ -28,6 +28,7 @@ from sos.base.reporting.telemetry import log, make_lossy
 from sos.base.timing.clock import SystemClock
 from sos.cluster.recovery.directory_checks import OpenDirectory
 from sos.config.model import Config
+from sos.host.cpu.cpu_wait import track_cpu_waits
 from sos.host.filesystem.anchor import anchor_directory
 from sos.host.imports import preload
 from sos.host.process.progress import written_bytes
@@ -129,8 +130,9 @@ async def _run(shared: Inheritance, stop: asyncio.Event, opened: OpenDirectory) 
         from sos.node import https
 
         https.keep_renewed(shared.config, asyncio.get_running_loop().call_later)
-    core = asyncio.create_task(core_main.serve(shared, opened, stop_core))
-    s3 = asyncio.create_task(gateway.serve(shared, None, stop_gateway))
+    cpu = track_cpu_waits()
+    core = asyncio.create_task(core_main.serve(shared, opened, stop_core, cpu))
+    s3 = asyncio.create_task(gateway.serve(shared, None, stop_gateway, cpu))
     admin = asyncio.create_task(_serve_admin(shared, stop_admin))
     await _wait_for_any(stop, core, s3, admin)
     deadline = stop_deadline(time.monotonic(), may_sleep=shared.config.node.let_disks_sleep)

@@ -11,7 +11,7 @@ import asyncio
 from typing import Final
 
 from sos.base.reporting.telemetry import log
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.config.model import Config
 from sos.host.process.notify import notify_address, notify_ready
 
@@ -28,11 +28,11 @@ def report_started(config: Config) -> None:
         log.warning("config.warning", text=f"cannot write to NOTIFY_SOCKET: {error}")
 
 
-async def report_started_after_wait(config: Config) -> None:
+async def report_started_after_wait(config: Config, slowdown: Slowdown) -> None:
     """End the start of a core that has run for a while, even if it cannot serve yet."""
     if notify_address():
         waited_s = 0  # Opening a large store blocks the loop, and counts as one second.
-        while waited_s < disk_stretched(_WAIT_S):
+        while waited_s < slowdown.disk_stretched(_WAIT_S):
             await asyncio.sleep(1)
             waited_s += 1
         report_started(config)

@@ -15,7 +15,7 @@ from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.raft import messages as m
 from sos.raft.api import Log, NodeId, RaftSettings
 from sos.raft.engine import RaftEngine
@@ -28,6 +28,7 @@ class PreVoteRound:
 
     round_s: float
     resend_s: float
+    slowdown: Slowdown
     term: int = 0
     _started_s: float = float("-inf")
     _sent_s: float = float("-inf")
@@ -40,7 +41,7 @@ class PreVoteRound:
 
         With ``needs_all``, every voter must grant, which shows that none has a more up-to-date log.
         """
-        if self.term != term or now_s - self._started_s >= stretched(self.round_s):
+        if self.term != term or now_s - self._started_s >= self.slowdown.stretched(self.round_s):
             self.term, self._started_s, self._sent_s = term, now_s, float("-inf")
             self._granted = {self_node}
         granted = len(self._granted & voters)
@@ -89,6 +90,7 @@ class Election:
         membership: Membership,
         send: m.Send,
         clock: Clock,
+        slowdown: Slowdown,
         settings: RaftSettings,
         may_elect: Callable[[int, int], bool],
     ) -> None:
@@ -97,10 +99,13 @@ class Election:
         self._membership = membership
         self._send = send
         self._clock = clock
+        self._slowdown = slowdown
         self._settings = settings
         self._may_elect = may_elect
         self._leader_heard_s = clock.monotonic()
-        self._round = PreVoteRound(round_s=settings.election_s_min, resend_s=settings.heartbeat_s)
+        self._round = PreVoteRound(
+            round_s=settings.election_s_min, resend_s=settings.heartbeat_s, slowdown=slowdown
+        )
         self._votes: set[NodeId] = set()
         self._votes_term = 0
         # The term of the leader that asked this node to campaign at once, if any.
@@ -170,7 +175,7 @@ class Election:
         If the leader is still alive, the pre-vote fails and no harm is done.
         """
         self._leader_heard_s = float("-inf")
-        spread_s = stretched(self._settings.election_s_min) / 2
+        spread_s = self._slowdown.stretched(self._settings.election_s_min) / 2
         self._engine.campaign_within(self._engine.random_s(spread_s / 20, spread_s))
 
     def connected(self, peer: NodeId) -> None:
@@ -191,9 +196,9 @@ class Election:
             candidate_log=(message.last_term, message.last_index),
             own_log=self.log_end(),
             leader_heard_s_ago=self._clock.monotonic() - self._leader_heard_s,
-            election_s_min=stretched(settings.election_s_min),
+            election_s_min=self._slowdown.stretched(settings.election_s_min),
             leads_with_quorum=self._membership.leads_with_quorum(
-                stretched(settings.election_s_min)
+                self._slowdown.stretched(settings.election_s_min)
             ),
         )
         if granted and self._may_elect(message.last_index, message.last_term):

@@ -62,7 +62,7 @@ from pysyncobj.transport import Transport
 
 from sos.base.errors import EXIT_BUG, StartRefused
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
 
 LIBRARY_VERSION: Final = "0.3.17"
@@ -242,11 +242,13 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         journal: Log,
         hooks: EngineHooks,
         clock: Clock,
+        slowdown: Slowdown,
         random: Random,
         settings: RaftSettings,
     ) -> None:
         self._hooks = hooks
         self._clock = clock
+        self._slowdown = slowdown
         self._random = random
         self._settings = settings
         self._log = journal
@@ -389,7 +391,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     # --- driving the library ----------------------------------------------------------------------
     def library_tick(self) -> None:
         """Run the library's tick: elections, commit rule, apply, heartbeats and stepping down."""
-        self.conf.leaderFallbackTimeout = stretched(self._settings.leader_fallback_s)
+        self.conf.leaderFallbackTimeout = self._slowdown.stretched(self._settings.leader_fallback_s)
         self._commit_before_tick = self.commit_index()
         self._onTick(0.0)
 
@@ -460,7 +462,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
 
     # --- overrides of the library's private methods -----------------------------------------------
     def _SyncObj__generateRaftTimeout(self) -> float:
-        return stretched(
+        return self._slowdown.stretched(
             self._random.uniform(self._settings.election_s_min, self._settings.election_s_max)
         )
 

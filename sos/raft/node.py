@@ -26,7 +26,7 @@ from typing import Final, assert_never
 
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.raft import messages as m
 from sos.raft.api import (
     BarrierDone,
@@ -79,6 +79,7 @@ class RaftNode:
         machine: StateMachine,
         links: Links,
         clock: Clock,
+        slowdown: Slowdown,
         ids: IdSource,
         listener: RaftListener | None = None,
         settings: RaftSettings | None = None,
@@ -102,6 +103,7 @@ class RaftNode:
         self._machine = machine
         self._links = links
         self._clock = clock
+        self._slowdown = slowdown
         self._replication_due = False
         self._sweep_at_s = clock.monotonic()
         self._awake = False
@@ -126,6 +128,7 @@ class RaftNode:
             journal=journal,
             hooks=self,
             clock=clock,
+            slowdown=slowdown,
             random=Random(ids.random_bytes(8)),  # noqa: S311  # election timeouts, no secrets
             settings=settings,
         )
@@ -173,6 +176,7 @@ class RaftNode:
             membership=membership,
             send=self._send,
             clock=clock,
+            slowdown=self._slowdown,
             settings=settings,
         )
         self._follower = Follower(
@@ -183,7 +187,12 @@ class RaftNode:
             send=self._send,
         )
         self._proposals = Proposals(
-            engine=engine, log=log, membership=membership, clock=clock, settings=settings
+            engine=engine,
+            log=log,
+            membership=membership,
+            clock=clock,
+            slowdown=self._slowdown,
+            settings=settings,
         )
         self._applier = Applier(
             engine=engine,
@@ -207,6 +216,7 @@ class RaftNode:
             membership=membership,
             send=self._send_for_reads,
             clock=clock,
+            slowdown=self._slowdown,
             settings=settings,
             # A random start keeps a reply to a request from before a restart from matching a new
             # one.
@@ -620,7 +630,7 @@ class RaftNode:
             last_index=log.last_index,
             synced_index=log.synced_index,
             others_index=others_index,
-            stretch=stretched(1.0),
+            stretch=self._slowdown.cpu.factor,
         ):
             self._step_down_at_s = inf
             if others_index or self._is_probe_requested:

@@ -8,7 +8,7 @@ from typing import Final
 
 from sos.base.failpoints import hit
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.raft.api import (
     Applied,
@@ -46,12 +46,14 @@ class Proposals:
         log: Log,
         membership: Membership,
         clock: Clock,
+        slowdown: Slowdown,
         settings: RaftSettings,
     ) -> None:
         self._engine = engine
         self._log = log
         self._membership = membership
         self._clock = clock
+        self._slowdown = slowdown
         self._settings = settings
         self._queue: deque[tuple[bytes, ProposeDone]] = deque()
         self._waiting: dict[int, _Waiting] = {}  # Keyed by log index, oldest first.
@@ -143,7 +145,11 @@ class Proposals:
         """End the proposals whose deadline has passed as unknown."""
         while self._waiting:
             index = next(iter(self._waiting))
-            if self._waiting[index].began_s + disk_stretched(self._settings.commit_s_max) > now:
+            if (
+                self._waiting[index].began_s
+                + self._slowdown.disk_stretched(self._settings.commit_s_max)
+                > now
+            ):
                 break
             self._waiting.pop(index).done(Unknown())
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final, Generic, TypeVar
 
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import BarrierDone, RaftSettings
@@ -227,6 +227,7 @@ class ReadIndex:
         membership: Membership,
         send: m.Send,
         clock: Clock,
+        slowdown: Slowdown,
         settings: RaftSettings,
         first_seq: int,
     ) -> None:
@@ -234,6 +235,7 @@ class ReadIndex:
         self._membership = membership
         self._send = send
         self._clock = clock
+        self._slowdown = slowdown
         self._settings = settings
         self._rounds: ReadRounds[LocalBarrier | RemoteBarrier] = ReadRounds(
             seq=first_seq, retry_s=RETRY_S
@@ -245,7 +247,9 @@ class ReadIndex:
         return not (self._requests.idle and self._rounds.idle)
 
     def add(self, done: BarrierDone) -> None:
-        deadline_s = self._clock.monotonic() + disk_stretched(self._settings.barrier_s_max)
+        deadline_s = self._clock.monotonic() + self._slowdown.disk_stretched(
+            self._settings.barrier_s_max
+        )
         self._requests.add(LocalBarrier(done, deadline_s))
 
     def tick(self) -> None:
@@ -314,7 +318,9 @@ class ReadIndex:
         ):
             self._send(peer, m.ReadIndexReply(ask.seq, ask.term, engine.commit_index()))
             return
-        deadline_s = self._clock.monotonic() + disk_stretched(self._settings.barrier_s_max)
+        deadline_s = self._clock.monotonic() + self._slowdown.disk_stretched(
+            self._settings.barrier_s_max
+        )
         self._rounds.add(RemoteBarrier(peer, ask.seq, deadline_s))
         self.tick()
 

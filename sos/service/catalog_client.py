@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from sos.base.errors import Corruption, CorruptRow, FatalStop, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import READ_BARRIER_S_MAX
-from sos.base.timing.slowdown import disk_stretched
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind, ViewSource
@@ -254,7 +253,7 @@ class CatalogClient:
             try:
                 answer = attempt()
             except ViewBehind as error:
-                if waited_s >= disk_stretched(READ_BARRIER_S_MAX):
+                if waited_s >= self.link.slowdown.disk_stretched(READ_BARRIER_S_MAX):
                     raise NodeUnavailable("its catalog is behind that of the cluster") from error
             except Corruption as error:
                 if (row_key := await self._restore(error, restored)) is None:

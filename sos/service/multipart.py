@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from sos.base.errors import Corruption
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.conditions import source_allows, without_future
 from sos.catalog.rules.multipart import whole_algorithm
 from sos.catalog.rules.quota import part_quota_refusal
@@ -78,6 +78,7 @@ class UploadService:
         keys: DataKeys,
         encryption: BodyEncryption,
         clock: Clock,
+        slowdown: Slowdown,
         ids: IdSource,
     ) -> None:
         self._bodies = bodies
@@ -86,6 +87,7 @@ class UploadService:
         self._keys = keys
         self._encryption = encryption
         self._clock = clock
+        self._slowdown = slowdown
         self._ids = ids
 
     async def create(self, session: CatalogSession, request: CreateUploadRequest) -> Result:
@@ -197,7 +199,7 @@ class UploadService:
         check_customer_key(upload.encryption, request.customer_key)
         self._bodies.check_space()
         started = self._clock.monotonic()
-        while self._clock.monotonic() - started < disk_stretched(COMMIT_S_MAX):
+        while self._clock.monotonic() - started < self._slowdown.disk_stretched(COMMIT_S_MAX):
             found = await self._reader.find(session, request.source, with_body=True)
             if isinstance(found, Rejection):
                 return SOURCE_REJECTIONS.get(found, found)

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.base.names.snapshot_names import split_window_alias
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.conditions import without_future
 from sos.catalog.rules.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
@@ -63,6 +63,7 @@ class CopyService:
         keys: DataKeys,
         encryption: BodyEncryption,
         clock: Clock,
+        slowdown: Slowdown,
     ) -> None:
         self._bodies = bodies
         self._copier = copier
@@ -70,6 +71,7 @@ class CopyService:
         self._keys = keys
         self._encryption = encryption
         self._clock = clock
+        self._slowdown = slowdown
 
     async def copy(self, session: CatalogSession, request: CopyRequest) -> Result:
         """Make the target reference the source's bytes. Apply reads and writes at one log index.
@@ -94,7 +96,7 @@ class CopyService:
             if result is not Rejection.SOURCE_IN_PARTS:
                 return result
         started = self._clock.monotonic()
-        while self._clock.monotonic() - started < disk_stretched(COMMIT_S_MAX):
+        while self._clock.monotonic() - started < self._slowdown.disk_stretched(COMMIT_S_MAX):
             found = await self._reader.find(session, request.source, with_body=True)
             if isinstance(found, Rejection):
                 result = await self._reject_copy(

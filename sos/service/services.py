@@ -96,6 +96,7 @@ class Services:
             keys=keys,
             encryption=encryption,
             clock=clock,
+            slowdown=catalog.link.slowdown,
             ids=ids,
         )
         sessions = SessionFactory(catalog, keys)
@@ -116,6 +117,7 @@ class Services:
                 keys=keys,
                 encryption=encryption,
                 clock=clock,
+                slowdown=catalog.link.slowdown,
             ),
             uploads=uploads,
             transactions=TransactionService(

@@ -19,7 +19,7 @@ from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, Q
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
-from sos.base.timing.slowdown import disk_stretched, stretched_timeout
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.commands import (
     CompleteUpload,
@@ -134,7 +134,7 @@ class SessionFactory:
             return
         lock = self._setting_locks.setdefault(command.bucket, asyncio.Lock())
         try:
-            async with stretched_timeout(COMMIT_S_MAX, disk_stretched):
+            async with self.catalog.link.slowdown.disk_timeout(COMMIT_S_MAX):
                 await lock.acquire()
         except TimeoutError as error:
             raise QueueFull("too many changes of this bucket's settings are waiting") from error
@@ -159,6 +159,10 @@ class CatalogSession:
         self._authorization = authorization
         self.lookups = factory.catalog.lookups
         self.served_index = 0
+
+    @property
+    def slowdown(self) -> Slowdown:
+        return self._catalog.link.slowdown
 
     # --- reads ----------------------------------------------------------------------------------
     def read(self, query: Callable[[View], T]) -> Awaitable[T]:
@@ -262,7 +266,7 @@ class CatalogSession:
             return None if bucket is None else view.visible_object(bucket, command.key)
 
         current = await self.read_unauthorized(find)
-        for _ in conflict_attempts():
+        for _ in conflict_attempts(self.slowdown):
             pinned = replace(command, condition=condition.pinned(current))
             result = await self.propose(pinned, attempt)
             if result not in CONDITION_REJECTIONS:
@@ -325,7 +329,7 @@ class CatalogSession:
         if not authorization.is_stale(result):
             return result
         factory.note_fenced(authorization.bucket)
-        for _ in conflict_attempts():
+        for _ in conflict_attempts(self.slowdown):
             async with factory.retry_lock(command):
                 await self.read(_only_authorize)
                 if authorization.handler_retries:
@@ -376,7 +380,7 @@ class CatalogSession:
             raise ExcessiveClockSkew("the clock of this node differs from that of others")
 
 
-def conflict_attempts() -> Iterator[None]:
+def conflict_attempts(slowdown: Slowdown) -> Iterator[None]:
     """Yield once for each attempt of a write that races with changes of the access settings.
 
     The attempts end at the commit deadline. A fixed count would not do: of N concurrent changes
@@ -386,7 +390,7 @@ def conflict_attempts() -> Iterator[None]:
     loop = asyncio.get_running_loop()
     began_s = loop.time()
     yield
-    while loop.time() < began_s + disk_stretched(COMMIT_S_MAX):
+    while loop.time() < began_s + slowdown.disk_stretched(COMMIT_S_MAX):
         yield
 
 

@@ -16,6 +16,7 @@ import uvloop
 
 from sos.admin.http_server import HttpServer
 from sos.admin.messages import Request, Response
+from sos.base.timing.slowdown import Slowdown
 from sos.cluster.reporting.metrics import CoreMetrics
 from sos.link.server import GatewayConnection
 from tests.support.cluster.nodes import free_ports
@@ -286,7 +287,7 @@ def test_concurrent_scrapes_share_one_fresh_page() -> None:
     """P18: rendering one page per client in Raft's loop would get the leader deposed."""
 
     async def scenario() -> None:
-        metrics, gateways = CoreMetrics(), _NoGateways()
+        metrics, gateways = CoreMetrics(slowdown=Slowdown()), _NoGateways()
         await asyncio.gather(*(metrics.scrape(gateways) for _ in range(60)))
         assert gateways.rounds == 1
         await metrics.scrape(gateways)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import Member
 from sos.raft.api import (
     Applied,
@@ -614,6 +615,7 @@ def test_a_lost_journal_is_noticed() -> None:
             machine=Machine(),
             links=other,
             clock=host.clock,
+            slowdown=Slowdown(),
             ids=host.ids,
         )
 
@@ -787,6 +789,7 @@ def test_lost_journal_is_not_mistaken_for_an_interrupted_install() -> None:
             machine=Machine(),
             links=others[0],
             clock=others[0].clock,
+            slowdown=Slowdown(),
             ids=others[0].ids,
             installed_at=point,
         )

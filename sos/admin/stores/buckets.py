@@ -70,6 +70,7 @@ class _CatalogAccess:
     def __init__(self, catalog: OperatorCatalog, bucket: str) -> None:
         self._catalog = catalog
         self.bucket = bucket
+        self.slowdown = catalog.slowdown
 
     async def read(self) -> publishing.Access:
         async with self._catalog.bucket(self.bucket) as (view, bucket):
@@ -203,7 +204,7 @@ class Buckets:
 
     async def allow_namesakes(self, name: str) -> tuple[list[str], list[str]]:
         """Confirm the grants of a carried policy. Return the confirmed names, and those left."""
-        for _ in conflict_attempts():
+        for _ in conflict_attempts(self._catalog.slowdown):
             async with self._catalog.bucket(name) as (view, bucket):
                 old, signer = describe(view, bucket), signer_for(view, bucket.owner)
                 new = carry(view, old, bucket=name, owner=bucket.owner, allows_namesakes=True)

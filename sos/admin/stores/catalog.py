@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from sos.base.errors import FeatureNotEnabled, NotFound, Unavailable
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import AccessKeyId, AccountId, BucketRecord
 from sos.catalog.schema.results import Rejection, Result
@@ -24,6 +25,10 @@ class OperatorCatalog:
 
     def __init__(self, member: LocalMember) -> None:
         self._member = member
+
+    @property
+    def slowdown(self) -> Slowdown:
+        return self._member.slowdown
 
     async def view(self) -> View:
         """Open a view after a read barrier. Raises: Unavailable."""

@@ -4,6 +4,8 @@ A process that mostly waits for a CPU reads its peers' messages late, and peers 
 send them late. With fixed timeouts it would report them as failed, and the elections, reconnects
 and repairs that follow would use up the remaining CPU.
 
+Each core and gateway has one ``Slowdown``, which it passes to its components.
+
 Never stretch a time on which safety depends, such as a lease.
 
 Twice a second, each core and gateway reads from ``/proc/thread-self/schedstat`` how long its event
@@ -28,57 +30,55 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Final
 
 from sos.base.disk_health import deadline_factor
+from sos.base.timing.cpu_waits import CpuWaits
 
-FACTOR_MAX: Final = 10.0
 STRETCHED_S_MAX: Final = 30.0  # Half the time for which AWS SDKs wait for a response.
-_RECOVERY_S: Final = 8.0  # The time constant with which a shortage is forgotten.
 _DISK_STRETCHED_S_MAX: Final = 50.0  # The response still reaches an AWS SDK.
 
 
 class Slowdown:
-    """How much this process is delayed by waits for a CPU, and by disks."""
+    """Stretches the timeouts of one process. Without arguments, it stretches nothing."""
 
-    def __init__(self) -> None:
-        self.factor = 1.0  # From 1 to FACTOR_MAX. It is 1 up to a waiting share of one half.
-        self._waiting_share = 0.0
-        # Asked at each use, because overdue timers run first after a disk has blocked the loop.
-        self.disk_wait_s: Callable[[], float] = lambda: 0.0
+    def __init__(
+        self, cpu: CpuWaits | None = None, disk_wait_s: Callable[[], float] = lambda: 0.0
+    ) -> None:
+        """``disk_wait_s`` returns the length of the disk calls that deadlines must allow for.
 
-    def note(self, *, waited_s: float, elapsed_s: float) -> None:
-        """Record a measurement. The factor rises at once and falls gradually."""
-        share = min(waited_s / elapsed_s, FACTOR_MAX / (FACTOR_MAX + 1))
-        weight = 1.0 if share > self._waiting_share else min(elapsed_s / _RECOVERY_S, 1.0)
-        self._waiting_share += weight * (share - self._waiting_share)
-        self.factor = max(self._waiting_share / (1 - self._waiting_share), 1.0)
+        It is asked at each use, because overdue timers run first after a disk has blocked the loop.
+        """
+        self.cpu: Final = cpu or CpuWaits()
+        self.disk_wait_s: Final = disk_wait_s
 
+    def stretched(self, timeout_s: float) -> float:
+        """Return the present length of a timeout that lasts ``timeout_s`` with enough CPU."""
+        if self.cpu.factor == 1.0 or timeout_s >= STRETCHED_S_MAX:
+            return timeout_s
+        return min(timeout_s * self.cpu.factor, STRETCHED_S_MAX)
 
-slowdown: Final = Slowdown()  # Only real processes update it, so a simulation never does.
+    def disk_stretched(self, timeout_s: float) -> float:
+        """Like ``stretched``, for the deadline of work that also waits for disks."""
+        if timeout_s >= STRETCHED_S_MAX:  # After such a wait for a blob, its commit needs time too.
+            return timeout_s
+        for_disks_s = min(timeout_s * deadline_factor(self.disk_wait_s()), _DISK_STRETCHED_S_MAX)
+        return max(self.stretched(timeout_s), for_disks_s)
 
+    def timeout(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
+        """Like ``asyncio.timeout``, but stretched, also by a shortage that begins meanwhile."""
+        return _stretched_timeout(timeout_s, self.stretched)
 
-def stretched(timeout_s: float) -> float:
-    """Return the present length of a timeout that lasts ``timeout_s`` with enough CPU."""
-    if slowdown.factor == 1.0 or timeout_s >= STRETCHED_S_MAX:
-        return timeout_s
-    return min(timeout_s * slowdown.factor, STRETCHED_S_MAX)
-
-
-def disk_stretched(timeout_s: float) -> float:
-    """Like ``stretched``, for the deadline of work that also waits for disks."""
-    if timeout_s >= STRETCHED_S_MAX:  # After such a wait for a blob, its commit needs time too.
-        return timeout_s
-    for_disks_s = min(timeout_s * deadline_factor(slowdown.disk_wait_s()), _DISK_STRETCHED_S_MAX)
-    return max(stretched(timeout_s), for_disks_s)
+    def disk_timeout(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
+        """Like ``timeout``, for work that also waits for disks."""
+        return _stretched_timeout(timeout_s, self.disk_stretched)
 
 
 @asynccontextmanager
-async def stretched_timeout(
-    timeout_s: float, stretch: Callable[[float], float] = stretched
+async def _stretched_timeout(
+    timeout_s: float, stretch: Callable[[float], float]
 ) -> AsyncIterator[None]:
-    """Like ``asyncio.timeout``, but stretched, also by a shortage that begins meanwhile."""
     async with asyncio.timeout(None) as timeout:
         deadline = _StretchedDeadline(timeout, timeout_s, stretch)
         try:

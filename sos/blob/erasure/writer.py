@@ -10,7 +10,7 @@ from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import BLOCK_BYTES
 from sos.base.names.node_id import name_of
-from sos.base.timing.slowdown import disk_stretched, stretched_timeout
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.store.writer import QUEUED_BYTES_MAX
 from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
@@ -53,11 +53,14 @@ class FragmentWriter:
         scheme: Scheme,
         size_bytes: int,
         clock: Clock,
+        *,
+        slowdown: Slowdown,
     ) -> None:
         self._writer = writer
         self._targets = targets
         self._scheme = scheme
         self._clock = clock
+        self._slowdown = slowdown
         self._lag_left_s = _LAG_S
         self._changed = asyncio.Event()
         self._streams = [
@@ -110,7 +113,7 @@ class FragmentWriter:
         if is_over():
             return
         try:
-            async with stretched_timeout(timeout_s, disk_stretched):
+            async with self._slowdown.disk_timeout(timeout_s):
                 while not is_over():
                     self._changed.clear()
                     await self._changed.wait()

@@ -170,7 +170,7 @@ class BatchReader:
         async with (
             # The deadline is short because no pull runs, and the leader sees no progress,
             # meanwhile.
-            deadline(PEER_DEAD_S),
+            deadline(self._peers.slowdown, PEER_DEAD_S),
             self._peers.call(member, "POST", _LACKING_ROUTE, body=question) as answer,
             aclosing(answer.body()) as body,
         ):

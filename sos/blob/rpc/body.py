@@ -61,7 +61,7 @@ class IncomingBody:
         Raises: FrameError, PeerUnreachable.
         """
         while not self.is_complete and bytes_max > 0:
-            async with deadline(PEER_CONNECT_S_MAX):
+            async with deadline(self._connection.slowdown, PEER_CONNECT_S_MAX):
                 kind, payload = await self._connection.read_frame()
             bytes_max -= len(payload)
             if kind is Frame.END:

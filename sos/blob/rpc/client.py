@@ -26,6 +26,7 @@ from sos.base.limits import (
     PEER_PING_S,
 )
 from sos.base.timing.clock import IdSource, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.rpc import put_channel
 from sos.blob.rpc.body import IncomingBody
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
@@ -127,7 +128,7 @@ class PutStream:
         Raises: PeerUnreachable, PeerFull, PeerRefused.
         """
         self._connection.write_control(Frame.END, encode_end(self._size_bytes, self._crc64))
-        async with deadline(BLOB_DURABLE_S_MAX):
+        async with deadline(self._connection.slowdown, BLOB_DURABLE_S_MAX):
             head = await _read_answer(self._connection)
         self.is_ended = True
         _raise_for(head)
@@ -145,6 +146,7 @@ class PeerClient:
         self,
         identity: PeerIdentity,
         *,
+        slowdown: Slowdown,
         ids: IdSource | None = None,
         belongs: Callable[[NodeId], bool] = lambda _: True,
     ) -> None:
@@ -153,6 +155,7 @@ class PeerClient:
         Probing stops for any other node.
         """
         self._identity = identity
+        self.slowdown: Final = slowdown
         self._belongs = belongs
         self._ids = ids or SystemIds()
         # Idle connections with the time of their release. The most recent one is reused first.
@@ -315,7 +318,10 @@ class PeerClient:
             _raise_for(outcome)
             return
         data = memoryview(blob.data)
-        async with self.put(peer, blob.blob_id) as stream, deadline(BLOB_DURABLE_S_MAX):
+        async with (
+            self.put(peer, blob.blob_id) as stream,
+            deadline(self.slowdown, BLOB_DURABLE_S_MAX),
+        ):
             for start in range(0, len(data), BLOCK_BYTES):
                 await stream.write(data[start : start + BLOCK_BYTES])
             stored = await stream.commit()
@@ -345,7 +351,7 @@ class PeerClient:
                 crc = crc64nvme(body)
                 await connection.write_data(body, crc)
                 connection.write_control(Frame.END, encode_end(len(body), crc))
-                async with deadline(PEER_BODY_IDLE_S_MAX):
+                async with deadline(self.slowdown, PEER_BODY_IDLE_S_MAX):
                     first = await _read_answer(connection)
             _raise_for(first)
             answer = PeerAnswer(connection, first)
@@ -381,7 +387,9 @@ class PeerClient:
             if asyncio.get_running_loop().time() < self._no_channel_until.get(peer.node, 0):
                 return None
             channel = self._channels[peer.node] = put_channel.PutSender(
-                partial(self._open_channel, peer), partial(self.suspect, peer, down=True)
+                partial(self._open_channel, peer),
+                partial(self.suspect, peer, down=True),
+                slowdown=self.slowdown,
             )
         return channel
 
@@ -488,18 +496,18 @@ class PeerClient:
         if address not in self._resolvers:
             host, _, port = address.rpartition(":")
             self._resolvers[address] = Resolver(host.strip("[]"), int(port))
-        async with deadline(PEER_CONNECT_S_MAX):
+        async with deadline(self.slowdown, PEER_CONNECT_S_MAX):
             return await connect(self._resolvers[address], self._identity.credentials.local_ports)
 
     async def _handshake(self, node: NodeId, sock: socket.socket, role: Role) -> BlobConnection:
-        connection = BlobConnection(self._identity.credentials, role)
+        connection = BlobConnection(self._identity.credentials, role, slowdown=self.slowdown)
         try:
             await adopt(sock, connection.stream)
         except OSError:
             sock.close()
             raise
         try:
-            async with deadline(PEER_DEAD_S):
+            async with deadline(self.slowdown, PEER_DEAD_S):
                 await greet(connection, self._identity, node, self._ids)
         except BaseException:
             connection.abort()
@@ -551,7 +559,7 @@ async def _ask(connection: BlobConnection, head: RequestHead, wait: _Wait) -> An
     connection.write_control(Frame.REQUEST, encode_request(head))
     try:
         while True:
-            async with deadline(wait.stall_s):
+            async with deadline(connection.slowdown, wait.stall_s):
                 answer = await _read_answer(connection)
             if answer.status is not Status.PROCESSING:
                 return answer

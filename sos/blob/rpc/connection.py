@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
-from sos.base.timing.slowdown import disk_stretched, stretched_timeout
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, encode_end, length_max
 from sos.blob.store.buffer_ledger import NO_HOLD, UNCOUNTED, BufferLedger, Hold
@@ -57,10 +57,16 @@ class BlobConnection(asyncio.BufferedProtocol):
     """
 
     def __init__(
-        self, credentials: NodeCredentials, role: Role, ledger: BufferLedger = UNCOUNTED
+        self,
+        credentials: NodeCredentials,
+        role: Role,
+        ledger: BufferLedger = UNCOUNTED,
+        *,
+        slowdown: Slowdown,
     ) -> None:
         """A long frame counts in ``ledger`` until it is read. The owner must ``discard_input``."""
         self.stream = PeerStream(self, credentials, role=role)
+        self.slowdown: Final = slowdown
         self.seals: released.Seals | None = None  # Only a connection without TLS has MACs.
         self._credentials = credentials
         self._role = role
@@ -347,10 +353,10 @@ def data_of(payload: memoryview) -> tuple[memoryview, int]:
 
 
 @asynccontextmanager
-async def deadline(seconds: float) -> AsyncIterator[None]:
-    """Like ``stretched_timeout``, but allow for slow disks, and raise PeerUnreachable."""
+async def deadline(slowdown: Slowdown, seconds: float) -> AsyncIterator[None]:
+    """Like ``Slowdown.disk_timeout``, but raise PeerUnreachable."""
     try:
-        async with stretched_timeout(seconds, disk_stretched):
+        async with slowdown.disk_timeout(seconds):
             yield
     except TimeoutError as error:
         raise PeerUnreachable("no answer in time") from error

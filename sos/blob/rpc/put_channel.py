@@ -20,7 +20,7 @@ from typing import Final
 from sos.base.checksum import crc64nvme
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import BLOB_DURABLE_S_MAX, KIB, PEER_DEAD_S
-from sos.base.timing.slowdown import disk_stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import (
@@ -52,9 +52,12 @@ class PutSender:
         self,
         connect: Callable[[], Awaitable[BlobConnection | None]],
         on_silence: Callable[[], None],
+        *,
+        slowdown: Slowdown,
     ) -> None:
         """``connect`` returns None if the peer has no put channels."""
         self.is_closed = False
+        self._slowdown = slowdown
         self._on_silence = on_silence
         self._numbers = count()
         self._unsent: dict[int, SmallBlob] = {}
@@ -76,7 +79,7 @@ class PutSender:
         self._waiting[number] = asyncio.get_running_loop().create_future()
         self._has_unsent.set()
         try:
-            async with deadline(BLOB_DURABLE_S_MAX):
+            async with deadline(self._slowdown, BLOB_DURABLE_S_MAX):
                 return await self._waiting[number]
         finally:
             del self._waiting[number]
@@ -167,7 +170,7 @@ class PutSender:
         if not self._unanswered:
             return
         self._silent_ticks += 1
-        if self._silent_ticks * _TICK_S < disk_stretched(PEER_DEAD_S):
+        if self._silent_ticks * _TICK_S < self._slowdown.disk_stretched(PEER_DEAD_S):
             self._timer = _next_tick(self._tick)
         else:
             self.close(PeerUnreachable("no answer in time"))

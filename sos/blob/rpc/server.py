@@ -37,6 +37,7 @@ from sos.base.free_space import Claim, Purpose
 from sos.base.limits import BLOCK_BYTES, GIB, LISTEN_BACKLOG, PEER_DEAD_S
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock, IdSource, SystemClock, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.blob.rpc import put_channel
 from sos.blob.rpc.connection import BlobConnection, Buffer, deadline
@@ -81,6 +82,7 @@ class PeerServer:
         is_named: Callable[[BlobId], bool],
         was_deleted: Callable[[BlobId], bool],
         on_lost: Callable[[BlobId], None],
+        slowdown: Slowdown,
         admit: Admit = lambda _: None,
         throttle: Throttle = unthrottled,
         on_sent: Callable[[int], None] = lambda _: None,
@@ -103,6 +105,7 @@ class PeerServer:
         """
         self.held_bytes_max = held_bytes_max
         self._ledger = ledger or BufferLedger()
+        self._slowdown = slowdown
         self._throttle = throttle
         self._on_sent = on_sent
         self._files = files
@@ -179,7 +182,9 @@ class PeerServer:
             await asyncio.wait(tasks)
 
     def _connected(self) -> PeerStream:
-        connection = BlobConnection(self._identity.credentials, Role.ACCEPT, self._ledger)
+        connection = BlobConnection(
+            self._identity.credentials, Role.ACCEPT, self._ledger, slowdown=self._slowdown
+        )
         task = asyncio.ensure_future(self._serve(connection))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -227,7 +232,7 @@ class PeerServer:
             evicted.abort()
         self._unauthenticated[connection] = None
         try:
-            async with deadline(PEER_DEAD_S):
+            async with deadline(self._slowdown, PEER_DEAD_S):
                 return await receive(connection, self._identity, self._admit, self._ids)
         finally:
             self._unauthenticated.pop(connection, None)
@@ -235,7 +240,7 @@ class PeerServer:
     async def _exchange(self, connection: BlobConnection, sender: NodeId) -> None:
         self._idle[connection] = None
         try:
-            async with deadline(IDLE_S_MAX):
+            async with deadline(self._slowdown, IDLE_S_MAX):
                 content = await connection.read_control(Frame.REQUEST)
         finally:
             del self._idle[connection]

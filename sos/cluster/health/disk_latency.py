@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from sos.base.disk_health import DiskClass, classify
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import slowdown
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.cluster.health.disk_worker import DiskWorker
 from sos.host.cpu.cpu_wait import waited_s
 from sos.host.storage.disk import SystemDisk, SystemFile
@@ -28,9 +28,11 @@ _SAMPLES_MIN: Final = 3
 class SyncTimes:
     """The durations of the most recent journal and vote syncs. Any thread may add one."""
 
-    def __init__(self, clock: Clock, waits_memory: memoryview | None = None) -> None:
+    def __init__(
+        self, clock: Clock, waits_memory: memoryview | None = None, cpu: CpuWaits | None = None
+    ) -> None:
         self.clock: Final = clock
-        self.waits: Final = DiskWaits(clock, waits_memory)  # These include the catalog's calls.
+        self.waits: Final = DiskWaits(clock, waits_memory, cpu)  # With the catalog's calls.
         # The metrics replace this with a histogram.
         self.observe: Callable[[float], None] = _ignore
         self.last_s = 0.0
@@ -87,7 +89,7 @@ class TimedFile(SystemFile):
 
     def _measure(self, sync: Callable[[], None]) -> None:
         """Leave out the wait for a CPU while CPU is short, or a fast disk would look slow."""
-        before_s = waited_s() if slowdown.factor > 1 else None
+        before_s = waited_s() if self._times.waits.cpu.factor > 1 else None
         started = self._times.clock.monotonic()
         self._times.waits.measure(sync)
         took_s = self._times.clock.monotonic() - started

@@ -20,7 +20,7 @@ from sos.base.names.roles import Role
 from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster import messages
@@ -82,11 +82,12 @@ class PeerDiscovery:
         store: CatalogStore,
         transport: NodeTransport,
         clock: Clock,
+        slowdown: Slowdown,
         peers: PeerState,
     ) -> None:
-        self.announcements = JoinCandidates(clock=clock, stretch=stretched)
+        self.announcements = JoinCandidates(clock=clock, stretch=slowdown.stretched)
         # The addresses that members, including this node, announce. They may differ from the list.
-        self.relocated = JoinCandidates(clock=clock, stretch=stretched)
+        self.relocated = JoinCandidates(clock=clock, stretch=slowdown.stretched)
         # The node that is being added. It is dialed so that a failure can be explained.
         self.expected: dict[str, str] = {}
         self.removed: frozenset[NodeId] = frozenset()
@@ -101,13 +102,14 @@ class PeerDiscovery:
         self._store = store
         self._transport = transport
         self._clock = clock
+        self._slowdown = slowdown
         # The list that a member sent while this node is not a member.
         self._received_members: tuple[Member, ...] = ()
         self._unreachable_since: dict[NodeId, float] = {}
         # Since when this node has refused a majority as rolled back.
         self._refuses_since = clock.monotonic()
         self._peers = peers
-        self.rollback = RollbackDetector(config.node.name, clock)
+        self.rollback = RollbackDetector(config.node.name, clock, slowdown=slowdown)
         self._dialed: dict[str, str] = {}
         # The last failure at each member's listed address.
         self._listed_failures: dict[str, LinkStatus] = {}
@@ -221,7 +223,7 @@ class PeerDiscovery:
 
     def _follows_majority(self) -> bool:
         connected = self._transport.connected()
-        is_heard = self._raft.leader_silent_s < stretched(LEADER_SILENT_S_MAX)
+        is_heard = self._raft.leader_silent_s < self._slowdown.stretched(LEADER_SILENT_S_MAX)
         has_leader = self._raft.leader in (self._node, *connected)
         return is_heard and has_leader and self.are_enough(connected)
 

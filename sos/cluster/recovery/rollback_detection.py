@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.base.timing.clock import Clock
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.cluster.health.status_types import MemberStatus
 
@@ -64,8 +64,9 @@ class _Duration:
 class RollbackDetector:
     """The rollback state of this node since its process started."""
 
-    def __init__(self, name: str, clock: Clock) -> None:
+    def __init__(self, name: str, clock: Clock, *, slowdown: Slowdown) -> None:
         self._name = name
+        self._slowdown = slowdown
         self._needed: int | None = None  # The acknowledged index that a leader first reported.
         self.has_all = False
         self._spared = _Duration(clock)
@@ -91,7 +92,11 @@ class RollbackDetector:
         if not is_accused:
             return False
         is_no_loss = not follows and not self.has_all
-        return is_no_loss or spared_s >= _SPARED_S or leaderless_s >= stretched(_LEADERLESS_S)
+        return (
+            is_no_loss
+            or spared_s >= _SPARED_S
+            or leaderless_s >= self._slowdown.stretched(_LEADERLESS_S)
+        )
 
 
 def can_spare(name: str, rows: Sequence[MemberStatus]) -> bool:

@@ -14,7 +14,7 @@ from sos import __version__
 from sos.base.concurrency import SerialTask
 from sos.base.reporting.metrics import Metrics, render
 from sos.base.reporting.status_warnings import StatusWarning
-from sos.base.timing.slowdown import slowdown, stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import MirrorMonitor
@@ -41,8 +41,9 @@ _SCRAPE_INTERVAL_S_MIN: Final = 0.1  # A scrape blocks Raft's event loop for up 
 class CoreMetrics:
     """Holds the core's metrics, and merges the samples of all gateways into each scrape."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, slowdown: Slowdown) -> None:
         self._metrics = Metrics()
+        self._slowdown = slowdown
         self._lost_gateways = self._metrics.counter(
             "sos_gateways_lost",
             "Gateways that exited while the core was running, dropping their requests",
@@ -139,7 +140,7 @@ class CoreMetrics:
         gauge(
             "sos_core_slowdown_ratio",
             "Factor by which the core stretches its timeouts; above 1 while CPU is short",
-            lambda: slowdown.factor,
+            lambda: self._slowdown.cpu.factor,
         )
         gauge("sos_core_queue", "Operations queued for a log entry", lambda: proposer.waiting)
         gauge(
@@ -281,9 +282,9 @@ class CoreMetrics:
             gateway.send(MetricsRequest(scrape))
         self._measuring.request(self._measure_directories)
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._measuring.wait(), stretched(_MEASURE_S_MAX))
+            await asyncio.wait_for(self._measuring.wait(), self._slowdown.stretched(_MEASURE_S_MAX))
         if asked:
-            await asyncio.wait(asked.values(), timeout=stretched(_GATEWAY_S_MAX))
+            await asyncio.wait(asked.values(), timeout=self._slowdown.stretched(_GATEWAY_S_MAX))
         storage = (self._buckets, self._capacity, self._drives)
         for group in (*storage, self._feeds, self._webhooks, self._mirrors):
             if group is not None:

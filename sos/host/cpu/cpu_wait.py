@@ -7,7 +7,7 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-from sos.base.timing.slowdown import slowdown
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.base.timing.ticks import until_tick_s
 
 _SAMPLE_S: Final = 0.5
@@ -26,16 +26,18 @@ def waited_s() -> float | None:
     return None
 
 
-def track_slowdown() -> None:
-    """Keep ``slowdown`` up to date for as long as the running loop runs. Only Linux reports it."""
+def track_cpu_waits() -> CpuWaits:
+    """Measure the waits for as long as the running loop runs. Only Linux reports them."""
+    cpu = CpuWaits()
     if sys.platform != "linux":
-        return
+        return cpu
     loop = asyncio.get_running_loop()
 
     def sample(since_s: float, before_s: float | None) -> None:
         now_s, total_s = loop.time(), waited_s()
         loop.call_later(until_tick_s(_SAMPLE_S, at_least_s=_SAMPLE_S / 2), sample, now_s, total_s)
         added_s = 0.0 if total_s is None or before_s is None else total_s - before_s
-        slowdown.note(waited_s=added_s, elapsed_s=now_s - since_s)
+        cpu.note(waited_s=added_s, elapsed_s=now_s - since_s)
 
     loop.call_later(_SAMPLE_S, sample, loop.time(), waited_s())
+    return cpu

@@ -26,6 +26,7 @@ from sos.base.errors import (
 )
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.integrity.check_markers import record_crashes, suspect
 from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -119,12 +120,13 @@ class CoreProcess:
         self._clock = clock
         self._ids = ids
         self._disk = disk
+        self.slowdown: Final = Slowdown(disk.times.waits.cpu, disk.times.waits.assumed_s)
         self._open_catalog = open_catalog
         self._journal: FileJournal | None = None
         self._start_check: asyncio.Task[None] | None = None
         self._state = CoreState()
         self._catalog = Path(opened.directory.part("catalog"))
-        self._metrics = CoreMetrics()
+        self._metrics = CoreMetrics(slowdown=self.slowdown)
 
     async def run(self, stop: asyncio.Event) -> int:
         """Run until ``stop`` is set."""
@@ -211,6 +213,7 @@ class CoreProcess:
             listener=self._inheritance.sockets.get("node"),
             local_listener=self._inheritance.sockets.get("local-node"),
             clock=self._clock,
+            slowdown=self.slowdown,
             ids=self._ids,
             boots=PeerBoots.load(self._disk, self._config.node.data),
             left_behind=self._on_later_epoch,
@@ -265,6 +268,7 @@ class CoreProcess:
             link=self._link,
             position_page=self._inheritance.position_page,
             clock=self._clock,
+            slowdown=self.slowdown,
             ids=self._ids,
             disk=self._disk,
             blob_disks=disks.usage,
@@ -394,7 +398,9 @@ class CoreProcess:
 
     def _clean_mark(self, disks: DiskMonitor) -> CleanMark:
         in_service = [disk.path for disk in disks.record.disks if disk.state.is_read]
-        return CleanMark(self._disk, self._directory.identity, [disks.home, *in_service])
+        return CleanMark(
+            self._disk, self._directory.identity, [disks.home, *in_service], slowdown=self.slowdown
+        )
 
     async def _write_clean_mark(self, member: LocalMember) -> None:
         """Keep the comparison for the next start, unless a loss may be unreported."""

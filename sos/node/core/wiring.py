@@ -14,6 +14,7 @@ from sos.base.features import LEVEL_LARGE_STORES, LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, encode_command, has_long_report
@@ -118,6 +119,7 @@ class CoreResources:
     link: LinkServer
     position_page: Page
     clock: Clock
+    slowdown: Slowdown
     ids: IdSource
     disk: MeasuredDisk
     blob_disks: Callable[[], Sequence[DiskUsage]]
@@ -170,7 +172,7 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
         webhooks=WebhookMonitor(given.store.view, given.clock),
         mirrors=MirrorMonitor(given.store.view, given.clock),
         drives=given.drives,
-        drive_scrape=DriveScrape(consensus.raft, given.scrape),
+        drive_scrape=DriveScrape(consensus.raft, given.scrape, slowdown=given.slowdown),
         write_checks=WriteChecks(
             consensus.raft,
             ids=given.ids,
@@ -182,6 +184,7 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
         traces=TraceRelay(
             node=consensus.node, raft=consensus.raft, peers=consensus.peers, link=given.link
         ),
+        slowdown=given.slowdown,
     )
 
 
@@ -199,6 +202,7 @@ def _build_consensus(
         machine=store,
         links=transport,
         clock=clock,
+        slowdown=given.slowdown,
         ids=given.ids,
         settings=RaftSettings(
             apply_gather_s=_APPLY_GATHER_S,
@@ -213,7 +217,7 @@ def _build_consensus(
         if store.must_grow_map
         else given.disk.worker("apply", events.schedule_tick),
     )
-    peers = PeerState(clock=clock)
+    peers = PeerState(clock=clock, slowdown=given.slowdown)
     feature_gate = FeatureGate(
         node=node,
         raft=raft,
@@ -237,12 +241,17 @@ def _build_consensus(
     proposer = Proposer(
         raft,
         clock=clock,
+        slowdown=given.slowdown,
         lowest_level=feature_gate.supported_level,
         awaits_level_reports=feature_gate.awaits_reports,
         first_row=partial(_time_row, trusted_clock, raft, given.ids),
     )
     core_proposals = CoreProposals(
-        proposer, clock=clock, session=given.ids.random_bytes(8), applied=lambda: raft.applied_index
+        proposer,
+        clock=clock,
+        slowdown=given.slowdown,
+        session=given.ids.random_bytes(8),
+        applied=lambda: raft.applied_index,
     )
     return Consensus(
         node=node,
@@ -365,6 +374,7 @@ def _build_membership(
         store=store,
         transport=consensus.transport,
         clock=clock,
+        slowdown=given.slowdown,
         peers=peers,
     )
     changes = PendingChange(clock=clock)

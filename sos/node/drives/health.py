@@ -22,7 +22,6 @@ import msgspec
 
 from sos.base.disk_health import DRIVE_JOB_S_MAX, DRIVE_LAG_S_MAX, common_wait_s, deadline_factor
 from sos.base.errors import Unavailable
-from sos.base.timing.slowdown import disk_stretched, slowdown
 from sos.base.timing.ticks import until_tick_s
 from sos.cluster.health.drive_types import DriveStatus
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
@@ -148,19 +147,19 @@ class GatewayHealth:
                 await link.barrier()
                 state = link.state
                 is_member = any(member.node == state.node for member in state.members)
-                if is_member and not is_disk_behind(disk_stretched(DRIVE_JOB_S_MAX)):
+                if is_member and not is_disk_behind(link.slowdown.disk_stretched(DRIVE_JOB_S_MAX)):
                     now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
                     self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()
             await asyncio.sleep(until_tick_s(_CHECK_S))
 
-    async def shed_clients_forever(self, server: HttpServer, waits: DiskWaits) -> None:
+    async def shed_clients_forever(self, server: HttpServer, link: CoreLink) -> None:
         """Close connections while this drive lags, so that their clients reach another drive."""
         accepted_at = time.monotonic()
         while True:
             now = self._shared.alive_at[self._index] = time.monotonic()
-            self._shared.slowdowns[self._index] = slowdown.factor
-            self._shared.disk_waits_s[self._index] = waits.assumed_s()
+            self._shared.slowdowns[self._index] = link.slowdown.cpu.factor
+            self._shared.disk_waits_s[self._index] = link.waits.assumed_s()
             self._common_wait_s = self._shared.common_wait_s()
             if is_accepting := self.may_accept():
                 accepted_at = now

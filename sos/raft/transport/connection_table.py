@@ -6,7 +6,7 @@ from typing import Final
 
 from sos.base.limits import PEER_PING_S
 from sos.base.names.node_id import name_of
-from sos.base.timing.slowdown import stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.net.connection_limits import choose_evictions, connection_limit
 from sos.peer.handshake import Claim
 from sos.raft.api import NodeId
@@ -32,8 +32,9 @@ class ConnectionTable:
     Closing a connection calls back into its ``ConnectionOwner``, which removes it from this table.
     """
 
-    def __init__(self, settings: TransportSettings) -> None:
+    def __init__(self, settings: TransportSettings, *, slowdown: Slowdown) -> None:
         self.links: dict[NodeId, NodeConnection] = {}  # The open connections.
+        self._slowdown = slowdown
         self.pending: dict[NodeConnection, None] = {}  # The handshakes in progress, oldest first.
         self._settings = settings
         self._ping_s = min(settings.ping_s, settings.dead_s / 3)
@@ -133,7 +134,7 @@ class ConnectionTable:
 
     def next_sweep_s(self, now: float) -> float:
         """Return the seconds until a ping can be due or a connection can time out."""
-        ping_s, dead_s = self._ping_s, stretched(self._settings.dead_s)
+        ping_s, dead_s = self._ping_s, self._slowdown.stretched(self._settings.dead_s)
         at_s = now + (SWEEP_S if self.pending else ping_s)
         for link in self.links.values():
             at_s = min(at_s, link.sent_at + ping_s, max(link.heard_at, link.stalled_at) + dead_s)
@@ -145,11 +146,14 @@ class ConnectionTable:
             if was_stalled:
                 # This process has not yet read what its peers sent during the stall.
                 connection.stalled_at = now
-            elif now - max(connection.heard_at, connection.stalled_at) > stretched(
+            elif now - max(connection.heard_at, connection.stalled_at) > self._slowdown.stretched(
                 self._settings.dead_s
             ):
                 connection.close(
-                    Ended(f"silent for {stretched(self._settings.dead_s):.2g} s", is_peer_down=True)
+                    Ended(
+                        f"silent for {self._slowdown.stretched(self._settings.dead_s):.2g} s",
+                        is_peer_down=True,
+                    )
                 )
                 continue
             if now - connection.sent_at > self._ping_s - _SWEEP_S_MIN:
@@ -157,7 +161,8 @@ class ConnectionTable:
                 connection.flush()
         for connection in tuple(self.pending):
             age_s = now - connection.created_at
-            if age_s > stretched(self._settings.unauthenticated_s_max) or (
-                connection.stage is Stage.ACCEPTANCE and age_s > stretched(self._settings.dead_s)
+            if age_s > self._slowdown.stretched(self._settings.unauthenticated_s_max) or (
+                connection.stage is Stage.ACCEPTANCE
+                and age_s > self._slowdown.stretched(self._settings.dead_s)
             ):
                 connection.close(Ended("the handshake did not end in time"))

@@ -15,7 +15,7 @@ from typing import Final
 from sos.base.limits import PEER_CONNECT_S_MAX, PEER_DEAD_S
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import IdSource
-from sos.base.timing.slowdown import stretched, stretched_timeout
+from sos.base.timing.slowdown import Slowdown
 from sos.net.address import parse_address
 from sos.net.resolver import Resolver, reason_of
 from sos.peer.credentials import NodeCredentials
@@ -42,8 +42,10 @@ class Dialer:
         is_connected: Callable[[str], bool],
         failed: Callable[[str, Ended], None],
         ids: IdSource,
+        slowdown: Slowdown,
     ) -> None:
         self.name = name
+        self._slowdown = slowdown
         self.address = address
         self._target = parse_address(address)
         self._yields = own_name < name
@@ -105,7 +107,10 @@ class Dialer:
         """Dial once. Returns None if the connection opened, and otherwise the reason."""
         try:
             connection = await shake_hands(
-                self._connect, self._credentials, lambda role: self._new_connection(self.name, role)
+                self._connect,
+                self._credentials,
+                lambda role: self._new_connection(self.name, role),
+                slowdown=self._slowdown,
             )
         except TimeoutError:
             return Ended(
@@ -118,7 +123,7 @@ class Dialer:
         return None if connection.was_opened else connection.ended
 
     async def _connect(self) -> socket.socket:
-        async with stretched_timeout(PEER_CONNECT_S_MAX):
+        async with self._slowdown.timeout(PEER_CONNECT_S_MAX):
             return await connect(self._resolver, self._credentials.local_ports)
 
 
@@ -126,6 +131,8 @@ async def shake_hands(
     new_socket: Callable[[], Awaitable[socket.socket]],
     credentials: NodeCredentials,
     new_connection: Callable[[Role], NodeConnection],
+    *,
+    slowdown: Slowdown,
 ) -> NodeConnection:
     """Dial, and return the connection once it is open or has ended. Raises: OSError."""
 
@@ -133,7 +140,7 @@ async def shake_hands(
         connection = new_connection(role)
         try:
             await connection.attach(sock)
-            await asyncio.wait({connection.settled}, timeout=stretched(PEER_DEAD_S))
+            await asyncio.wait({connection.settled}, timeout=slowdown.stretched(PEER_DEAD_S))
         finally:
             if not connection.settled.done():
                 late = f"it does not answer the handshake within {PEER_DEAD_S:g} s"

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sos.base.limits import PEER_CONNECT_S_MAX
+from sos.base.timing.slowdown import Slowdown
 from sos.net.resolver import Resolved
 from sos.peer.credentials import NodeCredentials
 from sos.peer.dialer import connect_to_any
@@ -60,6 +61,8 @@ async def probe_identity(
     claim: Claim,
     credentials: NodeCredentials,
     new_connection: Callable[[ConnectionOwner, Role], NodeConnection],
+    *,
+    slowdown: Slowdown,
 ) -> str | None:
     """Return the id of the node at the first of ``addresses`` that accepts a connection.
 
@@ -75,7 +78,9 @@ async def probe_identity(
         return None
     probe = _Probe(claim)
     try:
-        await shake_hands(new_socket, credentials, lambda role: new_connection(probe, role))
+        await shake_hands(
+            new_socket, credentials, lambda role: new_connection(probe, role), slowdown=slowdown
+        )
     except NoTlsAnswer:
         return ""
     except OSError:  # This includes TimeoutError.

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from sos.base.reporting.telemetry import RateLimitedLog
 from sos.base.timing.clock import IdSource
+from sos.base.timing.slowdown import Slowdown
 from sos.peer.credentials import NodeCredentials
 from sos.peer.handshake import ANY_NAME
 from sos.peer.stream import Role
@@ -46,8 +47,10 @@ class Joins:
         knows_cluster: Callable[[], bool],
         ids: IdSource,
         seldom: RateLimitedLog | None,
+        slowdown: Slowdown,
     ) -> None:
         self._own_name = own_name
+        self._slowdown = slowdown
         self._credentials = credentials
         self._new_connection = connection
         self._is_connected = is_connected
@@ -139,6 +142,7 @@ class Joins:
                 is_connected=is_connected,
                 failed=failed,
                 ids=self._ids,
+                slowdown=self._slowdown,
             )
         )
         return join

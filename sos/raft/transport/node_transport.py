@@ -23,6 +23,7 @@ from typing import Final
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.slowdown import Slowdown
 from sos.config.cluster_key import KeyRing
 from sos.net.listener import Listener
 from sos.net.resolver import Resolved
@@ -66,6 +67,7 @@ class NodeTransport:
         listener: socket.socket | None,
         local_listener: socket.socket | None = None,
         clock: Clock,
+        slowdown: Slowdown,
         ids: IdSource,
         boots: PeerBoots,
         settings: TransportSettings | None = None,
@@ -90,12 +92,13 @@ class NodeTransport:
             if sock is not None
         ]
         self._clock = clock
+        self._slowdown = slowdown
         self._ids = ids
         self._settings = settings or TransportSettings()
         self._policy = IdentityPolicy(
             identity=identity, boots=boots, clock=clock, ids=ids, left_behind=left_behind
         )
-        self.connections = ConnectionTable(self._settings)
+        self.connections = ConnectionTable(self._settings, slowdown=slowdown)
         self._raft: RaftHandler | None = None
         self._formation: FormationHandler | None = None
         self._dialers: dict[str, Dialer] = {}
@@ -107,6 +110,7 @@ class NodeTransport:
             connection=self._new_connection,
             is_connected=self.connections.is_connected,
             ids=ids,
+            slowdown=slowdown,
         )
         self._joins = joins(knows_cluster=self._knows_cluster, seldom=self._seldom)
         # The addresses of nodes that a recovery excluded. Those may be gone for good.
@@ -227,6 +231,7 @@ class NodeTransport:
                     is_connected=self.connections.is_connected,
                     failed=self._dial_failed,
                     ids=self._ids,
+                    slowdown=self._slowdown,
                 )
                 self._dialers[name] = dialer
                 if self._loop is not None:
@@ -309,6 +314,7 @@ class NodeTransport:
             self._policy.claim(0, name),
             self._credentials,
             lambda owner, role: self._connection_of(owner, name, role),
+            slowdown=self._slowdown,
         )
 
     def status(

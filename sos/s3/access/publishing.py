@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple, Protocol
 
 from sos.base.errors import Conflict
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access import public_read
 from sos.s3.access.bucket_settings import PublicAccessBlock, pack_block
@@ -31,6 +32,7 @@ class Access(NamedTuple):
 
 class AccessSettings(Protocol):
     bucket: str
+    slowdown: Slowdown
 
     async def read(self) -> Access: ...
 
@@ -75,7 +77,7 @@ async def _change(
     settings: AccessSettings, change: Callable[[Access], Access], *, is_block_first: bool
 ) -> None:
     """The order keeps a public policy from a block, which would suspend other accounts' grants."""
-    for _ in conflict_attempts():
+    for _ in conflict_attempts(settings.slowdown):
         old = await settings.read()
         new = change(old)
         writes: list[tuple[BucketSetting, bytes | None]] = []

@@ -132,7 +132,7 @@ class AclHandlers:
         target = self._versions.target(exchange, operation)
         await self._checker.check_access(exchange, operation)
         data = None if operation.body is None else await read_document(exchange, operation.body)
-        for _ in conflict_attempts():
+        for _ in conflict_attempts(exchange.session.slowdown):
             found = await self._versions.find(exchange, operation)
             authorization = exchange.authorization
             owner_id = authorization.owner_id(found.record)

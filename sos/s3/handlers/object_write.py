@@ -269,7 +269,7 @@ class ObjectWriteHandlers:
     ) -> list[_Outcome]:
         """Authorize the keys, and delete the allowed keys in one command."""
         bucket = operation.bucket
-        for _ in conflict_attempts():
+        for _ in conflict_attempts(exchange.session.slowdown):
             allowed = await self._authorize_entries(exchange, request)
             entries = tuple(self._with_version(entry) for entry in allowed if entry is not None)
             result: Result = DeletedMany()

@@ -157,7 +157,7 @@ class TransactionHandlers:
         session = exchange.session
         access_key = exchange.access_key
         _note_keys(exchange.audit, request.steps)
-        for _ in conflict_attempts():
+        for _ in conflict_attempts(session.slowdown):
             try:
                 allowed = await self._authorize(exchange, operation, request)
             except S3Error as denial:

@@ -62,7 +62,7 @@ class FileWriter:
                 # Before any wait, so that the holders' checks cover the blocks' time in memory.
                 for at, crc in enumerate([crc64nvme(block) for block in row]):
                     if size_bytes := len(row[at]):
-                        async with deadline(BLOB_DURABLE_S_MAX):
+                        async with deadline(self.peers.slowdown, BLOB_DURABLE_S_MAX):
                             await targets[at].write(row[at], crc)
                         crcs[at] = combine_crc64nvme(crcs[at], crc, size_bytes)
                         sizes[at] += size_bytes
@@ -109,7 +109,7 @@ class FileWriter:
         async with self._open(new) as target:
             for start in range(0, len(data), BLOCK_BYTES):
                 block = data[start : start + BLOCK_BYTES]
-                async with deadline(BLOB_DURABLE_S_MAX):
+                async with deadline(self.peers.slowdown, BLOB_DURABLE_S_MAX):
                     await target.write(block, crc64nvme(block))
             await _commit(target, new, len(data), blob.crc)
 

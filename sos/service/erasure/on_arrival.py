@@ -22,7 +22,6 @@ from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import MIB, PART_BYTES_MIN
 from sos.base.reporting.telemetry import log
-from sos.base.timing.slowdown import stretched
 from sos.blob.erasure.writer import FragmentWriter, SlowTargets, working_bytes
 from sos.blob.fanout import WrittenBlob
 from sos.blob.retained_body import Chunks, RetainedBody, buffer_bytes
@@ -165,7 +164,7 @@ class ArrivalEncoder:
     async def _receive(self, body: RetainedBody, size_bytes: int) -> Fallback | None:
         """Wait for the whole body. Slow clients keep their memory only while plenty is spare."""
         seen_bytes = 0
-        while not await body.receive(stretched(_CLIENT_INTERVAL_S)):
+        while not await body.receive(self._access.link.slowdown.stretched(_CLIENT_INTERVAL_S)):
             is_slow = body.size_bytes - seen_bytes < _CLIENT_SHARE_MIN * (size_bytes or seen_bytes)
             awaits_admission = 0 < size_bytes == body.size_bytes
             if is_slow and not awaits_admission and self._memory.is_contended:
@@ -199,7 +198,14 @@ class ArrivalEncoder:
         self, targets: list[PeerAddress], body: RetainedBody, scheme: Scheme
     ) -> tuple[Fragment, ...]:
         files = self._new_fragments(targets)
-        writer = FragmentWriter(self._writer, files, scheme, body.size_bytes, self._clock)
+        writer = FragmentWriter(
+            self._writer,
+            files,
+            scheme,
+            body.size_bytes,
+            self._clock,
+            slowdown=self._access.link.slowdown,
+        )
         try:
             async with aclosing(encode(body.read, body.size_bytes, scheme)) as rows:
                 fragments = await writer.write(rows)

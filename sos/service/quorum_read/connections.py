@@ -18,7 +18,6 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from sos.base.limits import PEER_DEAD_S
-from sos.base.timing.slowdown import stretched
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import PeerRefused, PeerUnreachable
 from sos.blob.rpc.exchange import PeerExchange
@@ -171,7 +170,9 @@ class PositionPeer:
             if self._task is None or self._task.done():
                 self._task = self._loop.create_task(self._run())
             return False
-        if self.outstanding and now_s - self._asked_s > stretched(PEER_DEAD_S):
+        if self.outstanding and now_s - self._asked_s > self._client.slowdown.stretched(
+            PEER_DEAD_S
+        ):
             self._stream.abort()
         return not self.outstanding
 

@@ -14,6 +14,7 @@ import pytest
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.limits import MIB
 from sos.base.timing.clock import SystemClock, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.ids import BlobIds, is_fragment_id
 from sos.blob.retained_body import RetainedBody
 from sos.blob.store.buffers import forget_unneeded
@@ -52,7 +53,7 @@ class Gateway:
             without_room=(),
             stalled=(),
         )
-        link = SimpleNamespace(state=state, applied_index=1)
+        link = SimpleNamespace(state=state, applied_index=1, slowdown=Slowdown())
         members = MemberAddresses(link)
         counter = SimpleNamespace(add=lambda _, outcome: self.outcomes.update([outcome]))
         first.writer = first.new_writer(room=self.memory)

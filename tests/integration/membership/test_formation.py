@@ -12,6 +12,7 @@ import pytest
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.timing.clock import Clock, SystemClock, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import FormationRecord
 from sos.cluster.bootstrap import formation
 from sos.cluster.bootstrap.formation import form
@@ -82,6 +83,7 @@ class Member:
             credentials=NodeCredentials(TlsState(keys=(self.key,))),
             listener=self.listener,
             clock=self.clock,
+            slowdown=Slowdown(),
             ids=ids,
             boots=PeerBoots.load(disk, str(self.path)),
         )

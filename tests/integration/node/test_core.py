@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import Stored, WriteCondition
 from sos.catalog.schema.results import Done, Rejection
@@ -194,6 +195,7 @@ def test_a_gateway_of_another_supervisor_is_not_served(tmp_path: Path) -> None:
             gateway=0,
             token="other",
             clock=SystemClock(),
+            slowdown=Slowdown(),
             ids=SystemIds(),
         )
         foreign_link.start()

@@ -15,6 +15,7 @@ import uvloop
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.timing.clock import SystemClock, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.codec import encode_result
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import AccessKeyId, BlobId
@@ -97,6 +98,7 @@ def _run(directory: Path, test: Callable[[Script, CoreLink], Awaitable[None]]) -
             gateway=0,
             token="t",
             clock=SystemClock(),
+            slowdown=Slowdown(),
             ids=SystemIds(),
         )
         link.start()
@@ -382,7 +384,14 @@ def test_a_link_that_closes_before_its_hello_reconnects(tmp_path: Path) -> None:
         script = Script(tmp_path)
         await script.start()
         address = HangsUpOnce(str(tmp_path))
-        link = CoreLink(address=address, gateway=0, token="t", clock=SystemClock(), ids=SystemIds())
+        link = CoreLink(
+            address=address,
+            gateway=0,
+            token="t",
+            clock=SystemClock(),
+            slowdown=Slowdown(),
+            ids=SystemIds(),
+        )
         link.start()
         try:
             assert (await asyncio.wait_for(link.wait_formed(), 5)).applied_index == 41
@@ -419,7 +428,14 @@ def test_a_gateway_reconnects_if_its_pid_cannot_be_read(
         server = LinkServer(address=address, token="t", handler=cast(LinkHandler, Porter()))
         await server.start()
         server.push_state(NodeState(is_formed=True))
-        link = CoreLink(address=address, gateway=0, token="t", clock=SystemClock(), ids=SystemIds())
+        link = CoreLink(
+            address=address,
+            gateway=0,
+            token="t",
+            clock=SystemClock(),
+            slowdown=Slowdown(),
+            ids=SystemIds(),
+        )
         monkeypatch.setattr(socket.socket, "getsockopt", fail_once)
         link.start()
         try:

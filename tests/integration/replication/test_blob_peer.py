@@ -33,6 +33,7 @@ from sos.base.limits import (
     RESYNC_BUNDLE_BLOBS,
 )
 from sos.base.timing.clock import SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.blob import quorum_writer
 from sos.blob.quorum_writer import PIECE_BYTES, to_pieces
 from sos.blob.rate_limit import Throttle, unthrottled
@@ -340,7 +341,7 @@ def _outsider(tmp_path: Path, **options: bytes) -> Node:
 
 async def _connect_plain(client: Node, server: Node) -> BlobConnection:
     host, port = server.address.address.split(":")
-    connection = BlobConnection(client.credentials, Role.DIAL_PLAIN)
+    connection = BlobConnection(client.credentials, Role.DIAL_PLAIN, slowdown=Slowdown())
     await asyncio.get_running_loop().create_connection(lambda: connection.stream, host, int(port))
     return connection
 
@@ -486,7 +487,9 @@ def test_flood_of_empty_frames_is_not_parsed() -> None:
     """Parsing a MiB of empty frames before the handshake would block a gateway for a second."""
 
     async def frames_taken() -> int:
-        connection = BlobConnection(NodeCredentials(TlsState(keys=(b"key",))), Role.ACCEPT)
+        connection = BlobConnection(
+            NodeCredentials(TlsState(keys=(b"key",))), Role.ACCEPT, slowdown=Slowdown()
+        )
         flood = struct.pack(">BI", Kind.HELLO, 0) * 1000
         connection.get_buffer(-1)[: len(flood)] = flood
         connection.buffer_updated(len(flood))
@@ -1789,7 +1792,7 @@ def test_clients_end_their_probes(tmp_path: Path) -> None:
     """P18: a closed client leaves no task behind."""
 
     async def test(made: list[Node]) -> None:
-        client = PeerClient(made[0].identity)
+        client = PeerClient(made[0].identity, slowdown=Slowdown())
         client.suspect(PeerAddress(node=NodeId("n9@9"), address="127.0.0.1:1"))
         await client.close()
         assert not client.is_suspect(NodeId("n9@9"))
@@ -1802,7 +1805,9 @@ def test_removed_node_is_not_probed(tmp_path: Path) -> None:
 
     async def test(made: list[Node]) -> None:
         member, removed = NodeId("n8@8"), NodeId("n9@9")
-        client = PeerClient(made[0].identity, belongs=lambda node: node == member)
+        client = PeerClient(
+            made[0].identity, belongs=lambda node: node == member, slowdown=Slowdown()
+        )
         try:
             client.suspect(PeerAddress(node=member, address="127.0.0.1:1"), down=True)
             client.suspect(PeerAddress(node=removed, address=made[0].address.address), down=True)

@@ -16,6 +16,7 @@ from typing import Any, cast
 import pytest
 
 from sos.base.limits import GIB, MIB
+from sos.base.timing.slowdown import Slowdown
 from sos.blob import block_fetch as fetch
 from sos.blob import slow_peers
 from sos.blob.fanout import FanOut
@@ -153,8 +154,8 @@ def test_slightly_slower_member_is_not_dropped() -> None:
 
     async def test() -> None:
         clock, turns = ManualClock(), asyncio.Semaphore(0)
-        watch = slow_peers.SlowPeers(clock, buffer_bytes_max=16 * MIB)
-        upload = FanOut(blob_id=blob(1), quorum=1, clock=clock)
+        watch = slow_peers.SlowPeers(clock, buffer_bytes_max=16 * MIB, slowdown=Slowdown())
+        upload = FanOut(blob_id=blob(1), quorum=1, clock=clock, slowdown=Slowdown())
         for number, its in enumerate((asyncio.Semaphore(1000), turns)):
             upload.streams.append(
                 ReplicaStream(node_id(number), partial(Paced, its), upload.moved, clock)

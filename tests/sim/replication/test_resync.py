@@ -11,6 +11,7 @@ from typing import Any, Final
 import pytest
 
 from sos.base.limits import KIB, MIB
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.rpc.client import PeerClient
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import FAN_OUT, blob_path
@@ -72,7 +73,7 @@ def test_status_and_metrics_report_resync_progress(run: Run) -> None:
     cluster.machines[target.name] = target
     assert watching.member is not None
     assert watching.core is not None
-    member, metrics, scraped = watching.member, CoreMetrics(), list[bytes]()
+    member, metrics, scraped = watching.member, CoreMetrics(slowdown=Slowdown()), list[bytes]()
     metrics.observe(member, list)
 
     def row() -> dict[str, Any]:
@@ -105,7 +106,7 @@ def test_unknown_values_have_no_metric_sample(run: Run) -> None:
     cluster.world.run_for(4.0)
     assert leader.member is not None
     assert leader.core is not None
-    metrics = CoreMetrics()
+    metrics = CoreMetrics(slowdown=Slowdown())
     metrics.observe(leader.member, list)
     leader.member.replication.scrubs._values = {}  # as before a gateway's first report
 

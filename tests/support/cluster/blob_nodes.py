@@ -12,6 +12,7 @@ from pathlib import Path
 
 from sos.base.errors import FatalStop
 from sos.base.timing.clock import Clock
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.fanout import WrittenBlob
 from sos.blob.location import Location
 from sos.blob.quorum_writer import BlobWriter
@@ -85,8 +86,9 @@ class Node:
             admit=self._admit,
             throttle=self.throttle,
             ledger=self.memory.ledger,
+            slowdown=Slowdown(),
         )
-        self.peers = PeerClient(self.identity)
+        self.peers = PeerClient(self.identity, slowdown=Slowdown())
         self.writer = self.new_writer()
         self.members: list[PeerAddress] = []
         self.location = Location()  # What a reader finds when it looks a blob up again.

@@ -17,6 +17,7 @@ from pathlib import Path
 from types import TracebackType
 
 from sos.base.timing.clock import SystemClock, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.commands import PutObject
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -97,6 +98,7 @@ class CoreNode:
             gateway=0,
             token=TOKEN,
             clock=SystemClock(),
+            slowdown=Slowdown(),
             ids=SystemIds(),
         )
         link.start()

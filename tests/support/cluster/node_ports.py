@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from sos.base.timing.clock import Clock, SystemClock, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.net.tls_state import TlsState
 from sos.peer.credentials import NodeCredentials
 from sos.raft.transport.boot_numbers import PeerBoots
@@ -133,6 +134,7 @@ def make_node(
         credentials=credentials or credentials_of(key),
         listener=listener,
         clock=clock or SystemClock(),
+        slowdown=Slowdown(),
         ids=SystemIds(),
         boots=boots or PeerBoots.load(SimDisk(), "/"),
         settings=settings or TransportSettings(),

@@ -16,6 +16,7 @@ from typing import Any, Final
 from sos.base.errors import SosError
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import SystemClock
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import blob_path
 from sos.blob.store.reader import OpenedFile
@@ -142,6 +143,7 @@ def _check_log(
         machine=store,
         links=_NoLinks(),
         clock=SystemClock(),
+        slowdown=Slowdown(),
         ids=ManualIds(),
         installed_at=None if boundary is None else decode_point(boundary),
     )

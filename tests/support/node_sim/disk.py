@@ -45,8 +45,10 @@ class Owner(Protocol):
 class ProcessDisk:
     """Implements ``MeasuredDisk`` for one process, on a disk that other processes share."""
 
-    def __init__(self, disk: SimDisk, loop: SimLoop, owner: Owner) -> None:
-        self.times = SyncTimes(loop.clock)
+    def __init__(
+        self, disk: SimDisk, loop: SimLoop, owner: Owner, waits_memory: memoryview | None = None
+    ) -> None:
+        self.times = SyncTimes(loop.clock, waits_memory)
         self.locks: list[SimLock] = []
         self._disk = disk
         self._loop = loop
@@ -92,8 +94,11 @@ class ProcessDisk:
         except OSError as error:
             raise sync_failed(path, error) from error
         seconds = self._owner.sync_s()
-        self._loop.clock.spent_s += seconds
+        self.times.waits.measure(lambda: self._spend(seconds))
         self.times.note(seconds)
+
+    def _spend(self, seconds: float) -> None:
+        self._loop.clock.spent_s += seconds
 
     def changed(self) -> None:
         self._owner.changed(self._loop)

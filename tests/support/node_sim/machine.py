@@ -22,6 +22,7 @@ from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.host.memory.memory_file import new_memory_file
+from sos.link.disk_waits import new_waits_memory
 from sos.link.position import new_page
 from sos.node.core import startup
 from sos.node.inheritance import Inheritance
@@ -95,6 +96,7 @@ class Machine:
         self.life = 0  # Incremented whenever the node starts or stops.
         self.link_listener: Listener | None = None
         self.position_page = new_page()
+        self.waits_memory = new_waits_memory()
         self._siblings = None  # The file of the locks that several gateways share.
         if config.node.gateways > 1:
             self._siblings = new_memory_file("sos-siblings")
@@ -153,6 +155,7 @@ class Machine:
         """Start the node, as `sos serve` does."""
         assert self.core is None
         self._open_ports()
+        self.waits_memory = new_waits_memory()
         self.core = SimCore.start(self)
         for number in range(self.config.node.gateways):
             self.gateways[number] = SimGateway.start(self, number)

@@ -20,12 +20,14 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.reporting.metrics import Metrics
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.store.catalog_store import check_sum, verify_snapshot
 from sos.cluster.local_member import LocalMember
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.recovery.directory_checks import check_parts
 from sos.host.storage.io_errors import is_disk_fault, start_refusal
 from sos.link import CoreLink
+from sos.link.disk_waits import DiskWaits
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
 from sos.node.core.state import CoreState
@@ -87,7 +89,7 @@ class SimCore(CoreProcess):
         self._state = CoreState()
         self.machine = machine
         self.loop = machine.new_loop()
-        self.disk = ProcessDisk(machine.disk, self.loop, machine)
+        self.disk = ProcessDisk(machine.disk, self.loop, machine, machine.waits_memory)
         self.loop.set_exception_handler(self._on_loop_error)
         self.loop.call_soon(lambda: self.loop.create_task(self._main()))
         return self
@@ -197,12 +199,15 @@ class SimGateway:
     async def _main(self) -> None:
         """Start as ``sos.node.gateway`` does."""
         machine = self.machine
+        waits = DiskWaits(machine.clock, machine.waits_memory)
         link = CoreLink(
             address=LinkSocket(machine, self.loop),
             gateway=self.number,
             token=TOKEN,
             clock=machine.clock,
+            slowdown=Slowdown(disk_wait_s=waits.assumed_s),
             ids=machine.ids,
+            waits=waits,
         )
         link.start()
         state = await link.wait_formed()

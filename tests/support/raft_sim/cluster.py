@@ -9,6 +9,7 @@ from typing import Final
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.names.roles import Role
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import Member
 from sos.raft import messages as m
 from sos.raft.api import (
@@ -145,6 +146,7 @@ class Host(RaftListener):
                 machine=self.machine,
                 links=self,
                 clock=self.clock,
+                slowdown=Slowdown(),
                 ids=self.ids,
                 listener=self,
                 settings=settings.raft,

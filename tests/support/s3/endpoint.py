@@ -24,6 +24,7 @@ from sos.base.limits import COMMIT_S_MAX
 from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import SystemClock, SystemIds
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
 from sos.blob.rpc.client import PeerClient
@@ -105,6 +106,7 @@ class DirectLink:
     def __init__(self, store: CatalogStore) -> None:
         self._store = store
         self._count = 0
+        self.slowdown = Slowdown()
         self.fail_barriers = False
         self.proposal_error: Unavailable | OutcomeUnknown | None = None
         self.barrier_count = 0
@@ -274,7 +276,7 @@ class _Parts:
         self._files = BlobFiles(str(data / "blobs"), on_fatal=lambda error: None)
         credentials = NodeCredentials(TlsState(keys=(b"k" * 32,)))
         identity = PeerIdentity(cluster_id=b"c" * 16, node=NODE, credentials=credentials)
-        self._peers = PeerClient(identity)
+        self._peers = PeerClient(identity, slowdown=Slowdown())
         lost: list[BlobId] = []
         self._executor = ThreadPoolExecutor(2)
         members = MemberAddresses(link)

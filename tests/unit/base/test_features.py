@@ -26,6 +26,7 @@ from sos.base.features import (
     LEVEL_UNKNOWN,
 )
 from sos.base.packing import pack, unpack
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import command_level, decode_command, encode_command, encode_entry
@@ -141,7 +142,9 @@ def test_a_leader_that_does_not_know_a_command_proposes_none(lowest: int) -> Non
 
     async def scenario() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
-        proposer = Proposer(raft, clock=ManualClock(), lowest_level=lambda: lowest)
+        proposer = Proposer(
+            raft, clock=ManualClock(), slowdown=Slowdown(), lowest_level=lambda: lowest
+        )
         proposer.submit([(b"a" * 16, 1, NEW), (b"b" * 16, 1, b"other")], origin)
         await asyncio.sleep(0)
         assert origin.answers == {b"a" * 16: (Answer.NOT_YET, b"")}
@@ -157,7 +160,9 @@ def test_rejection_is_retryable_until_all_members_report_their_level() -> None:
 
     async def scenario() -> None:
         raft, origin, is_early = FakeConsensus(), FakeOrigin(), True
-        proposer = Proposer(raft, clock=ManualClock(), awaits_level_reports=lambda: is_early)
+        proposer = Proposer(
+            raft, clock=ManualClock(), slowdown=Slowdown(), awaits_level_reports=lambda: is_early
+        )
         proposer.submit([(b"a" * 16, 1, NEW)], origin)
         is_early = False
         proposer.submit([(b"b" * 16, 1, NEW)], origin)
@@ -172,7 +177,9 @@ def test_rejection_is_retryable_until_all_members_report_their_level() -> None:
 def test_retry_after_a_shutdown_does_not_read_the_closed_catalog():
     async def scenario():
         raft, origin = FakeConsensus(), FakeOrigin()
-        proposer = Proposer(raft, clock=ManualClock(), lowest_level=pytest.fail)
+        proposer = Proposer(
+            raft, clock=ManualClock(), slowdown=Slowdown(), lowest_level=pytest.fail
+        )
         proposer.close()
         proposer.submit([(b"a" * 16, 1, NEW)], origin)
         assert origin.answers == {b"a" * 16: (Answer.NO_LEADER, b"")}
@@ -186,7 +193,12 @@ def test_after_a_recover_only_the_level_precedes_the_survivors_list() -> None:
     async def scenario() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         raft.is_recovering = True
-        proposer = Proposer(raft, clock=ManualClock(), lowest_level=lambda: LEVEL_RECOVERY_EPOCH)
+        proposer = Proposer(
+            raft,
+            clock=ManualClock(),
+            slowdown=Slowdown(),
+            lowest_level=lambda: LEVEL_RECOVERY_EPOCH,
+        )
         early, raising = (
             encode_command(put("k")),
             encode_command(RaiseLevel(level=LEVEL_RECOVERY_EPOCH)),
@@ -205,7 +217,9 @@ def test_the_leader_waits_for_the_last_member() -> None:
 
     async def scenario() -> None:
         raft, lowest = FakeConsensus(), 1
-        proposer = Proposer(raft, clock=ManualClock(), lowest_level=lambda: lowest)
+        proposer = Proposer(
+            raft, clock=ManualClock(), slowdown=Slowdown(), lowest_level=lambda: lowest
+        )
         early, late = FakeOrigin(), FakeOrigin()
         proposer.submit([(b"a" * 16, 1, NEW)], early)
         lowest = NEXT
@@ -221,7 +235,7 @@ def test_the_leader_waits_for_the_last_member() -> None:
 
 def test_lowest_level_follows_the_last_reports() -> None:
     """An absent member keeps its last reported level. A silent one has the catalog's level."""
-    peers = PeerState(clock=ManualClock())
+    peers = PeerState(clock=ManualClock(), slowdown=Slowdown())
     assert peers.lowest_level([N1, N2], active=1) == 1
     for node, level in ((N1, 3), (N2, 2)):
         peers.take_report(node, _report(level), commit_index=1)
@@ -238,7 +252,7 @@ def test_unsupported_level_is_a_definite_rejection() -> None:
     """The command was definitely not applied, unless an earlier attempt may have been."""
 
     async def scenario() -> None:
-        operations = Operations(clock=ManualClock(), session=b"s" * 8)
+        operations = Operations(clock=ManualClock(), slowdown=Slowdown(), session=b"s" * 8)
         first = operations.add(NEW, 1, 5.0, lambda: None)
         second = operations.add(NEW, 1, 5.0, lambda: None)
         ids = [row[0] for batch in operations.take_batches() for row in batch]

@@ -9,6 +9,7 @@ import pytest
 
 from sos.base.checksum import crc64nvme
 from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.rpc.body import IncomingBody
 from sos.blob.rpc.connection import BlobConnection, Buffer
 from sos.blob.rpc.errors import Damaged, PeerUnreachable
@@ -41,7 +42,7 @@ class Link(asyncio.Transport):
         self.coming = memoryview(b"")
         self._unsent_bytes = 0
         credentials = NodeCredentials(TlsState(keys=(b"key",)))
-        self.connection = BlobConnection(credentials, Role.DIAL_PLAIN)
+        self.connection = BlobConnection(credentials, Role.DIAL_PLAIN, slowdown=Slowdown())
         self.connection.stream.connection_made(self)
         self.connection.trust(Seals(Seal(b"in"), Seal(b"out")))
 

@@ -21,7 +21,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import COMMIT_S_MAX, LINK_FRAME_BYTES_MAX, PROPOSALS_QUEUED_MAX
-from sos.base.timing.slowdown import slowdown
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.codec import decode_entry, encode_command, encode_result
 from sos.catalog.schema.commands import (
     Command,
@@ -109,7 +109,7 @@ def test_waiting_operations_share_an_entry_and_are_answered_in_order() -> None:
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
-        proposer = Proposer(raft, clock=ManualClock())
+        proposer = Proposer(raft, clock=ManualClock(), slowdown=Slowdown())
         proposer.submit(_rows(3), origin)
         await _run_loop()
         ((payload, done),) = raft.entries
@@ -125,7 +125,7 @@ def test_waiting_operations_share_an_entry_and_are_answered_in_order() -> None:
 def test_operations_gather_behind_entries_in_flight_without_waiting_for_them() -> None:
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
-        proposer = Proposer(raft, clock=ManualClock())
+        proposer = Proposer(raft, clock=ManualClock(), slowdown=Slowdown())
         for row in _rows(2):
             proposer.submit([row], origin)
             proposer.pump()
@@ -157,7 +157,7 @@ def test_outcomes_keep_their_certainty(outcome: ProposeOutcome, answer: Answer) 
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
-        Proposer(raft, clock=ManualClock()).submit(_rows(1), origin)
+        Proposer(raft, clock=ManualClock(), slowdown=Slowdown()).submit(_rows(1), origin)
         await _run_loop()
         raft.entries[0][1](outcome)
         assert origin.answers[_rows(1)[0][0]][0] is answer
@@ -176,7 +176,7 @@ def test_batches_of_deletes_do_not_share_an_entry() -> None:
         command = encode_command(
             DeleteObjects(access_key=AccessKeyId("k"), bucket="b", entries=keys)
         )
-        Proposer(raft, clock=ManualClock()).submit(
+        Proposer(raft, clock=ManualClock(), slowdown=Slowdown()).submit(
             [(request_id, 1, command) for request_id, _, _ in _rows(50)], FakeOrigin()
         )
         await _run_loop()
@@ -213,7 +213,7 @@ def test_the_queue_is_bounded_and_refuses_definitely() -> None:
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
-        proposer = Proposer(raft, clock=ManualClock())
+        proposer = Proposer(raft, clock=ManualClock(), slowdown=Slowdown())
         proposer.submit(_rows(PROPOSALS_QUEUED_MAX + 7), origin)
         refused = [answer for answer, _ in origin.answers.values()]
         assert refused == [Answer.QUEUE_FULL] * 7
@@ -226,7 +226,7 @@ def test_losing_leadership_rejects_queued_operations() -> None:
 
     async def test() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
-        proposer = Proposer(raft, clock=ManualClock())
+        proposer = Proposer(raft, clock=ManualClock(), slowdown=Slowdown())
         proposer.submit(_rows(2), origin)
         proposer.reject_queued()
         await _run_loop()
@@ -244,7 +244,7 @@ def test_only_continuous_failures_count_as_a_stall() -> None:
 
     def test() -> None:
         clock, raft = ManualClock(), FakeConsensus()
-        proposer = Proposer(raft, clock=clock)
+        proposer = Proposer(raft, clock=clock, slowdown=Slowdown())
         applied = Applied(index=2, term=1, result=[b"a"])
         steps: list[tuple[ProposeOutcome, int]]
         steps = [(applied, 0), (applied, 0), (Unknown(), 1), (Unknown(), 60), (applied, 0)]
@@ -268,7 +268,7 @@ def test_followers_forward_and_answer_unknown_when_the_leader_is_lost() -> None:
     async def test() -> None:
         clock = ManualClock()
         raft, origin = FakeConsensus(is_leader=False, leader=N2), FakeOrigin()
-        proposer = Proposer(raft, clock=clock)
+        proposer = Proposer(raft, clock=clock, slowdown=Slowdown())
         rows = _rows(4)
         proposer.submit(rows[:1], origin)
         assert messages.decode(raft.sent[0][1]) == messages.Proposals(rows[:1])
@@ -292,7 +292,7 @@ def test_writes_behind_a_stalled_entry_are_refused_and_never_reach_the_log() -> 
     async def test() -> None:
         clock = ManualClock()
         raft, origin = FakeConsensus(), FakeOrigin()
-        proposer = Proposer(raft, clock=clock)
+        proposer = Proposer(raft, clock=clock, slowdown=Slowdown())
         stalled, refused, delayed = _rows(3)
         for row in stalled, refused:
             proposer.submit([row], origin)
@@ -316,8 +316,10 @@ def test_own_commands_are_resent_under_one_id() -> None:
 
     async def test() -> None:
         raft = FakeConsensus()
-        proposer = Proposer(raft, clock=ManualClock())
-        own = CoreProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
+        proposer = Proposer(raft, clock=ManualClock(), slowdown=Slowdown())
+        own = CoreProposals(
+            proposer, clock=ManualClock(), slowdown=Slowdown(), session=b"s" * 8, applied=lambda: 5
+        )
         command = RevokeAccessKey(access_key=AccessKeyId("k"))
         call = asyncio.create_task(own.propose(command))
         await _run_loop()
@@ -522,8 +524,10 @@ def test_own_commands_that_the_catalog_forgot_are_unknown() -> None:
 
     async def test() -> None:
         raft = FakeConsensus()
-        proposer = Proposer(raft, clock=ManualClock())
-        own = CoreProposals(proposer, clock=ManualClock(), session=b"s" * 8, applied=lambda: 5)
+        proposer = Proposer(raft, clock=ManualClock(), slowdown=Slowdown())
+        own = CoreProposals(
+            proposer, clock=ManualClock(), slowdown=Slowdown(), session=b"s" * 8, applied=lambda: 5
+        )
         call = asyncio.create_task(own.propose(RevokeAccessKey(access_key=AccessKeyId("k"))))
         await _run_loop()
         forgotten = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
@@ -634,7 +638,7 @@ def _report(digests: dict[int, bytes] | None = None, applied: int = 9) -> NodeRe
 def test_up_to_date_means_the_previous_commit_index_is_applied() -> None:
     """A member that is stuck near the end of the log is not up to date, nor is a silent one."""
     clock = ManualClock()
-    peers = PeerState(clock=clock)
+    peers = PeerState(clock=clock, slowdown=Slowdown())
     assert not peers.is_up_to_date(N1)
     peers.take_report(N1, _report(applied=100), commit_index=150)
     assert not peers.is_up_to_date(N1), "the first report is behind the commit index"
@@ -654,7 +658,7 @@ def test_up_to_date_means_the_previous_commit_index_is_applied() -> None:
 def test_leader_table_expires() -> None:
     """The status shows only fresh data."""
     clock = ManualClock()
-    peers = PeerState(clock=clock)
+    peers = PeerState(clock=clock, slowdown=Slowdown())
     peers.take_table(N1, LeaderTable(members=[]))
     assert peers.table(N1) == LeaderTable(members=[])
     assert peers.table(N2) is None
@@ -687,7 +691,7 @@ def test_peer_that_lost_committed_entries_is_detected() -> None:
     """P16: a peer may lose uncommitted entries, but must keep committed ones across a
     disconnect.
     """
-    peers = PeerState(clock=ManualClock())
+    peers = PeerState(clock=ManualClock(), slowdown=Slowdown())
     assert not peers.has_lost_entries(N2, 1)
     peers.record_durable_index(N2, 7)
     peers.forget(N2)
@@ -714,11 +718,12 @@ def test_a_clock_is_off_if_half_of_all_differ(hours: tuple[int, ...], is_off: bo
     assert is_clock_off(0, [one * 3_600_000 for one in hours]) is is_off
 
 
-def test_shortage_of_cpu_does_not_keep_a_silent_member_in_sync(monkeypatch):
+def test_shortage_of_cpu_does_not_keep_a_silent_member_in_sync():
     """Stopping or rebuilding another member relies on ``in_sync``."""
-    monkeypatch.setattr(slowdown, "factor", 10.0)
+    slowdown = Slowdown()
+    slowdown.cpu.factor = 10.0
     clock, peer = ManualClock(), NodeId("n2@0000000000000002")
-    peers = PeerState(clock=clock)
+    peers = PeerState(clock=clock, slowdown=slowdown)
     peers.take_report(peer, _report(applied=5), commit_index=5)
     row = MemberStatus(name="n2", reachable=True, in_sync=True)
     peers.take_table(peer, LeaderTable(members=[row]))

@@ -3,6 +3,7 @@
 import asyncio
 
 from sos.base.timing.clock import SystemClock
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.cluster.proposer import CoreProposals
 from sos.link.protocol import Answer
@@ -24,7 +25,9 @@ def test_retries_do_not_multiply_while_there_is_no_leader():
     proposer, clock = _Leaderless(), SystemClock()
 
     async def retry():
-        proposals = CoreProposals(proposer, clock=clock, session=bytes(8), applied=lambda: 0)
+        proposals = CoreProposals(
+            proposer, clock=clock, slowdown=Slowdown(), session=bytes(8), applied=lambda: 0
+        )
         command, began_s = RaiseGcWatermark(watermark_index=1), clock.monotonic()
         tasks = [asyncio.create_task(proposals.propose(command)) for _ in range(2)]
         while proposer.attempts < 22:  # noqa: ASYNC110 - the fake has no event

@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 import pytest
 
 from sos.base.errors import ConfigProblems
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.cluster.bootstrap.formation_rules import Phase
@@ -217,6 +218,7 @@ def test_low_drive_keeps_its_downloads_and_accepts_once_all_are_low(health, monk
 
     async def check(gateway, *, is_low):
         link = AsyncMock(state=Mock(node="d", members=[Mock(node="d")], is_disk_low=is_low))
+        link.slowdown = Slowdown()
         task = asyncio.create_task(gateway.check_forever(link, lambda _: False))
         await asyncio.sleep(0)
         task.cancel()

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import Member
 from sos.raft.api import LogDetached
 from sos.raft.election import PreVoteRound, grants_pre_vote
@@ -229,7 +230,7 @@ def test_expired_waiters_are_removed() -> None:
 
 def test_a_majority_of_grants_lets_an_election_begin() -> None:
     """P17: an isolated node cannot disrupt the cluster (Raft dissertation 9.6)."""
-    round_ = PreVoteRound(round_s=0.5, resend_s=0.1)
+    round_ = PreVoteRound(round_s=0.5, resend_s=0.1, slowdown=Slowdown())
     assert not round_.due(now_s=0.0, term=4, voters=VOTERS, self_node="a")
     assert round_.ask(now_s=0.0)
     assert not round_.ask(now_s=0.05)
@@ -244,7 +245,7 @@ def test_a_majority_of_grants_lets_an_election_begin() -> None:
 
 def test_grants_of_an_old_round_are_void() -> None:
     """A grant only says that the voter has no leader at that moment."""
-    round_ = PreVoteRound(round_s=0.5, resend_s=0.1)
+    round_ = PreVoteRound(round_s=0.5, resend_s=0.1, slowdown=Slowdown())
     round_.due(now_s=0.0, term=4, voters=VOTERS, self_node="a")
     round_.granted_by("b", 4)
 

@@ -15,6 +15,7 @@ import pytest
 from sos.base.errors import CorruptRow, Unavailable
 from sos.base.features import LEVEL_DEFERRED_CLEANUP
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.commands import CreateAccount, CreateUpload
 from sos.catalog.schema.model import AccountId, StoredHeaders, account_number
 from sos.catalog.schema.results import Done, KeyPage, Rejection, Result
@@ -81,6 +82,7 @@ class OneBarrierLink:
     """A link whose barrier releases all waiting reads at once."""
 
     state = SimpleNamespace(generation=1)
+    slowdown = Slowdown()
 
     def __init__(self, index: int) -> None:
         self.answer: asyncio.Future[Barrier] = asyncio.get_running_loop().create_future()

@@ -14,6 +14,7 @@ import pytest
 from sos.base import failpoints
 from sos.base.errors import Corruption, OutcomeUnknown, Unavailable
 from sos.base.limits import INLINE_BYTES_MAX
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.fanout import WrittenBlob
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
@@ -63,6 +64,7 @@ class ScriptedLink:
             is_formed=True,
         )
         self.applied_index = 41
+        self.slowdown = Slowdown()
 
     async def propose(self, command: Command, *, deadline_s: float = 1.0) -> Result:
         self.commands.append(command)

@@ -10,6 +10,7 @@ import pytest
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import StorageFull
+from sos.base.timing.slowdown import Slowdown
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
@@ -28,6 +29,7 @@ class Peers:
     """The blob ports of all members, and a reader of their replicas."""
 
     def __init__(self):
+        self.slowdown = Slowdown()
         self.stored = {}
         self.refusing = set()
         self.asked = []

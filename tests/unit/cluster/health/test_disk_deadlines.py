@@ -7,7 +7,7 @@ import pytest
 from sos.base.disk_health import cluster_wait_s, is_stalled
 from sos.base.errors import OutcomeUnknown
 from sos.base.limits import COMMIT_S_MAX
-from sos.base.timing.slowdown import disk_stretched, slowdown, stretched
+from sos.base.timing.slowdown import Slowdown
 from sos.cluster import messages
 from sos.cluster.leader_transfer import DiskReport
 from sos.link.disk_waits import DiskWaits, new_waits_memory
@@ -52,15 +52,16 @@ def test_gateway_allows_for_a_pause_only_while_its_core_cannot_compare():
     assert gateway.known_s() < 0.5
 
 
-def test_disks_that_become_slow_extend_a_pending_write_but_no_heartbeat(monkeypatch):
+def test_disks_that_become_slow_extend_a_pending_write_but_no_heartbeat():
     async def scenario():
         clock = ManualClock()
-        operations = Operations(clock=clock, session=bytes(8))
+        wait_s = 0.0
+        slowdown = Slowdown(disk_wait_s=lambda: wait_s)
+        operations = Operations(clock=clock, slowdown=slowdown, session=bytes(8))
         result = operations.add(b"command", 1, COMMIT_S_MAX, lambda: None)
         operations.take_batches()
-        monkeypatch.setattr(slowdown, "factor", 1.0)
-        monkeypatch.setattr(slowdown, "disk_wait_s", lambda: 8.0)
-        assert (stretched(2), disk_stretched(2)) == (2, 20)
+        wait_s = 8.0
+        assert (slowdown.stretched(2), slowdown.disk_stretched(2)) == (2, 20)
         clock.advance(49)
         operations.expire()
         assert not result.done()

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sos.base.timing.slowdown import slowdown
+from sos.base.timing.slowdown import Slowdown
 from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector, can_spare
 from tests.support.clock import ManualClock
@@ -57,7 +57,8 @@ class Node:
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self._disk = RollbackDetector("n3", self.clock)
+        self.slowdown = Slowdown()
+        self._disk = RollbackDetector("n3", self.clock, slowdown=self.slowdown)
 
     def ends(
         self,
@@ -138,9 +139,9 @@ def test_unaccused_node_keeps_running() -> None:
     assert not node.ends(_rows(3), accused=False, seconds=60)
 
 
-def test_slow_election_causes_no_rebuild_while_cpu_is_short(monkeypatch):
-    monkeypatch.setattr(slowdown, "factor", 4.0)
+def test_slow_election_causes_no_rebuild_while_cpu_is_short():
     node = Node()
+    node.slowdown.cpu.factor = 4.0
     assert not node.ends(BUSY)
 
     assert not node.ends(follows=False, seconds=15)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import NodeId
 from sos.cluster.clocks import time_of_majority
 from sos.cluster.peer_state import PeerState
@@ -25,7 +26,7 @@ def test_one_wrong_clock_expires_nothing(clocks: list[int], majority: int, now: 
 
 def test_clock_counts_only_while_its_node_reports() -> None:
     clock = ManualClock()
-    peers, node = PeerState(clock=clock), NodeId("n1@0000000000000001")
+    peers, node = PeerState(clock=clock, slowdown=Slowdown()), NodeId("n1@0000000000000001")
     assert peers.clock_ms(node) is None
     peers.take_clock(node, 7_000)
     clock.advance(2)
