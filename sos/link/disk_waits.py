@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from sos.base.disk_health import COMMON_PAUSE_S_MAX
 from sos.base.timing.clock import Clock
-from sos.base.timing.cpu_waits import CpuWaits
+from sos.base.timing.cpu_waits import PAUSE_RESOLUTION_S, RUNNING_TIME_BYTES, CpuWaits
 
 _Result = TypeVar("_Result")
 
 _OLDEST_CALL_AT, _PEAK_S, _PEAK_AT, _CLUSTER_S, _CLUSTER_AT = range(5)
-WAITS_BYTES: Final = 5 * 8
+WAITS_BYTES: Final = 5 * 8 + RUNNING_TIME_BYTES
 _PEAK_S_MAX: Final = 10.0  # A longer wait would stretch no deadline further.
 _HALF_LIFE_S: Final = 10.0
 _SILENT_S: Final = 1.0  # A core whose loop runs publishes twice in this time.
@@ -28,56 +29,86 @@ def new_waits_memory() -> memoryview:
     return memoryview(bytearray(WAITS_BYTES))
 
 
+def running_time_memory(memory: memoryview) -> memoryview:
+    """Return the part of ``memory`` that holds the core's ``RunningTime``."""
+    return memory[-RUNNING_TIME_BYTES:]
+
+
+@dataclass(slots=True, eq=False)
+class DiskCall:
+    """An unfinished call."""
+
+    thread_waited_s: float | None  # The calling thread's time on a run queue at the start.
+    began_at: float  # In monotonic time.
+    began_s: float = 0.0  # In running time.
+
+
 class DiskWaits:
-    """Any thread of the core writes, and every process of the node reads."""
+    """Any thread of the core writes, and every process of the node reads.
+
+    Calls are measured in the core's running time, so a paused or starved core has no long ones.
+    """
 
     def __init__(
         self, clock: Clock, memory: memoryview | None = None, cpu: CpuWaits | None = None
     ) -> None:
-        self.cpu: Final = cpu or CpuWaits()  # Of this process.
+        """Only the core passes ``cpu``, which must use ``running_time_memory(memory)``."""
+        memory = memory or new_waits_memory()
+        self.cpu: Final = cpu or CpuWaits(clock, running_time_memory(memory))
         self._clock = clock
-        self._numbers = (memory or new_waits_memory()).cast("d")
+        self._numbers = memory.cast("d")
         self._lock = threading.Lock()
-        self._began_at: list[float] = []  # Of the unfinished calls, oldest first.
+        self._calls: list[DiskCall] = []  # Oldest first.
 
-    def measure(self, call: Callable[[], _Result]) -> _Result:
-        """Make a blocking call to the disk."""
-        began_at = self.begin_call()
+    def measure(self, call: Callable[[], _Result]) -> tuple[_Result, float]:
+        """Make a blocking call to the disk, and return its result and its length."""
+        began = self.begin_call()
         try:
-            return call()
+            result = call()
         finally:
-            self.end_call(began_at)
+            took_s = self.end_call(began)
+        return result, took_s
 
-    def begin_call(self) -> float:
-        """Record an unfinished call, and return the time that ``end_call`` needs."""
+    def begin_call(self) -> DiskCall:
+        """Record an unfinished call of this thread."""
+        call = DiskCall(self.cpu.thread_waited_s(), self._clock.monotonic())
         with self._lock:
-            began_at = self._clock.monotonic()
-            self._began_at.append(began_at)
-            self._numbers[_OLDEST_CALL_AT] = self._began_at[0]
-        return began_at
+            call.began_s = self.cpu.begin_call(call)
+            self._calls.append(call)
+            self._numbers[_OLDEST_CALL_AT] = self._calls[0].began_s
+        return call
 
-    def end_call(self, began_at: float) -> None:
+    def end_call(self, call: DiskCall) -> float:
+        """Return the length of the call, without its waits for a CPU."""
         numbers = self._numbers
+        took_s = self.cpu.running.now_s() - call.began_s
+        now = self._clock.monotonic()
+        if now - call.began_at - took_s >= PAUSE_RESOLUTION_S:
+            took_s = max(took_s - PAUSE_RESOLUTION_S, 0.0)  # The unnoticed start of the pause.
+        if call.thread_waited_s is not None and (total_s := self.cpu.thread_waited_s()) is not None:
+            # The running time may already lack some of this wait, so it is not subtracted twice.
+            took_s = max(min(took_s, now - call.began_at - (total_s - call.thread_waited_s)), 0.0)
+        self.cpu.end_call(call)
         with self._lock:
-            now = self._clock.monotonic()
-            if now - began_at > self.finished_s():
+            if took_s > self.finished_s():
                 numbers[_PEAK_AT] = now
-                numbers[_PEAK_S] = min(now - began_at, _PEAK_S_MAX)
-            self._began_at.remove(began_at)
-            numbers[_OLDEST_CALL_AT] = self._began_at[0] if self._began_at else 0.0
+                numbers[_PEAK_S] = min(took_s, _PEAK_S_MAX)
+            self._calls.remove(call)
+            numbers[_OLDEST_CALL_AT] = self._calls[0].began_s if self._calls else 0.0
+        return took_s
 
     def publish(self, cluster_s: float) -> None:
         """Record the wait for the members' disks that requests cannot avoid."""
         self._numbers[_CLUSTER_S] = min(cluster_s, _PEAK_S_MAX)
         self._numbers[_CLUSTER_AT] = self._clock.monotonic()
         with self._lock:
-            if not self._began_at:  # The previous core may have died during a call.
+            if not self._calls:  # The previous core may have died during a call.
                 self._numbers[_OLDEST_CALL_AT] = 0.0
 
     def unfinished_s(self) -> float:
         """Return the age of the oldest unfinished call."""
-        began_at = self._numbers[_OLDEST_CALL_AT]
-        return self._clock.monotonic() - began_at if began_at else 0.0
+        began_s = self._numbers[_OLDEST_CALL_AT]
+        return max(self.cpu.running.now_s() - began_s, 0.0) if began_s else 0.0
 
     def finished_s(self) -> float:
         """Return the length of the longest recent call, which is gradually forgotten."""

@@ -41,6 +41,7 @@ from sos.host.cpu.cpu_wait import track_cpu_waits
 from sos.host.kernel_clock import node_clock
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import misplaced_path_refusal, start_refusal
+from sos.link.disk_waits import running_time_memory
 from sos.node import systemd
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
@@ -146,7 +147,8 @@ async def serve(
 ) -> int:
     """Run the core until ``stop`` is set. ``cpu`` is given if a gateway shares the process."""
     clock = node_clock(inheritance.config.test.clock_file)
-    disk = TimedDisk(SyncTimes(clock, inheritance.waits_memory, cpu or track_cpu_waits()))
+    cpu = cpu or track_cpu_waits(running_time_memory(inheritance.waits_memory))
+    disk = TimedDisk(SyncTimes(clock, inheritance.waits_memory, cpu))
     core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
     watch_directory(inheritance.config.node.data, core.stop_now)
     waiting = asyncio.create_task(

@@ -11,6 +11,7 @@ from typing import Final
 from sos.base.disk_health import spin_up_s
 from sos.base.errors import EXIT_DISK, FatalStop, Shortage
 from sos.base.timing.clock import Clock
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.base.timing.ticks import until_tick_s
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.disks.device_read import read_from_device
@@ -26,13 +27,16 @@ _PROBE_S: Final = 5.0
 
 
 class DeviceProbe:
-    def __init__(self, config: Config, clock: Clock, die: Callable[[FatalStop], None]) -> None:
+    def __init__(
+        self, config: Config, clock: Clock, cpu: CpuWaits, die: Callable[[FatalStop], None]
+    ) -> None:
         self._file = os.path.join(config.node.data, RECORD_NAME if config.drive else IDENTITY_NAME)
         self._data = config.node.data
         self._is_unchecked: bool | None = None
         self._die = die
-        self._began_at = inf  # Finite while a read runs.
+        self._began_at = inf  # In running time. It is finite while a read runs.
         self._clock = clock
+        self._cpu = cpu
         self._sleep = SleepSchedule() if config.node.let_disks_sleep else None
         self._disks: tuple[str, ...] = ()
 
@@ -46,14 +50,13 @@ class DeviceProbe:
 
     def is_behind(self, seconds: float) -> bool:
         """Return whether a read has been pending for ``seconds``, not counting a spin-up."""
-        return self._clock.monotonic() - self._began_at > seconds + spin_up_s(
-            may_sleep=bool(self._sleep)
-        )
+        age_s = self._cpu.running.now_s() - self._began_at
+        return age_s > seconds + spin_up_s(may_sleep=bool(self._sleep))
 
     async def run_forever(self) -> None:
         while True:
             await asyncio.sleep(until_tick_s(_PROBE_S))
-            self._began_at = self._clock.monotonic()
+            self._began_at = self._cpu.begin_call(self)
             try:
                 await in_thread(self._read_if_due)
             except (OSError, Shortage) as error:  # A missing file says nothing about the device.
@@ -62,6 +65,7 @@ class DeviceProbe:
                     self._die(FatalStop(reason, exit_code=EXIT_DISK))
             finally:
                 self._began_at = inf
+                self._cpu.end_call(self)
 
     def _read_if_due(self) -> None:
         if self._sleep is None:

@@ -265,7 +265,7 @@ async def serve(
         run_in_background(partial(uploads.check_forever, services.bodies.try_upload), stack)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
-        _watch_disk(gateway, DeviceProbe(config, clock, die), link, health, stack)
+        _watch_disk(gateway, DeviceProbe(config, clock, slowdown.cpu, die), link, health, stack)
         # The last callback runs first, so requests drain before the components close.
         stack.push_async_callback(server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)

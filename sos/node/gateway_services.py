@@ -21,6 +21,7 @@ from sos.base.errors import (
 from sos.base.free_space import EncodingRoom
 from sos.base.reporting.metrics import Metrics
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.blob.disks.attached import AttachedDisks
 from sos.blob.ids import BlobIds
 from sos.blob.location import Location
@@ -172,7 +173,9 @@ async def open_gateway(
     def read_room() -> EncodingRoom:
         return access.peek(encoding_room)
 
-    files = await _open_files(inheritance, f"{data}/blobs", platform, siblings, read_room)
+    files = await _open_files(
+        inheritance, f"{data}/blobs", platform, siblings, read_room, link.slowdown.cpu
+    )
     stack.callback(files.close)
     throttle = resync_throttle(
         TokenBucket(platform.clock, config.node.resync_bytes_s), files.is_behind
@@ -395,6 +398,7 @@ async def _open_files(
     platform: GatewayPlatform,
     siblings: GatewayLocks,
     read_room: Callable[[], EncodingRoom],
+    cpu: CpuWaits,
 ) -> BlobFiles:
     """Open the blob directory. Gateway 0 creates any missing subdirectories."""
     if inheritance.gateway == 0:
@@ -408,6 +412,7 @@ async def _open_files(
         config.node.data,
         disk=platform.disk,
         clock=platform.clock,
+        cpu=cpu,
         ids=platform.ids,
         hung_s=config.test.disk_hung_s,
     )
@@ -416,6 +421,7 @@ async def _open_files(
         on_fatal=platform.die,
         disk=platform.disk,
         clock=platform.clock,
+        cpu=cpu,
         ids=platform.ids,
         reserve_bytes=disk_sizes(config).reserve,
         siblings=siblings,

@@ -36,6 +36,7 @@ from sos.host.process.restart import Restart, resume
 from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
 from sos.host.storage.disk import DirectoryMark
 from sos.link.address import InProcessAddress
+from sos.link.disk_waits import running_time_memory
 from sos.net.in_process import InProcessListener
 from sos.node import admin_main, core_main, gateway
 from sos.node.disk_errors import has_space_again, record_disk_error
@@ -130,7 +131,7 @@ async def _run(shared: Inheritance, stop: asyncio.Event, opened: OpenDirectory) 
         from sos.node import https
 
         https.keep_renewed(shared.config, asyncio.get_running_loop().call_later)
-    cpu = track_cpu_waits()
+    cpu = track_cpu_waits(running_time_memory(shared.waits_memory))
     core = asyncio.create_task(core_main.serve(shared, opened, stop_core, cpu))
     s3 = asyncio.create_task(gateway.serve(shared, None, stop_gateway, cpu))
     admin = asyncio.create_task(_serve_admin(shared, stop_admin))

@@ -16,6 +16,7 @@ from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import SCRUB_PARALLEL
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.base.timing.ticks import until_tick_s
 from sos.base.values import value
 from sos.blob.disks.record import (
@@ -55,7 +56,7 @@ class _Attachment:
 
     def __init__(self, known: KnownDisk, owner: AttachedDisks) -> None:
         self.known = known
-        self.guard = DiskGuard(known.path, owner.update)
+        self.guard = DiskGuard(known.path, owner.update, owner.cpu)
         self.directory: BlobDirectory | None = None
         self.is_reported = False
         scrub_threads = self.guard.new_threads(SCRUB_PARALLEL + 1, "scrub")
@@ -89,6 +90,7 @@ class AttachedDisks:
         *,
         disk: Disk | None = None,
         clock: Clock | None = None,
+        cpu: CpuWaits | None = None,
         ids: IdSource | None = None,
         hung_s: float = HUNG_S,
     ) -> None:
@@ -97,6 +99,7 @@ class AttachedDisks:
         self.home_state = DiskState.ACTIVE
         self.is_single = True  # Whether the data directory is the only disk in service.
         self.disk: Final = disk
+        self.cpu: Final = cpu or CpuWaits(clock)
         self._data = data
         self._ids = ids
         self._clock = clock
@@ -147,7 +150,7 @@ class AttachedDisks:
         """Raises: Unavailable for a shortage, after which the next refresh tries again."""
         guard = attachment.guard
         try:
-            async with asyncio.timeout(self._hung_s):
+            async with self.cpu.running_timeout(self._hung_s):
                 opening = guard.new_threads(1, "blob-open").submit(self._open, attachment, marker)
                 attachment.directory = await opening
                 await attachment.directory.remove_leftovers()
@@ -229,7 +232,10 @@ class DiskGuard:
     sync.
     """
 
-    def __init__(self, path: str, on_failure: Callable[[], None]) -> None:
+    def __init__(
+        self, path: str, on_failure: Callable[[], None], cpu: CpuWaits | None = None
+    ) -> None:
+        self.cpu: Final = cpu
         self.reason: str | None = None  # Why the disk is lost. Any thread may set it.
         self._path = path
         self._on_failure = on_failure
@@ -297,7 +303,7 @@ class _GuardedThreads(DiskThreads):
         def on_fatal(stop: FatalStop) -> None:
             guard.reason = guard.reason or str(stop)
 
-        super().__init__(count=count, name=name, on_fatal=on_fatal)
+        super().__init__(count=count, name=name, on_fatal=on_fatal, cpu=guard.cpu)
         self._guard = guard
 
     def submit(

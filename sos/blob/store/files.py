@@ -17,6 +17,7 @@ from sos.base.errors import DiskFull, FatalStop, Unavailable
 from sos.base.free_space import AMPLE_BYTES, UPLOAD, Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOB_RESERVE_BYTES, BLOCK_BYTES
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.blob.disks.attached import AttachedDisks, OpenDisk
 from sos.blob.disks.choice import read_order, write_order
 from sos.blob.store.batch import SmallBlob
@@ -53,6 +54,7 @@ class BlobFiles:
         on_fatal: Callable[[FatalStop], None],
         disk: Disk | None = None,
         clock: Clock | None = None,
+        cpu: CpuWaits | None = None,
         ids: IdSource | None = None,
         threads: int = THREADS,
         reserve_bytes: int = BLOB_RESERVE_BYTES,
@@ -66,7 +68,9 @@ class BlobFiles:
         """
 
         def new_threads(count: int, name: str) -> DiskThreads:
-            return DiskThreads(count=count, name=name, on_fatal=on_fatal)
+            return DiskThreads(
+                count=count, name=name, on_fatal=on_fatal, cpu=cpu or CpuWaits(clock)
+            )
 
         self.home: Final = BlobDirectory(
             directory,

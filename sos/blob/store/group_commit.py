@@ -45,6 +45,7 @@ class GroupCommit:
     def __init__(self, spool: Spool, clock: Clock, *, threads: int) -> None:
         self._spool = spool
         self._clock = clock
+        self._cpu = spool.threads.cpu
         self._threads = threads
         self._running = 0
         self._queue: dict[asyncio.Future[None], _Queued] = {}  # Oldest first.
@@ -61,7 +62,7 @@ class GroupCommit:
         loop = asyncio.get_running_loop()
         result: asyncio.Future[None] = loop.create_future()
         result.add_done_callback(self._withdraw)
-        self._queue[result] = _Queued(blob, blob.ledger.hold(blob.data), self._clock.monotonic())
+        self._queue[result] = _Queued(blob, blob.ledger.hold(blob.data), self._cpu.running.now_s())
         loop.call_soon(self._start_groups)  # Blobs from one socket read then share a group.
         return result
 
@@ -71,9 +72,12 @@ class GroupCommit:
         return bool(self._queue or self._running)
 
     def is_behind(self, seconds: float) -> bool:
-        """Return whether a blob has been queued for ``seconds``."""
+        """Return whether a blob has been queued for ``seconds``, although CPU is not short."""
         oldest = next(iter(self._queue.values()), None)
-        return oldest is not None and self._clock.monotonic() - oldest.arrived_at >= seconds
+        if oldest is None:
+            return False
+        queued_s = 0.0 if self._cpu.is_short else self._cpu.running.now_s() - oldest.arrived_at
+        return queued_s >= seconds
 
     def _withdraw(self, result: asyncio.Future[None]) -> None:
         if (queued := self._queue.pop(result, None)) is not None:

@@ -20,6 +20,7 @@ from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shor
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_record, write_record
 from sos.blob.store.disk_threads import await_uncancelled
 from sos.cluster.disks.enrolment import apply_flags, is_flagged, load_record, with_disk
@@ -59,7 +60,14 @@ class DiskMonitor:
     """The disks of this node. It does nothing on a node that has only its data directory."""
 
     def __init__(
-        self, config: Config, *, cluster_id: bytes, incarnation: str, ids: IdSource, clock: Clock
+        self,
+        config: Config,
+        *,
+        cluster_id: bytes,
+        incarnation: str,
+        ids: IdSource,
+        clock: Clock,
+        cpu: CpuWaits,
     ) -> None:
         self.data: Final = config.node.data
         self.home: Final = home_directory(self.data)
@@ -73,6 +81,7 @@ class DiskMonitor:
         self._config = config
         self._ids = ids
         self._clock = clock
+        self._cpu = cpu
         self._home_reserve_bytes = disk_sizes(config).reserve
         self._home_usage: DiskUsage | None = None
         self._unflagged: set[str] = set()
@@ -92,7 +101,7 @@ class DiskMonitor:
             SystemDisk(), self.data, found, incarnation=self.owner.incarnation, ids=self._ids
         )
         try:
-            async with asyncio.timeout(self._config.test.disk_hung_s):
+            async with self._cpu.running_timeout(self._config.test.disk_hung_s):
                 record = await in_thread(
                     partial(
                         apply_flags,
@@ -236,7 +245,9 @@ class DiskMonitor:
             is_trial = False
         running = watch.running
         hung_s += spin_up_s(may_sleep=may_sleep)
-        await asyncio.wait((running,), timeout=hung_s)
+        with suppress(TimeoutError):
+            async with self._cpu.running_timeout(hung_s):
+                await asyncio.wait((running,))
         watch.is_hung = not running.done()
         if watch.is_hung:
             return _failed(disk, f"it has not responded for {hung_s:.0f} s")

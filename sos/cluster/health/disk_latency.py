@@ -12,7 +12,6 @@ from sos.base.disk_health import DiskClass, classify
 from sos.base.timing.clock import Clock
 from sos.base.timing.cpu_waits import CpuWaits
 from sos.cluster.health.disk_worker import DiskWorker
-from sos.host.cpu.cpu_wait import waited_s
 from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.host.storage.disk_interface import Disk
 from sos.link.disk_waits import DiskWaits
@@ -88,13 +87,15 @@ class TimedFile(SystemFile):
         self._measure(super().fdatasync)
 
     def _measure(self, sync: Callable[[], None]) -> None:
-        """Leave out the wait for a CPU while CPU is short, or a fast disk would look slow."""
-        before_s = waited_s() if self._times.waits.cpu.factor > 1 else None
-        started = self._times.clock.monotonic()
-        self._times.waits.measure(sync)
-        took_s = self._times.clock.monotonic() - started
-        if before_s is not None and (after_s := waited_s()) is not None:
-            took_s = max(took_s - (after_s - before_s), 0.0)
+        """Leave out the wait for the interpreter lock, or a fast disk would look rotating.
+
+        That wait follows each sync, and can take several milliseconds, which is too short to count
+        as a pause. It is only an estimate, so a sync that is fast anyway keeps its true length.
+        """
+        waits = self._times.waits
+        _, took_s = waits.measure(sync)
+        if classify(sync_s=took_s) is not DiskClass.FAST:
+            took_s = max(took_s - waits.cpu.lock_wait_s(), 0.0)
         self._times.note(took_s)
 
 

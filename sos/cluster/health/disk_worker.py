@@ -105,9 +105,9 @@ class DiskWorker:
         return call
 
     def run_here(self, step: Step) -> object:
-        began_s = self._clock.monotonic()
-        result = self._waits.measure(step)
-        if (now_s := self._clock.monotonic()) - began_s >= LONG_CALL_S:
+        result, took_s = self._waits.measure(step)
+        now_s = self._clock.monotonic()
+        if took_s >= LONG_CALL_S:
             self._long_call_at_s = now_s
         self._ended_at_s.append(now_s)
         return result

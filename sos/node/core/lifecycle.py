@@ -251,6 +251,7 @@ class CoreProcess:
             incarnation=directory.identity.incarnation,
             ids=self._ids,
             clock=self._clock,
+            cpu=self.slowdown.cpu,
         )
         await disks.open()
         kept_comparison = await self._clean_mark(disks).read()

@@ -7,12 +7,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sos.base.disk_health import DRIVE_UNRESPONSIVE_S
+from sos.base.disk_health import DRIVE_LAG_S_MAX, DRIVE_UNRESPONSIVE_S
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED
 from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.cluster.health.drive_types import DriveState, DriveStatus
-from sos.node.drives.health import DriveHealth
+from sos.node.drives.health import STEADY_TICK_S, DriveHealth
 from sos.node.drives.layout import Finding, Layout, UnusableDrive
 
 _START_S_MAX: Final = 60.0  # An unreachable node without progress for so long is not starting.
@@ -31,6 +31,9 @@ class DriveReport:
         self._started_at: dict[str, float] = {}  # For the paths with a running node.
         self._crashed: set[str] = set()  # Such a drive stays failed while its node tries again.
         self._has_summary = False
+        self._published_at = time.monotonic()
+        self._resumed_at = 0.0  # When this process last ran again after a pause.
+        self._unresponsive: set[str] = set()
 
     def running(self, path: str, found: Finding) -> None:
         self._started_at[path] = time.monotonic()
@@ -64,6 +67,10 @@ class DriveReport:
         )
 
     def publish(self, layout: Layout) -> None:
+        now = time.monotonic()
+        if now - self._published_at > DRIVE_LAG_S_MAX + STEADY_TICK_S:
+            self._resumed_at = now
+        self._published_at = now
         drives = dict(self._paths)
         for index, drive in enumerate(layout.drives):
             drives[drive.path] = replace(
@@ -93,8 +100,12 @@ class DriveReport:
             return replace(drive, device="") if drive.device in in_use else drive
         if healthy_at:
             self._crashed.discard(path)
-        if healthy_at and self._health.is_behind(healthy_at + DRIVE_UNRESPONSIVE_S):
+        # After a pause of the whole machine, one drive is the first to pass its check again.
+        since = healthy_at if path in self._unresponsive else max(healthy_at, self._resumed_at)
+        if healthy_at and self._health.is_behind(since + DRIVE_UNRESPONSIVE_S):
+            self._unresponsive.add(path)
             return replace(drive, state=DriveState.HUNG, reason="does not respond")
+        self._unresponsive.discard(path)
         progressed_at = max(self._started_at[path], self._health.progressed_at[index])
         is_overdue = time.monotonic() - progressed_at > _START_S_MAX
         if healthy_at or (is_overdue and drive.state != DriveState.WAITING):

@@ -20,6 +20,7 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.reporting.metrics import Metrics
+from sos.base.timing.cpu_waits import CpuWaits
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.store.catalog_store import check_sum, verify_snapshot
 from sos.cluster.local_member import LocalMember
@@ -205,7 +206,7 @@ class SimGateway:
             gateway=self.number,
             token=TOKEN,
             clock=machine.clock,
-            slowdown=Slowdown(disk_wait_s=waits.assumed_s),
+            slowdown=Slowdown(CpuWaits(machine.clock), waits.assumed_s),
             ids=machine.ids,
             waits=waits,
         )
@@ -239,7 +240,7 @@ class SimGateway:
         self.loop.death_callbacks[id(gateway)] = gateway.siblings.close
         link.set_serving()
         if machine.probes_device:
-            probe = DeviceProbe(machine.config, machine.clock, self._die)
+            probe = DeviceProbe(machine.config, machine.clock, link.slowdown.cpu, self._die)
             _watch_disk(gateway, probe, link, None, stack)
         machine.world.note(f"{machine.name} gateway {self.number} serves")
 

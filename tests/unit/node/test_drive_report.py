@@ -159,3 +159,25 @@ def test_colon_in_a_path_does_not_start_the_remedy(failed, tmp_path):
     with (tmp_path / "shared").open("r+b") as file:
         drive = DriveHealth(file.fileno()).published()[0]
     assert (drive.reason, drive.remedy) == ("awaits /usb: 1", "mount it")
+
+
+def test_pause_of_the_machine_makes_no_drive_hung(failed, tmp_path, monkeypatch):
+    report, seen = failed
+    now = time.monotonic()
+    for module in ("report", "health"):
+        monkeypatch.setattr(f"sos.node.drives.{module}.time", Mock(monotonic=lambda: now))
+    with (tmp_path / "shared").open("r+b") as file:
+        health = DriveHealth(file.fileno())
+    report.running("/a", on("sdc"))
+    health.healthy_at[0] = now
+
+    def state_after(seconds):
+        """Only the second drive passes its health check."""
+        nonlocal now
+        now += seconds
+        health.alive_at[1] = health.healthy_at[1] = now
+        return seen()[0]
+
+    assert state_after(60) == "ok"
+    assert [state_after(1) for _ in range(10)] == ["ok"] * 9 + ["hung"]
+    assert state_after(60) == "hung"

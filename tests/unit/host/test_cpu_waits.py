@@ -1,0 +1,148 @@
+"""A wait for a CPU, for a thread or for the end of a pause does not count as a wait for a disk."""
+
+import asyncio
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from sos.base.timing.cpu_waits import PAUSE_RESOLUTION_S, CpuWaits
+from sos.base.timing.slowdown import Slowdown
+from sos.blob.store.disk_threads import DiskThreads
+from sos.cluster.health.disk_worker import DiskWorker
+from sos.host.cpu.cpu_wait import MeasuredCpuWaits
+from sos.link.disk_waits import DiskWaits, new_waits_memory
+from tests.support.clock import ManualClock, VirtualLoop
+
+
+def pause(clock, cpu, seconds):
+    """Let the process miss a wake-up, as during SIGSTOP."""
+    cpu.running.promise(PAUSE_RESOLUTION_S)
+    clock.advance(seconds)
+    cpu.running.promise(None)
+
+
+def test_gateway_sees_no_long_call_of_a_paused_core():
+    clock = ManualClock()
+    memory = new_waits_memory()
+    core = DiskWaits(clock, memory)
+    gateway = DiskWaits(clock, memory)
+    call = core.begin_call()
+    core.cpu.running.promise(PAUSE_RESOLUTION_S)
+
+    clock.advance(8)
+    assert Slowdown(disk_wait_s=gateway.assumed_s).disk_stretched(2) == 2
+
+    core.cpu.running.promise(None)
+    clock.advance(3)  # From here on, the call does wait for the disk.
+    assert gateway.unfinished_s() == pytest.approx(3, abs=0.1)
+    assert core.end_call(call) == pytest.approx(3)
+
+
+@pytest.mark.parametrize("is_pause", [True, False])
+def test_only_a_long_call_of_a_running_core_marks_its_disk(is_pause):
+    async def scenario():
+        clock = ManualClock()
+        waits = DiskWaits(clock)
+        worker = DiskWorker("test", clock, waits, is_slow=lambda: False, wake=print)
+        worker.run_here(lambda: pause(clock, waits.cpu, 5) if is_pause else clock.advance(5))
+        return worker.is_disk_slow(), waits.known_s()
+
+    assert asyncio.run(scenario()) == ((False, 0) if is_pause else (True, 5))
+
+
+@pytest.fixture
+def pool():
+    clock = ManualClock()
+    threads = DiskThreads(count=1, name="test", on_fatal=print, cpu=CpuWaits(clock))
+    yield clock, threads
+    threads.close()
+
+
+def test_blob_job_that_the_loop_has_not_collected_is_not_behind(pool):
+    clock, threads = pool
+
+    async def scenario():
+        has_run = threading.Event()
+        job = threads.submit(has_run.set)
+        assert has_run.wait(30)
+        threads.close()  # This waits for the thread, and the loop does not run meanwhile.
+        clock.advance(5)
+        assert not threads.is_behind(1)
+        await job
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_cpu_short", [True, False])
+def test_queue_of_blob_jobs_counts_only_with_enough_cpu_and_a_hung_job_always(pool, is_cpu_short):
+    clock, threads = pool
+    threads.cpu.factor = 5.0 if is_cpu_short else 1.0
+    is_queued, has_started, may_end = (threading.Event() for _ in range(3))
+
+    def hang():
+        has_started.set()
+        may_end.wait(30)
+
+    async def scenario():
+        jobs = [threads.submit(is_queued.wait, 30), threads.submit(hang)]
+        clock.advance(5)
+        is_queued.set()
+        assert has_started.wait(30)
+        assert threads.is_behind(1) != is_cpu_short
+
+        pause(clock, threads.cpu, 60)
+        assert not threads.is_behind(30)
+        clock.advance(30)
+        assert threads.is_behind(30)
+        may_end.set()
+        await asyncio.gather(*jobs)
+
+    asyncio.run(scenario())
+
+
+def test_deadline_of_a_probe_outlasts_a_pause_and_still_expires():
+    loop = VirtualLoop()
+    cpu = CpuWaits(SimpleNamespace(monotonic=lambda: 1000 + loop.time()))
+
+    async def scenario():
+        loop.call_at(1, cpu.running.promise, PAUSE_RESOLUTION_S)
+        loop.call_at(61, cpu.running.promise, None)
+        with pytest.raises(TimeoutError):
+            async with cpu.running_timeout(30):
+                await asyncio.Event().wait()
+
+    try:
+        loop.run_until_complete(scenario())
+    finally:
+        loop.close()
+    assert loop.time() == pytest.approx(90, abs=0.1)
+
+
+def test_hung_call_is_found_although_every_wake_up_is_a_second_late(monkeypatch):
+    clock = ManualClock()
+    has_begun = threading.Event()
+    is_found = threading.Event()
+
+    def sleep_late(seconds):
+        has_begun.wait(30)
+        clock.advance(seconds + 1.0)
+        if waits.unfinished_s() >= 30 and not is_found.is_set():
+            found_at.append(clock.monotonic())
+            waits.end_call(calls[0])
+            is_found.set()
+
+    fake_time = SimpleNamespace(monotonic=clock.monotonic, sleep=sleep_late)
+    monkeypatch.setattr("sos.host.cpu.cpu_wait.time", fake_time)
+    monkeypatch.setattr("sos.base.timing.cpu_waits.SystemClock", lambda: clock)
+    waits = DiskWaits(clock, cpu=MeasuredCpuWaits())
+    began_at = clock.monotonic()
+    found_at = []
+    calls = []
+
+    calls.append(waits.begin_call())
+    has_begun.set()
+
+    assert is_found.wait(30)
+    assert 30 < found_at[0] - began_at < 90
+    assert waits.cpu.is_short
