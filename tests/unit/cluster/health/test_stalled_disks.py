@@ -4,6 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from sos.base.timing.slowdown import Slowdown
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.peer_state import PeerState
@@ -14,7 +15,7 @@ PEER = "n2@0"
 def reported(waited_s, *, synced_s_ago=100.0, may_sleep=False, **figures):
     """Return the state after a report of a call that has been unfinished for ``waited_s``."""
     clock = Mock(monotonic=lambda: 0.0)
-    peers = PeerState(clock=clock)
+    peers = PeerState(clock=clock, slowdown=Slowdown())
     peers.take_synced_index(PEER, 6)
     peers.take_synced_index(PEER, 7)
     clock.monotonic = lambda: synced_s_ago
