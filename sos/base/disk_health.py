@@ -13,7 +13,7 @@ Other modules measure and act, but hold no threshold of their own. Some actions 
 later than a class does, because they cost less or more than a wrong judgement would. Their
 thresholds follow the classes below, each with its reason.
 
-Every duration that is passed in must leave out the time that the caller waited for a CPU.
+The length of a call must leave out waits for a CPU: see ``sos.base.timing.cpu_waits``.
 """
 
 from __future__ import annotations
@@ -40,9 +40,8 @@ FAST_SYNC_S_MAX: Final = 0.003  # The event loop itself waits for syncs up to th
 SLOW_SYNC_S: Final = 0.1  # A healthy disk takes 0.2 to 20 ms.
 STALLED_S: Final = PEER_DEAD_S
 HUNG_S: Final = BLOB_DURABLE_S_MAX
-_CLEAR_RATIO: Final = (
-    4  # One disk is clearly worse than another if it takes this many times longer.
-)
+# One disk is clearly worse than another if it takes this many times longer.
+_CLEAR_RATIO: Final = 4
 
 # --- rotating disks -----------------------------------------------------------------------------
 CHECKPOINT_SYNC_S: Final = 0.005  # From here on, checkpoints are cheaper than synced commits.

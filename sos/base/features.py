@@ -62,7 +62,7 @@ LIMITS_BELOW: Final = {
     LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
     "failover carried. A website records no releases, and a key no creator.",
     LEVEL_LARGE_STORES: "A backup also holds the space of objects that are written while it runs.",
-    LEVEL_CHECKPOINTS: "Reads on slow disks wait for writes.",
+    LEVEL_CHECKPOINTS: "Reads on rotating disks wait for writes.",
     LEVEL_ENCODED_BODIES: "Erasure coding writes each upload twice, and `erasure-after 10m` is not "
     "recorded.",
 }

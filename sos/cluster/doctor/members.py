@@ -32,7 +32,7 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.MEMBER_UNREACHABLE,
-                what=f"{terms.name(row.name)} at {row.address} has a disk that does not respond "
+                what=f"{terms.name(row.name)} at {row.address} has a stalled disk "
                 f"({_margin(status)})",
                 do="check `dmesg` and the disk's cable on that machine; it catches up by itself "
                 "once the disk responds",

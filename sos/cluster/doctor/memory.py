@@ -71,14 +71,14 @@ def _check_catalogs(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]
     move = "move the data directory to an SSD, and keep the blobs on a --blob-dir"
     if len(rows) > 1:
         catalogs = f"the catalogs of {len(caches)} drives take"
-        move = "replace the slow drives with SSDs, one at a time"
+        move = "replace the rotating drives with SSDs, one at a time"
     memory = _limit_name(machine)
     needed_gib = ceil(size_bytes / _CACHE_SHARE / GIB)
     yield Finding(
         severity=Severity.NOTE,
         runbook=Runbook.CATALOG_TOO_LARGE,
         what=f"{catalogs} {format_bytes(size_bytes)}, too much to stay cached in the {memory} of "
-        f"{format_bytes(machine.memory_bytes)}, so requests wait for slow reads on "
+        f"{format_bytes(machine.memory_bytes)}, so requests wait for disk reads on "
         f"{terms.names(slow)}",
         do=f"raise the {memory} to {needed_gib} GiB or more and restart SOS, or {move}",
     )

@@ -169,7 +169,7 @@ class LeaderView:
             if member.node in self.connected & (self.disk_low | self.disk_full)
         ]
         reasons += [
-            f"the disk of {member.name} does not respond"
+            f"the disk of {member.name} is stalled"
             for member in members.members
             if member.node in self.connected & self.disk_stalled
         ]

@@ -52,7 +52,7 @@ def test_status_counts_no_hung_member_as_a_spare(cluster):
         assert stated["tolerance"] == {"blobs": 0, "catalog": 0, "zones": None}
         assert not stated["warnings"]
         (finding,) = (one for one in diagnose(stated) if one.what.startswith(hung.name))
-        assert "disk that does not respond" in finding.what
+        assert "has a stalled disk" in finding.what
     cluster.wait(lambda: status(hung)["health"] == "healthy")
 
 

@@ -292,7 +292,7 @@ def test_removal_waits_for_a_stalled_disk_unless_it_removes_that_disk(leaving: s
     verdict = evaluate_change(_remove("n4"), replace(situation, disk_stalled={_node("n2")}))
 
     assert isinstance(verdict.step, Wait)
-    assert verdict.answer.step == "n4 is not removed while the disk of n2 does not respond"
+    assert verdict.answer.step == "n4 is not removed while the disk of n2 is stalled"
     assert _proposed(_remove("n4"), replace(situation, disk_stalled={_node("n4")}))
 
 

@@ -18,7 +18,7 @@ const STATES = {
   not_mounted: ["Not mounted", "danger"],
   read_only: ["Read-only", "danger"],
   io_errors: ["I/O errors", "danger"],
-  hung: ["Hung", "danger"],
+  hung: ["Does not respond", "danger"],
   foreign: ["Foreign", "danger"],
   omitted: ["Omitted", "danger"],
   failed: ["Failed", "danger"],

@@ -81,7 +81,7 @@ function details(member, status) {
 
 function dataState(member) {
   if (member.in_sync) return "In sync";
-  if (member.disk_stalled) return "Disk does not respond";
+  if (member.disk_stalled) return "Disk is stalled";
   if (member.out) return "Restored on other nodes";
   if (member.blobs_owed) return `${plural(member.blobs_owed, "replica")} missing`;
   return member.reachable ? "Being checked" : "Unknown";
