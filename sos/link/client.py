@@ -77,6 +77,7 @@ class CoreLink:
         self.is_disk_hung: Callable[[], bool] = lambda: False
         self.is_disk_behind: Callable[[float], bool] = lambda _: False
         self.disk_checked_at_ms: Callable[[], int | None] = lambda: None
+        self.is_disk_unchecked: Callable[[], bool | None] = lambda: None
         self.refused_uploads: Callable[[], RefusedUploads | None] = lambda: None
         self._address = address
         self._hello = encode_frame(m.Hello(VERSION, gateway, token))
@@ -333,7 +334,11 @@ class CoreLink:
             self._heartbeat = sooner
         self.send(
             m.Heartbeat(
-                self.is_disk_hung(), wait_s, self.disk_checked_at_ms(), self.refused_uploads()
+                self.is_disk_hung(),
+                wait_s,
+                self.disk_checked_at_ms(),
+                self.is_disk_unchecked(),
+                self.refused_uploads(),
             )
         )
 

@@ -193,6 +193,7 @@ class Heartbeat(Message, frozen=True, tag=12):
     is_disk_hung: bool
     disk_wait_s: float  # The age of the oldest unfinished blob I/O, rounded down.
     disk_checked_at_ms: int | None = None
+    is_disk_unchecked: bool | None = None  # None if this gateway has made no test read.
     refused_uploads: RefusedUploads | None = None
 
 

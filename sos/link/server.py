@@ -48,6 +48,7 @@ class GatewayConnection(asyncio.Protocol):
         self.is_disk_hung = False
         self.disk_wait_s = 0.0
         self.disk_checked_at_ms: int | None = None
+        self.is_disk_unchecked: bool | None = None
         self.refused_uploads: RefusedUploads | None = None
         self._server = server
         self._handler = handler
@@ -103,6 +104,7 @@ class GatewayConnection(asyncio.Protocol):
             self.is_alive, self.is_disk_hung = True, message.is_disk_hung
             self.disk_wait_s = message.disk_wait_s
             self.disk_checked_at_ms = message.disk_checked_at_ms
+            self.is_disk_unchecked = message.is_disk_unchecked
             self.refused_uploads = message.refused_uploads
         elif type(message) is m.Serving:
             self.is_serving = True

@@ -307,6 +307,7 @@ def _watch_disk(
     link.is_disk_hung = partial(is_behind, HUNG_S)
     link.is_disk_behind = is_behind
     link.disk_checked_at_ms = probe.checked_at_ms
+    link.is_disk_unchecked = probe.is_unchecked
     if health:
         run_in_background(partial(health.check_forever, link, is_behind), stack)
     if health or gateway.number == 0:  # Each gateway of a drive decides whether it takes clients.

@@ -81,17 +81,31 @@ def test_drives_replace_the_nodes(page):
     status = drive_status({"d2": absent, "d4": {"path": MARKUP}}, {"d2": DOWN, "d3": REBUILDING})
     findings = [one.as_json() | {"text": one.what, "advice": one.do} for one in diagnose(status)]
     status["drives"][0]["name"] = "n1"  # The member that serves the page.
+    status["drives"][0]["is_unchecked"] = True
     changed = {"status": status, "findings": findings}
     page.route("**/api/cluster", lambda route: route.fulfill(json=route.fetch().json() | changed))
     visit(page, "/cluster")
     expect(card(page, "Scrub")).to_contain_text("/mnt/disk0")
     expect(card(page, "Requests on /mnt/disk0")).to_contain_text("Requests on /mnt/disk0")
     expect(card(page, "Drive /mnt/disk0")).to_contain_text("5 GiB free")
+    expect(card(page, "Drive /mnt/disk0")).to_contain_text("Not checked")
+    expect(card(page, "Drive /mnt/disk2")).not_to_contain_text("Not checked")
     expect(card(page, "Drive /mnt/disk1")).to_contain_text(re.compile("Absent.*sdb.*not exist"))
     expect(card(page, "Drive /mnt/disk2")).to_contain_text("25% done")
     expect(figure(page, "Health")).to_contain_text("2 of 4 drives OK")
     expect(card(page, "Node d1")).to_have_count(0)
     expect(page.locator("main img")).to_have_count(0)
+
+
+def test_node_shows_a_disk_that_is_not_checked(page):
+    def answer(route):
+        cluster = route.fetch().json()
+        cluster["status"]["members"][0]["storage"]["disks"][0]["is_unchecked"] = True
+        route.fulfill(json=cluster)
+
+    page.route("**/api/cluster", answer)
+    visit(page, "/cluster")
+    expect(card(page, "Node n1")).to_contain_text(re.compile("B free.*Not checked"))
 
 
 def test_capacity_follows_the_number_of_replicas(page, admin, s3, bucket):

@@ -12,6 +12,7 @@ from sos.admin.messages import JsonObject
 from sos.base.reporting.log_text import printable
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
+from sos.cluster.health.capacity_types import BlobDisk
 from sos.cluster.health.drive_types import DriveState, DriveStatus
 
 
@@ -29,16 +30,18 @@ def drive_table(drives: Sequence[DriveStatus]) -> Table:
             drive.device or "-",
             state.upper() if drive.has_failed else state,
             *("-" if size is None else format_bytes(size) for size in sizes),
-            drive.reason or last_check(drive.checked_at_ms),
+            drive.reason or last_check(drive),
         )
         style = "red" if drive.has_failed else "" if drive.is_settled else "yellow"
         table.add_row(*(Text(printable(cell)) for cell in cells), style=style)
     return table
 
 
-def last_check(checked_at_ms: int | None) -> str:
-    """Say how old the state of a disk is, if the disk may sleep."""
-    return "" if checked_at_ms is None else f"last checked {format_time(checked_at_ms)}"
+def last_check(disk: DriveStatus | BlobDisk) -> str:
+    """Say how old the state of an idle disk can be, unless SOS reads the device all the time."""
+    if disk.is_unchecked:
+        return "not checked"
+    return "" if disk.checked_at_ms is None else f"last checked {format_time(disk.checked_at_ms)}"
 
 
 def disk_row(drive: DriveStatus) -> JsonObject:

@@ -441,13 +441,13 @@ def _balance_table(rows: list[MemberStatus]) -> Table:
 
 def _has_notable_disks(row: MemberStatus) -> bool:
     return len(row.disks) > 1 or any(
-        disk.state != "active" or disk.is_nearly_full or disk.checked_at_ms for disk in row.disks
+        disk.state != "active" or disk.is_nearly_full or last_check(disk) for disk in row.disks
     )
 
 
 def _disk_table(rows: list[MemberStatus]) -> Table:
     table = _table("member", "disk", "state", "size", "free", "used")
-    if any(disk.checked_at_ms for row in rows for disk in row.disks):
+    if any(last_check(disk) for row in rows for disk in row.disks):
         table.add_column("", overflow="fold")
     for row in rows:
         for disk in row.disks:
@@ -464,7 +464,7 @@ def _disk_cells(disk: BlobDisk) -> tuple[str, ...]:
     if disk.is_nearly_full:
         used += " NEARLY FULL"
     cells = disk.state, format_bytes(disk.total_bytes), format_bytes(disk.free_bytes), used
-    return (*cells, last_check(disk.checked_at_ms)) if disk.checked_at_ms else cells
+    return (*cells, last_check(disk)) if last_check(disk) else cells
 
 
 def _table(*columns: str) -> Table:

@@ -37,6 +37,7 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
     has_unknown_disks: bool = False  # ``physical_disks`` only names the file system.
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
+    is_unchecked: bool = False  # A cache answers the test read, so a failure can go unnoticed.
 
     @property
     def is_in_service(self) -> bool:

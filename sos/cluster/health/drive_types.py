@@ -49,6 +49,7 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     remedy: str = ""
     should_wait: bool | None = None  # Whether waiting is the whole remedy. 0.7.0 omits it.
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
+    is_unchecked: bool = False  # A cache answers the test read, so a failure can go unnoticed.
 
     @property
     def has_failed(self) -> bool:

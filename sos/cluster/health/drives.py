@@ -97,6 +97,7 @@ def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> 
         total_bytes=own.total_bytes if own else None,
         free_bytes=row.free_bytes,
         checked_at_ms=own.checked_at_ms if own else None,
+        is_unchecked=own is not None and own.is_unchecked,
     )
 
 

@@ -17,7 +17,10 @@ def own_storage(member: LocalMember, config: Config) -> StorageReport:
     """Return this node's report. It runs twice a second on Raft's event loop."""
     space, journal = member.store.space(), member.consensus.journal  # Counters, so there is no I/O.
     disks = list(member.storage.disk.disks())
-    if config.node.let_disks_sleep:  # The gateways check the data directory, which comes first.
+    # The gateways check the data directory, which comes first. One read from the device suffices.
+    results = {gateway.is_disk_unchecked for gateway in member.link.connections} - {None}
+    disks[0] = replace(disks[0], is_unchecked=results == {True})
+    if config.node.let_disks_sleep:
         times = (gateway.disk_checked_at_ms for gateway in member.link.connections)
         disks[0] = replace(disks[0], checked_at_ms=max(filter(None, times), default=None))
     refusals = filter(None, (gateway.refused_uploads for gateway in member.link.connections))
@@ -67,5 +70,6 @@ def _blob_disk(disk: DiskUsage) -> BlobDisk:
         has_unknown_disks=disk.volume.has_unknown_disks,
         is_unflagged=disk.is_unflagged,
         checked_at_ms=disk.checked_at_ms,
+        is_unchecked=bool(disk.is_unchecked),
         error=disk.reason.encode(errors="backslashreplace").decode(),
     )

@@ -121,6 +121,10 @@ FEATURES: Final = {
         quick="unit/cluster/test_disk_sleep.py unit/catalog/test_cold_start.py::test_check_*",
         fault="integration/disks/test_idle.py::test_idle_drives_are_not_written_*",
     ),
+    "idle probe": Feature(
+        quick="integration/disks/test_idle_probe.py::test_counted_read_*",
+        fault="integration/disks/test_idle_probe.py::test_idle_store_notices_*[drive]",
+    ),
     "changing mounts": Feature(
         quick="unit/host/test_volumes.py",
         fault="integration/disks/test_growth.py::test_bare_mount_points_*",

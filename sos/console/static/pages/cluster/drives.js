@@ -24,6 +24,8 @@ const STATES = {
   failed: ["Failed", "danger"],
 };
 
+export const NOT_CHECKED = "Not checked: a cache hides a failure of this disk while it is idle.";
+
 export function driveCards() {
   const element = h("div", { class: "grid nodes" });
 
@@ -46,6 +48,7 @@ function driveCard(drive) {
     space && meter({ label: `Use of ${path}`, ...space, share: 1 - free / total }),
     percent !== null &&
       meter({ label: "Rebuild", text: "Rebuild", share: percent / 100, tone: "info" }),
+    drive.is_unchecked && h("p", { class: "hint" }, NOT_CHECKED),
     drive.reason && h("p", { class: "hint" }, withCode(`This drive ${visible(drive.reason)}.`)),
   ];
   return h(

@@ -7,6 +7,7 @@ import { formatBytes, plural, visible } from "../../lib/format.js";
 import { badge, facts } from "../../lib/ui.js";
 import { meter, timeLeft, withCode } from "../shared/widgets.js";
 import { demoButton } from "./demo.js";
+import { NOT_CHECKED } from "./drives.js";
 import { refill } from "./poll.js";
 
 const FREE_SHARE_MIN = 0.1; // As in `sos doctor`.
@@ -113,13 +114,14 @@ function blobDisk(disk, member) {
   }
   const shortage = shortageOf(disk, member);
   const state = [disk.state !== "active" && disk.state, shortage].filter(Boolean).join(", ");
-  return meter({
+  const bar = meter({
     label,
     text: state ? `${name}: ${state}` : name,
     aside: `${formatBytes(disk.free_bytes)} free`,
     share: disk.used_bytes / (disk.total_bytes || 1),
     tone: shortage && (shortage === "full" ? "danger" : "warning"),
   });
+  return disk.is_unchecked ? h("div", {}, bar, h("p", { class: "hint" }, NOT_CHECKED)) : bar;
 }
 
 function shortageOf(disk, member) {
