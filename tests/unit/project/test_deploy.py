@@ -75,7 +75,7 @@ def test_the_slowest_stop_ends_before_the_kill(pattern: str, setting: str, hook_
 @pytest.mark.parametrize("name", ["sos.service", "sos-drives.service", "sos-backup.service"])
 def test_systemd_understands_the_service(tmp_path: Path, name: str) -> None:
     """systemd only logs an unknown directive and then ignores it."""
-    unit = tmp_path / "sos.service"
+    unit = tmp_path / name
     text = (DEPLOY / name).read_text()
     unit.write_text(text.replace("ExecStart=/opt/sos/bin/sos", f"ExecStart={sys.executable}"))
 
@@ -83,7 +83,7 @@ def test_systemd_understands_the_service(tmp_path: Path, name: str) -> None:
         ["systemd-analyze", "verify", unit], capture_output=True, text=True, timeout=60
     )
 
-    assert [line for line in done.stderr.splitlines() if "sos.service" in line] == []
+    assert [line for line in done.stderr.splitlines() if name in line] == []
     assert done.returncode == 0
 
 
