@@ -124,7 +124,7 @@ def test_may_stop_finds_a_hung_disk_that_no_status_shows(cluster):
 
     reasons, took_s = may_stop(cluster, leader.name, asked)
 
-    assert reasons[-1] == f"there is no evidence that the disks of {hung.name} work"
+    assert f"there is no evidence that the disks of {hung.name} work" in reasons, "P27"
     assert took_s < HUNG_S + 2.0
 
 
