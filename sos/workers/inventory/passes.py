@@ -202,9 +202,11 @@ class Inventory:
         """End the member's kept comparison, so that its replicas stop counting at once.
 
         The leader then requests a pass at full speed. During a requested pass they do not count
-        anyway, and the report would only cancel that pass.
+        anyway, and the report would only cancel that pass. For the same reason, no further routine
+        pass begins for a while: it would find the same file, and cancel the requested pass again.
         """
         if current.is_routine:
+            self._retry_at = self._clock.monotonic() + _RETRY_S
             self._report_incomplete()
 
     async def _advance(self, current: _Pass, after: bytes) -> None:
