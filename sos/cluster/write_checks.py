@@ -22,6 +22,7 @@ from sos.raft.node import RaftNode
 # A client needs no credential to request a check, so this pause limits the writes that it causes.
 CHECK_PAUSE_S: Final = 0.5
 _REQUEST_BYTES: Final = 8
+_RESEND_S: Final = 2.0  # A restart or a broken connection loses the request or its answer.
 
 
 class WriteChecks:
@@ -47,7 +48,7 @@ class WriteChecks:
         self._stop = stop
         self._own = SharedRuns(self._check_own_disks, pause_s=CHECK_PAUSE_S)
         self._waiting: dict[tuple[NodeId, bytes], asyncio.Future[bool]] = {}
-        self._answering: set[asyncio.Task[None]] = set()
+        self._answering: dict[tuple[NodeId, bytes], asyncio.Task[None]] = {}
 
     async def ask(self, node: NodeId) -> bool:
         """Return whether every write succeeded on ``node``. The caller needs a deadline."""
@@ -58,8 +59,10 @@ class WriteChecks:
         answer: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         self._waiting[node, request] = answer
         try:
-            self._raft.send_app(node, WriteCheck(request).encode())
-            return await answer
+            while not answer.done():
+                self._raft.send_app(node, WriteCheck(request).encode())
+                await asyncio.wait((answer,), timeout=_RESEND_S)
+            return answer.result()
         finally:
             del self._waiting[node, request]
 
@@ -68,9 +71,9 @@ class WriteChecks:
             answer.set_result(sent.has_succeeded)
 
     def take_request(self, peer: NodeId, sent: WriteCheck) -> None:
-        task = asyncio.create_task(self._answer(peer, sent.request))
-        self._answering.add(task)
-        task.add_done_callback(self._answering.discard)
+        if (key := (peer, sent.request)) not in self._answering:
+            task = self._answering[key] = asyncio.create_task(self._answer(*key))
+            task.add_done_callback(lambda _: self._answering.pop(key))
 
     async def _answer(self, peer: NodeId, request: bytes) -> None:
         with suppress(TimeoutError):  # The peer has stopped waiting.
