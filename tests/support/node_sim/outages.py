@@ -195,4 +195,5 @@ def _restore(disk, path, content):
         disk.lose_file(path)
     with closing(disk.create(path)) as file:
         file.pwrite(content, 0)
+        file.fsync()
     disk.write_back()

@@ -2,6 +2,7 @@
 
 - `may-stop` is allowed no delay. The operator asks every node about every member whose data
   directory works, and stops a member at the first permission. A write and all reads must then work.
+  The permission for a member that is shown as unreachable promises nothing, and is ignored.
 - The tolerance is read once the faults are due (``StatusMonitor``). The operator fails as many of
   the worst nodes as the boldest status allows. All reads must then work.
 - ``healthy`` is read at the same time. A write and all reads must work through that node.
@@ -14,7 +15,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from tests.support.node_sim.status import ask_core, ask_statuses
+from tests.support.node_sim.status import ask_core, ask_statuses, status
 from tests.support.node_sim.status_checks import read_facts
 from tests.support.node_sim.workloads.known_objects import INLINE_BYTES
 
@@ -48,10 +49,10 @@ class ReportActions:
         return True
 
     def act_on_tolerance(self):
-        statuses = [status for status in self._due_statuses() if status["ready"]]
+        statuses = [stated for stated in self._due_statuses() if stated["ready"]]
         facts = read_facts(self._cluster, has_failed=lambda device: device.is_dead)
         blobs, catalog = (
-            max((status["tolerance"][scope] or 0 for status in statuses), default=0)
+            max((stated["tolerance"][scope] or 0 for stated in statuses), default=0)
             for scope in ("blobs", "catalog")
         )
         # A tolerance of 0 does not promise that a majority is left.
@@ -73,7 +74,7 @@ class ReportActions:
             action()
 
     def act_on_health(self):
-        names = [status["name"] for status in self._due_statuses() if status["health"] == "healthy"]
+        names = [stated["name"] for stated in self._due_statuses() if stated["health"] == "healthy"]
         if not names:
             self._world.count("health_denied")
             return
@@ -106,14 +107,16 @@ class ReportActions:
                 machine for machine in machines if machine.is_up and not machine.devices[0].is_dead
             ]
             questions = [
-                (asked, member, ask_core(asked, lambda core, name=member.name: core.may_stop(name)))
+                (asked, member, ask_core(asked, partial(_may_stop, member.name)))
                 for asked in machines
                 for member in world.schedule.sample(candidates, len(candidates))
                 if asked.member is not None
             ]
             world.wait_for(partial(_is_decided, questions), _ANSWER_S, _STEP_S)
             self._cluster.watch.check()
-            permissions = [(asked, member) for asked, member, answer in questions if answer == [[]]]
+            permissions = [
+                (asked, member) for asked, member, answer in questions if answer == [True]
+            ]
             if permissions:
                 return world.schedule.choice(permissions)
             self._monitor.run_until(world.now + _ASK_S)
@@ -130,7 +133,7 @@ class ReportActions:
             self._world.count("dead_disk_still_asleep")
             return []
         statuses = ask_statuses(self._cluster).items()
-        return [status | {"name": name} for name, status in statuses if status.get("tolerance")]
+        return [stated | {"name": name} for name, stated in statuses if stated.get("tolerance")]
 
     def _usable(self):
         """Return the nodes that a client would turn to."""
@@ -167,6 +170,17 @@ class ReportActions:
         self._cluster.kept_down.discard(machine.name)
 
 
+async def _may_stop(name, core):
+    """Return whether ``core`` permits the stop of a member that it regards as running."""
+
+    def is_reachable():
+        return any(
+            row["name"] == name and row["reachable"] for row in status(core.machine)["members"]
+        )
+
+    return is_reachable() and not await core.may_stop(name) and is_reachable()
+
+
 def _is_decided(questions):
-    is_permitted = any(answer == [[]] for _, _, answer in questions)
+    is_permitted = any(answer == [True] for _, _, answer in questions)
     return is_permitted or all(answer or not asked.is_up for asked, _, answer in questions)
