@@ -16,6 +16,7 @@ class WarningCode(StrEnum):
     BLOBS_DAMAGED = "blobs_damaged"
     CLOCK_JUMPED = "clock_jumped"
     DATA_IN_QUARANTINE = "data_in_quarantine"
+    DISK_HUNG = "disk_hung"
     DRIVES_SHARE_DISK = "drives_share_disk"
     NODE_REMOVED = "node_removed"
     PEER_DOWN = "peer_down"

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from sos.base.limits import DISK_RESERVE_BYTES
 from sos.base.names.node_id import name_of
 from sos.base.reporting.log_text import printable
+from sos.base.reporting.status_warnings import WarningCode
 from sos.base.text.units import format_bytes
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.doctor.findings import Finding, Severity
@@ -17,6 +18,7 @@ from sos.cluster.health.status_types import (
     ClusterStatus,
     MemberStatus,
     UnformedStatus,
+    warnings_of,
 )
 from sos.cluster.health.terms import Terms
 
@@ -27,8 +29,13 @@ def own_name(status: ClusterStatus | UnformedStatus) -> str:
 
 def check_members(status: ClusterStatus) -> Iterator[Finding]:
     terms = Terms(status.drives)
+    warned = {
+        warning.peer for warning in warnings_of(status) if warning.code == WarningCode.DISK_HUNG
+    }
     for row in status.members:
-        if row.has_stalled_disk:
+        if row.name in warned:
+            pass  # The warning has a finding of its own, and explains why it is not in sync.
+        elif row.has_stalled_disk:
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.MEMBER_UNREACHABLE,

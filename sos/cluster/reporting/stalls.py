@@ -25,10 +25,14 @@ def leader_warnings(leader: LocalMember) -> list[StatusWarning]:
         *leader.membership.discovery.second_cluster_warnings(),
         *leader.membership.partitions.warnings,
         *leader.replication.resync_scheduler.warnings(),
-        *_hung_disk_warnings(leader),
     ]
     stalls = coded(WarningCode.WRITES_STALLED, _write_stall_warnings(leader))
-    return coded(WarningCode.OTHER, others) + stalls + refused_upload_warnings(leader)
+    return (
+        coded(WarningCode.OTHER, others)
+        + _hung_disk_warnings(leader)
+        + stalls
+        + refused_upload_warnings(leader)
+    )
 
 
 def refused_upload_warnings(member: LocalMember) -> list[StatusWarning]:
@@ -57,13 +61,17 @@ def _write_stall_warnings(leader: LocalMember) -> list[str]:
     return [f"the leader {name} takes writes, and has completed none for {stalled_s:.0f} s"]
 
 
-def _hung_disk_warnings(leader: LocalMember) -> list[str]:
+def _hung_disk_warnings(leader: LocalMember) -> list[StatusWarning]:
     terms = Terms(leader.drives())
     away = leader.membership.discovery.away_s()  # Doctor has a finding for each of these.
     return [
-        f"a gateway of {terms.name(row.name)} has waited for its disk for over "
-        f"{HUNG_S:.0f} s, which delays bodies above 16 KiB: check dmesg and other "
-        f"users of the disk on that machine; if the disk is healthy, restart that {terms.node}"
+        StatusWarning(
+            WarningCode.DISK_HUNG,
+            f"a gateway of {terms.name(row.name)} has waited for its disk for over "
+            f"{HUNG_S:.0f} s, which delays bodies above 16 KiB: check dmesg and other "
+            f"users of the disk on that machine; if the disk is healthy, restart that {terms.node}",
+            row.name,
+        )
         for row in leader.raft.members.members
         if row.node not in away
         if (disk := leader.peers.disk(NodeId(row.node))) is not None and disk.is_hung
