@@ -1,4 +1,4 @@
-"""Checks one member against the invariants under "Slow disks" in docs/internals/raft.md."""
+"""Checks one member against the invariants under "Disk threads" in docs/internals/raft.md."""
 
 from __future__ import annotations
 
