@@ -23,9 +23,6 @@ from sos.host.filesystem.anchor import anchored, remove_file
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import is_disk_fault
 
-if sys.platform == "linux":
-    import resource
-
 PROBE_FILE: Final = f"{PINS}/read-probe"  # In a blob directory. Every release ignores it there.
 _PROBE_BYTES: Final = 128 * 1024  # Btrfs inlines at most one sector, which has up to 64 KiB.
 _FREE_BYTES_MIN: Final = MIB  # The journal and the catalog need the last blocks more.
@@ -100,7 +97,13 @@ def _read_evicted(path: str, offset: int) -> bool:
         return _blocks_read() > before
 
 
-def _blocks_read() -> int:
-    if sys.platform != "linux":
+if sys.platform == "linux":
+    import resource
+
+    def _blocks_read() -> int:
+        return resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
+
+else:
+
+    def _blocks_read() -> int:
         return 0
-    return resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
