@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ctypes
 import sys
-import time
 from functools import cache
 from typing import Final
 
@@ -41,7 +40,7 @@ class KernelClock(SystemClock):
             return False
         timex = _Timex()
         state = _libc().adjtimex(ctypes.byref(timex))
-        is_same_clock = abs(timex.tv_sec - time.time()) <= _READING_S_MAX
+        is_same_clock = abs(timex.tv_sec - self.wall_ms() / 1000) <= _READING_S_MAX
         return bool(0 <= state < _TIME_ERROR and is_same_clock)
 
 

@@ -107,13 +107,6 @@ class TrustedClock:
             return None
         return RunningTime(self._stored.revision, self._running_offset_ms + self._monotonic_ms())
 
-    def unrecorded_time(self) -> RunningTime | None:
-        """Return the running time if the catalog's record is too old to stand for it."""
-        running = self.running_time()
-        if running is None or self._stored is None:
-            return None
-        return running if running.trusted_ms - self._stored.trusted_ms > RECORD_AGE_MS_MAX else None
-
     def record_for_entry(self) -> RecordTime | None:
         """Return the command that must precede the others in the leader's next entry, if any."""
         monotonic_ms = self._monotonic_ms()
@@ -146,10 +139,10 @@ class TrustedClock:
         trusted_ms = stored.trusted_ms
         if self._stored is not None and self._stored.revision == stored.revision:
             trusted_ms = self._running_offset_ms + monotonic_ms
-        known = [RunningTime(stored.revision, stored.trusted_ms), *self._peers.running_times()]
         if self._at_last_stop is not None and self._at_last_stop.revision == stored.revision:
-            known.append(self._at_last_stop)
+            trusted_ms = max(trusted_ms, self._at_last_stop.trusted_ms)
             self._at_last_stop = None
+        known = [RunningTime(stored.revision, stored.trusted_ms), *self._peers.running_times()]
         latest_ms = max(other.trusted_ms for other in known if other.revision == stored.revision)
         if latest_ms > trusted_ms + RECORD_AGE_MS_MAX:  # Skew between the nodes must not add up.
             trusted_ms = latest_ms

@@ -385,7 +385,7 @@ class CoreProcess:
         await self._transport.close()
         if replica is not None:
             await self._write_clean_mark(replica.member)
-            if (time := replica.member.consensus.trusted_clock.unrecorded_time()) is not None:
+            if (time := replica.member.consensus.trusted_clock.running_time()) is not None:
                 await self._stop_record(replica.member.record).write(time)
             replica.close()
             # The reason tells the operator what to do next, so it is repeated as the last line.

@@ -160,6 +160,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("master-key rotate", "", "no new master key"),
         ("cluster show", "", ""),
         ("cluster raise-level", "--yes", ""),
+        ("cluster accept-clock", "--yes", ""),
         ("cluster set erasure", "2+1", "needs 3 members"),
         ("cluster set erasure-after", "5m", ""),
         ("cluster set repair-after", "5m", ""),

@@ -143,6 +143,10 @@ def _try_clock() -> None:
     _succeeds("unshare", "--time", "--monotonic", "1000", "true")
 
 
+def _try_faketime() -> None:
+    _succeeds("faketime", "-m", "-f", "+1y", "true")
+
+
 def _try_memory() -> None:
     with memory_limit(64 * _MIB) as prefix:
         _succeeds(*prefix, "true")
@@ -199,6 +203,7 @@ CAPABILITIES: Final = {
     "slow-disks": Capability(what="ext4 on a modelled hard disk", probe=_try_slow_disks),
     "strace": Capability(what="system calls that fail or stall", probe=_try_strace),
     "clock": Capability(what="a shifted monotonic clock", probe=_try_clock),
+    "faketime": Capability(what="a wall clock that is wrong for one node", probe=_try_faketime),
     "cpu": Capability(what="a control group with a CPU quota", probe=_try_cpu),
     "memory": Capability(what="a control group with a memory limit", probe=_try_memory),
 }  # fmt: skip

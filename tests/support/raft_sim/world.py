@@ -101,6 +101,10 @@ class SimClock:
     def is_synchronized(self) -> bool:
         return self.is_ntp_on and not self.wall_offset_ms
 
+    def skip(self, seconds: float) -> None:
+        """Move the monotonic clock ahead."""
+        self._offset += seconds
+
     def set_rate(self, rate: float) -> None:
         self._offset += (self._world.now - self._origin) * self.rate
         self._origin = self._world.now

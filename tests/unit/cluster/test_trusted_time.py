@@ -1,0 +1,242 @@
+"""P44: one start with a wrong clock ends nothing early, and needs no operator afterwards."""
+
+import pytest
+
+from sos.base.features import LEVEL_TEAMS
+from sos.catalog.schema.buckets.lifecycle import DAY_MS
+from sos.catalog.schema.feed.change_tables import EVENTS
+from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.history import TRIM_ROWS_MAX
+from tests.support.models.clocked_store import (
+    EXPIRY_DAYS,
+    HOUR_MS,
+    LOCK_DAYS,
+    MINUTE_MS,
+    SCHEDULED_KEEP,
+    YEAR_MS,
+    clocked_store,
+)
+from tests.support.samples.feed import set_feed
+
+WAIT_MS = 12 * HOUR_MS + MINUTE_MS
+EXPIRY_MS = (EXPIRY_DAYS + 1) * DAY_MS  # Objects expire at the next midnight.
+
+
+@pytest.fixture
+def store(tmp_path):
+    with clocked_store(tmp_path) as store:
+        yield store
+
+
+@pytest.mark.parametrize("error_ms", [40 * DAY_MS, 10 * YEAR_MS])
+def test_fast_start_expires_nothing_and_ends_no_lock(store, error_ms):
+    written = store.write()
+    store.restart(error_ms=error_ms)
+
+    assert not store.is_expired(written)
+    assert not store.is_unlocked(written)
+    store.run_for(11 * HOUR_MS)
+    assert not store.is_expired(written)
+    assert store.offset_ms == pytest.approx(error_ms, abs=MINUTE_MS)
+    assert store.keys_at(store.date_ms()) == {written.key}
+
+    store.restart()
+    store.run_for(MINUTE_MS)
+    assert store.offset_ms == 0
+    assert store.keys_at(written.true_ms) == set(), "the history was pruned"
+    store.run_for(EXPIRY_MS)
+    assert store.is_expired(written)
+    assert store.is_unlocked(written)
+
+
+def test_clock_that_is_minutes_fast_ends_no_lock_early(store):
+    written = store.write()
+    store.run_for(LOCK_DAYS * DAY_MS - 5 * MINUTE_MS)
+
+    store.clock.error_ms = 10 * MINUTE_MS
+
+    assert not store.is_unlocked(written)
+    store.run_for(6 * MINUTE_MS)
+    assert store.is_unlocked(written)
+
+
+@pytest.mark.parametrize("off_days", [0, 60])
+@pytest.mark.parametrize("wrong_ms", [MINUTE_MS, 2 * DAY_MS])
+@pytest.mark.parametrize("error_days", [-70, -365])
+def test_object_of_a_slow_start_gets_its_full_time(store, off_days, wrong_ms, error_days):
+    """After downtime, the trusted time is also too early a date."""
+    store.run_for(3 * DAY_MS)
+    store.restart(off_ms=off_days * DAY_MS, error_ms=error_days * DAY_MS)
+    store.run_for(wrong_ms)
+    written = store.write()
+
+    store.restart()
+    store.run_for(DAY_MS)
+
+    assert store.offset_ms == 0
+    assert not store.is_unlocked(written)
+    store.run_for((EXPIRY_DAYS - 2) * DAY_MS)
+    assert not store.is_expired(written)
+    store.run_for(3 * DAY_MS)
+    assert store.is_expired(written)
+    assert store.is_unlocked(written)
+
+
+def test_clock_that_ntp_corrects_after_the_start_expires_nothing_new(store):
+    """A machine without a battery starts with the time of its last stop."""
+    store.clock.has_ntp = True
+    store.tick()
+    old = store.write()
+    store.restart(off_ms=60 * DAY_MS, error_ms=-60 * DAY_MS)
+    new = store.write()
+
+    store.clock.error_ms = 0
+    store.run_for(MINUTE_MS)
+
+    assert store.offset_ms == 0
+    assert store.is_expired(old)
+    assert not store.is_expired(new)
+    assert not store.is_unlocked(new)
+
+
+def test_store_that_was_off_resumes_after_12_running_hours_across_restarts(store):
+    written = store.write()
+    store.restart(off_ms=89 * DAY_MS)
+    store.run_for(8 * HOUR_MS)
+    store.restart(off_ms=16 * HOUR_MS)
+    store.run_for(3 * HOUR_MS)
+    assert not store.is_expired(written)
+
+    store.run_for(HOUR_MS + MINUTE_MS)
+
+    assert store.is_expired(written)
+    assert store.offset_ms == pytest.approx(16 * HOUR_MS, abs=MINUTE_MS)
+
+
+@pytest.mark.parametrize("evidence", ["ntp", "operator"])
+def test_jump_of_over_90_days_needs_ntp_or_the_operator(store, evidence):
+    written = store.write()
+    store.restart(off_ms=91 * DAY_MS)
+    store.run_for(20 * DAY_MS)
+    assert not store.is_expired(written)
+    assert store.trusted_clock.wait_ms(store.trusted_clock.current) is None
+
+    if evidence == "ntp":
+        store.clock.has_ntp = True
+    else:
+        store.do(store.trusted_clock.record_of_acceptance())
+    store.run_for(MINUTE_MS)
+
+    assert store.offset_ms == 0
+    assert store.is_expired(written)
+
+
+def test_store_that_was_created_in_the_future_needs_no_operator(tmp_path):
+    with clocked_store(tmp_path, error_ms=10 * YEAR_MS) as store:
+        store.write()
+        store.restart()
+        store.run_for(WAIT_MS)
+        written = store.write()
+
+        assert store.offset_ms == 0
+        assert store.keys_at(store.clock.true_ms) == {"key-0", written.key}
+        store.run_for(EXPIRY_MS)
+        assert store.is_expired(written)
+
+
+def test_idle_store_writes_nothing_and_keeps_its_time_across_a_stop(store):
+    store.set_schedule(0)
+    store.run_for(MINUTE_MS)
+    index = store.catalog.log.index
+
+    store.run_for(200 * DAY_MS)
+    store.restart()
+    store.run_for(DAY_MS)
+
+    assert store.offset_ms == 0
+    assert store.catalog.log.index == index
+
+
+@pytest.mark.parametrize("error_ms", [2 * HOUR_MS, YEAR_MS, -YEAR_MS])
+def test_schedule_continues_during_and_after_a_wrong_start(store, error_ms):
+    def takes_a_snapshot_each_hour():
+        for _ in range(3):
+            newest = store.scheduled()[-1].number
+            store.run_for(HOUR_MS)
+            assert store.scheduled()[-1].number > newest
+
+    store.run_for(DAY_MS // 2 - store.clock.true_ms % HOUR_MS)
+    store.restart(off_ms=0, error_ms=error_ms)
+    takes_a_snapshot_each_hour()
+    store.restart(off_ms=0)
+    takes_a_snapshot_each_hour()
+
+    assert len(store.scheduled()) == SCHEDULED_KEEP
+
+
+def test_snapshot_of_a_fast_start_prunes_no_older_one(store):
+    store.run_for(DAY_MS)
+    before = store.scheduled()
+
+    store.restart(error_ms=YEAR_MS)
+    store.run_for(1000)
+
+    assert store.scheduled()[:-1] == before
+
+
+@pytest.mark.parametrize("write_count", [1, TRIM_ROWS_MAX + 5])
+def test_history_after_a_fast_start_is_right_or_refused(store, write_count):
+    first = store.write()
+    before_ms = store.clock.true_ms
+    store.run_for(2000)
+    store.restart(error_ms=20 * MINUTE_MS, is_crash=False)
+    fast = [store.write() for _ in range(write_count)]
+    during_ms = store.clock.true_ms
+    store.restart()
+    store.run_for(2000)
+    report = store.write()
+    after_ms = store.clock.true_ms
+    store.write()
+
+    assert store.keys_at(before_ms - 1000) == {first.key}
+    assert store.keys_at(during_ms) is Rejection.CLOCK_WAS_WRONG
+    assert store.keys_at(after_ms) == {written.key for written in (first, *fast, report)}
+
+
+@pytest.mark.parametrize("is_opened_fast", [False, True])
+def test_raising_the_level_repairs_what_a_fast_clock_left(tmp_path, is_opened_fast):
+    with clocked_store(tmp_path, level=LEVEL_TEAMS, error_ms=DAY_MS * is_opened_fast) as store:
+        store.restart(error_ms=10 * DAY_MS)
+        store.write()
+        store.restart()
+        unmarked = store.write()
+        store.run_for(2 * HOUR_MS)
+        stuck = store.scheduled()[-1]
+
+        store.raise_level()
+        store.run_for(2000)
+        store.write()
+
+        assert store.scheduled()[-1] != stuck
+        assert isinstance(store.keys_at(unmarked.true_ms + 1000), Rejection)
+        assert store.keys_at(store.clock.true_ms - 3000) == {"key-0", "key-1"}
+        assert store.keys_at(store.clock.true_ms) == {"key-0", "key-1", "key-2"}
+
+
+def test_event_of_a_fast_start_expires_in_time(store):
+    def event_count():
+        with store.catalog.store.view() as view:
+            return len(list(view.scan_rows(EVENTS.prefix, EVENTS.prefix)))
+
+    store.do(set_feed(keep_s=HOUR_MS // 1000))
+    store.write()
+    store.restart(error_ms=YEAR_MS)
+    store.write()
+    store.restart()
+    store.write()
+    store.run_for(50 * MINUTE_MS)
+    assert event_count() == 3
+
+    store.run_for(20 * MINUTE_MS)
+
+    assert event_count() == 0
