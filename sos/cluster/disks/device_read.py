@@ -11,7 +11,6 @@ is created there, with random bytes that no compression can shrink.
 from __future__ import annotations
 
 import os
-import sys
 from contextlib import closing, suppress
 from typing import Final
 
@@ -22,6 +21,7 @@ from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored, remove_file
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import is_disk_fault
+from sos.host.storage.read_counter import HAS_READ_COUNTER, blocks_read
 
 PROBE_FILE: Final = f"{PINS}/read-probe"  # In a blob directory. Every release ignores it there.
 _PROBE_BYTES: Final = 128 * 1024  # Btrfs inlines at most one sector, which has up to 64 KiB.
@@ -40,7 +40,7 @@ def read_from_device(record: str, blobs: str, kind: str) -> bool:
     ``blobs`` is a blob directory on the same disk, and ``kind`` the type of its file system.
     This blocks. Raises: OSError.
     """
-    if sys.platform != "linux" or kind.partition(".")[0] in _CACHING_KINDS:
+    if not HAS_READ_COUNTER or kind.partition(".")[0] in _CACHING_KINDS:
         _read_evicted(record, 0)  # This still notices a file system that has stopped.
         return False
     return _reaches_device(record, 0) or _read_probe_file(blobs)
@@ -92,18 +92,6 @@ def _read_evicted(path: str, offset: int) -> bool:
     """Evict the file, read one byte, and return whether that byte came from a device."""
     with closing(SystemDisk().open(path)) as file:
         file.drop_cache()
-        before = _blocks_read()
+        before = blocks_read()
         file.pread(1, offset)
-        return _blocks_read() > before
-
-
-if sys.platform == "linux":
-    import resource
-
-    def _blocks_read() -> int:
-        return resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
-
-else:
-
-    def _blocks_read() -> int:
-        return 0
+        return blocks_read() > before
