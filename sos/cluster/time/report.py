@@ -42,5 +42,5 @@ class ClockStatus(Struct, frozen=True, kw_only=True):
             accept = (
                 f"the store accepts it after running for {wait} more; to end the wait, {accept}"
             )
-        right = "is right, as after the store was off" if self.offset_s > 0 else "is right"
+        right = "is right, as after downtime or a restore" if self.offset_s > 0 else "is right"
         return f"if the clock is wrong, set it, and nothing else is needed. If it {right}, {accept}"

@@ -176,11 +176,9 @@ class TrustedClock:
     def _set_current(self, time: TrustedTime | None, monotonic_ms: int) -> None:
         self.current = time
         stored = self._stored
-        if time is None:
-            # The entry after a rise of the level may need a record, but most entries need none.
-            self._fresh_until_ms = monotonic_ms + _JITTER_MS
-            return
         self._fresh_until_ms = -inf
+        if time is None:
+            return
         if stored is not None and replace(time, trusted_ms=stored.trusted_ms) == stored:
             age_ms = abs(time.trusted_ms - stored.trusted_ms)
             self._fresh_until_ms = monotonic_ms + RECORD_AGE_MS_MAX - _JITTER_MS - age_ms
