@@ -63,6 +63,17 @@ def may_stop(cluster, name, asked):
     return task.result(), cluster.world.now - began_s
 
 
+def test_may_stop_repeats_a_request_that_a_restart_has_lost(cluster):
+    leader, (restarted, other) = cluster.leader(), followers(cluster)
+    restarted.kill(power=True)
+    cluster.world.at(0.5, restarted.start)
+
+    reasons, took_s = may_stop(cluster, other.name, leader)
+
+    assert not reasons
+    assert 0.5 < took_s < HUNG_S / 2
+
+
 @pytest.mark.parametrize("after_s", [8.0, 40.0])
 def test_hung_majority_leaves_no_spare(cluster, after_s):
     """P27."""

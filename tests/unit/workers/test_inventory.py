@@ -215,6 +215,27 @@ def test_files_that_arrive_after_a_crash_do_not_hide_its_last_file(large_bed):
     assert large_bed.verified == large_bed.blobs[-1:]
 
 
+def test_interrupted_routine_pass_leaves_the_wrong_size_to_the_requested_one(bed):
+    """Each report cancels the requested pass, so repeated reports would keep it from ending."""
+    bed.catalog.add(blob(1))
+    bed.path(blob(1)).touch()
+    bed.catalog.raise_watermark(2)
+    reports = []
+    bed.inventory.on_incomplete(lambda: reports.append(bed.clock.monotonic()))
+
+    def interrupt(_):
+        raise asyncio.CancelledError
+
+    async def scenario():
+        bed.on_verify = interrupt
+        async with bed.routine():
+            assert (await bed.wait(0), await bed.wait(5), len(reports)) == (0, 0, 1)
+            bed.on_verify = lambda _: None
+            assert await bed.wait(60) == 1
+
+    asyncio.run(scenario())
+
+
 def test_interrupted_check_of_a_disk_is_repeated(large_bed):
     wrong = [*large_bed.blobs[:2], large_bed.blobs[-1]]
     for name in wrong:
