@@ -26,6 +26,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.blob.store.layout import blob_id_of_name
+from sos.config.model import TestConfig
 from tests.support.node_sim.configuration import Configuration
 from tests.support.node_sim.faults import Fault, Injector
 from tests.support.node_sim.report_actions import ReportActions
@@ -73,7 +74,8 @@ def draw_outage(seed: int, configuration: Configuration) -> list[Fault]:
     for name in draw.sample(names, count):
         at += draw.uniform(0.0, gap_s)
         kind, devices = draw.choice(kinds), draw.choice(["data", "blob", "all"])
-        steps.append(Fault(round(at, 3), kind, name, devices, error_s * (kind == "wrong_start")))
+        amount = error_s if kind == "wrong_start" else 0.0
+        steps.append(Fault(round(at, 3), kind, name, devices, amount))
     at += draw.choice([0.0, draw.uniform(0.0, 10.0), draw.uniform(0.0, 70.0)])
     return steps + [Fault(round(at, 3), kind, "n1") for kind in draw.sample(ACTIONS, len(ACTIONS))]
 
@@ -83,6 +85,7 @@ def run_outage(cluster, steps: Sequence[Fault]) -> None:
     world, objects = cluster.world, KnownObjects(cluster)
     for machine in cluster.machines.values():
         machine.threads.fast_share = 0.0  # Only a busy core makes disk calls in its loop.
+    _restart_with_real_orphan_age(cluster)
     if failure := objects.learn():
         cluster.watch.fail("P17", f"before the outage, {failure}")
     await_health(cluster)
@@ -103,6 +106,16 @@ def run_outage(cluster, steps: Sequence[Fault]) -> None:
     (check_status if has_lost_data else await_health)(cluster)
     actions.check_recovery()
     world.count("outage_ended")
+
+
+def _restart_with_real_orphan_age(cluster) -> None:
+    """Let the cluster be idle. With a short age, the GC watermark rises every few seconds."""
+    for machine in cluster.machines.values():
+        machine.kill()
+        test = replace(machine.config.test, orphan_age_s=TestConfig().orphan_age_s)
+        machine.config = replace(machine.config, test=test)
+    cluster.heal()
+    await_health(cluster)
 
 
 class OutageInjector(Injector):

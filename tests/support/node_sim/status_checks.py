@@ -10,7 +10,7 @@ A node stops; emptied files      At once
 A disk returns errors            At its first call
 A blob disk hangs                30 s after its first call
 The data directory's disk hangs  5 s after its first write, or 10 s after its first call
-A wrong clock, or its end        At once
+A wrong clock, or its end        At once. Below level 21, only if another clock differs.
 ===============================  ==============================================================
 
 The first call is the idle probe's at the latest, 5 s after the fault. With ``--let-disks-sleep``,
@@ -30,6 +30,7 @@ from sos.cluster.doctor.findings import Severity
 from sos.cluster.doctor.runbooks import Runbook
 from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.node_sim.status import ask_statuses, status
+from tests.support.raft_sim.world import START_S
 
 _STEP_S: Final = 0.5
 _SETTLE_S: Final = 120.0
@@ -118,7 +119,10 @@ class StatusMonitor:
             if not document.get("tolerance"):
                 continue
             findings = diagnose(document)
-            claims = [*overstatements(document, facts), *self._about_clocks(name, findings)]
+            claims = [
+                *overstatements(document, facts),
+                *self._about_clocks(name, document, findings),
+            ]
             for fault in [*failed.values(), *facts.shortfalls()][:1]:
                 if document["health"] == "healthy":
                     claims.append(f"{name} says healthy, but {fault}")
@@ -129,7 +133,7 @@ class StatusMonitor:
             self._world.count("status_compared")
         return untrue
 
-    def _about_clocks(self, name, findings) -> list[str]:
+    def _about_clocks(self, name, document, findings) -> list[str]:
         machines = self._cluster.machines
         named = [
             finding.what
@@ -145,6 +149,11 @@ class StatusMonitor:
             return [] if named else [f"the doctor of {name} does not name its clock, {error}"]
         if any(machine.clock.wall_offset_ms for machine in machines.values()):
             return []
+        # The trusted time stands still while the store is off, and a note may say so.
+        offset_s = (document.get("clock") or {}).get("offset_s", 0)
+        if 0 < offset_s < self._world.now - START_S:
+            notes = [finding.what for finding in findings if finding.severity is Severity.NOTE]
+            named = [what for what in named if what not in notes]
         return [f"all clocks are right, but the doctor of {name} says {what}" for what in named]
 
 
