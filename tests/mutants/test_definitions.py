@@ -55,14 +55,14 @@ _REQUIRED_LAYERS = {
     range(160, 165): [_UNIT],
     range(165, 170): [_CLUSTER],
     range(170, 171): [_CLUSTER],
-    range(171, 173): [_SIM],
+    range(171, 177): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 173)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 177)]
 
 
 @each_mutant

@@ -9,9 +9,10 @@ from tests.support.node_sim import report_actions, status_checks
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.outages import ACTIONS, MINUTE_S, YEAR_S
 from tests.support.node_sim.processes import SimCore
-from tests.support.node_sim.schedule import run_plain
+from tests.support.node_sim.schedule import run_plain, run_seed
 from tests.support.node_sim.status import ask_statuses, status
 from tests.support.raft_sim.reports import check_runs
+from tests.support.seeds import seed_of
 
 QUICK = {"load": "light", "timers": "short"}
 STOP, TOLERANCE, HEALTH = (Fault(0.0, kind, "n1") for kind in ACTIONS)
@@ -113,18 +114,21 @@ CLOCKS = {
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("case", HUNG)
 def test_reports_can_be_relied_on_while_disks_hang(case, record_property):
+    """P27."""
     check_outage("hung", HUNG[case], record_property)
 
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("case", EMPTIED)
 def test_reports_can_be_relied_on_after_a_crash_has_emptied_files(case, record_property):
+    """P27."""
     check_outage("emptied", EMPTIED[case], record_property)
 
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("case", ASLEEP)
 def test_reports_can_be_relied_on_while_disks_sleep(case, record_property):
+    """P27."""
     check_outage("asleep", ASLEEP[case], record_property)
 
 
@@ -135,6 +139,15 @@ def test_store_serves_and_doctor_names_a_wrong_clock(case, record_property):
     expected = [*expected, "wrong_clock_named", "served_with_wrong_clock"]
 
     check_outage("clocks", (choices, steps, expected), record_property)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("outage", ["hung", "emptied", "asleep", "clocks", "mixed"])
+def test_reports_can_be_relied_on_in_a_random_outage(outage, record_property):
+    """P27: seeds run in order until the operator has taken each action."""
+    reports = (run_seed(seed_of(case), outage=outage) for case in range(400, 420))
+
+    check_runs(reports, record_property, ["stopped_after_outage", FAILED, SERVED], seeds_min=2)
 
 
 @pytest.mark.timeout(240)

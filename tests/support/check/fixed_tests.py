@@ -113,6 +113,15 @@ FEATURES: Final = {
         quick="unit/cluster/health/test_stop_check.py sim/test_spares.py::test_hung_majority_*",
         fault="integration/disks/test_spares.py::test_only_working_node_*",
     ),
+    "acting on the reports": Feature(
+        quick="""
+            sim/test_status_truth.py::*_while_disks_hang[both*]
+            sim/test_status_truth.py::*_has_emptied_files[fragments]
+            sim/test_status_truth.py::*_while_disks_sleep[slow*]
+            sim/test_status_truth.py::*_wrong_clock[only*]
+        """,
+        fault="integration/disks/test_hung_disk.py",
+    ),
     "catalog checkpoints": Feature(
         quick="unit/cluster/schedulers/test_checkpoints.py",
         fault="integration/disks/test_checkpoints.py::test_torn_catalog_*",

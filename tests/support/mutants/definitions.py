@@ -43,6 +43,7 @@ _NODE_SIMULATION: Final = [
     "test_no_promise_is_broken_by_whole_nodes",
     "test_nodes_under_medium_load",
 ]
+_HUNG_DISKS: Final = "test_reports_can_be_relied_on_while_disks_hang"
 _LIFECYCLE: Final = "test_lifecycle_removes_what_is_due_and_nothing_else"
 _KEY_ROTATION: Final = "test_everything_opens_without_the_retired_master_key"
 _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
@@ -1916,7 +1917,12 @@ MUTANTS: Final = (
         bug="A hung member counts as a spare for as long as it does not fall behind.",
         promises=("P27",),
         edits=[Edit("PeerState._silent_s", "min(...)", "0.0")],
-        tests={"sim": ["test_hung_majority_leaves_no_spare"]},
+        tests={
+            "sim": [
+                "test_hung_majority_leaves_no_spare",
+                f"{_HUNG_DISKS}[both followers under load]",
+            ]
+        },
     ),
     Mutant(
         name="M172",
@@ -1924,5 +1930,33 @@ MUTANTS: Final = (
         promises=("P27",),
         edits=[Edit("only_working", "row.name in unproven", "False")],
         tests={"sim": ["test_may_stop_finds_a_hung_disk_that_no_status_shows"]},
+    ),
+    Mutant(
+        name="M173",
+        bug="may-stop answers from the status alone.",
+        promises=("P27",),
+        edits=[Edit("StopChecks.reasons_not_to_stop", "is_down(...)", "True")],
+        tests={"sim": [f"{_HUNG_DISKS}[both followers]"]},
+    ),
+    Mutant(
+        name="M174",
+        bug="may-stop does not test blob disks.",
+        promises=("P27",),
+        edits=[Edit("DiskMonitor.check_writes", "disk.state.is_read", "False")],
+        tests={"sim": [f"{_HUNG_DISKS}[blob disks]"]},
+    ),
+    Mutant(
+        name="M175",
+        bug="An idle leader does not test a disk for which a read waits.",
+        promises=("P27",),
+        edits=[Edit("PeerState.needs_test_write", "disk is None", "True")],
+        tests={"sim": [f"{_HUNG_DISKS}[both idle followers]"]},
+    ),
+    Mutant(
+        name="M176",
+        bug="An emptied file counts as a replica or a fragment.",
+        promises=("P27",),
+        edits=[Edit("SizeCheck.run", "not sampled", "True")],
+        tests={"sim": ["test_reports_can_be_relied_on_after_a_crash_has_emptied_files[fragments]"]},
     ),
 )

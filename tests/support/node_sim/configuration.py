@@ -94,7 +94,7 @@ class Configuration:
     checkpoints: bool = _choice("catalogs use checkpoints on any disk", _HALF)
     outage: str = _choice(
         "the long fault at the end, in which an operator acts on the reports",
-        {"none": 1, "hung": 0, "emptied": 0, "asleep": 0, "clocks": 0, "mixed": 0},
+        {"none": 45, "hung": 1, "emptied": 1, "asleep": 1, "clocks": 1, "mixed": 1},
     )
 
     @property

@@ -73,6 +73,14 @@ EXPECTED: Final[tuple[str, ...]] = (
     "rewrapping_repeated",
     "put_across_rotation",
     "status_checked",
+    "dead_disk_used",
+    "disk_spun_up",
+    "file_emptied",
+    "wrong_clock_named",
+    "stopped_as_permitted",
+    "stop_refused",
+    "failed_as_tolerated",
+    "served_as_healthy",
 )
 
 
