@@ -66,6 +66,11 @@ HUNG = {
     "all": ({}, [WRITING, *hang(*ALL), HEALTH, TOLERANCE], [UNHEALTHY, NO_SPARE]),
     "only node": ({"nodes": 1}, [*hang("n1"), WRITING, HEALTH], [UNHEALTHY]),
     "only idle node": ({"nodes": 1}, [*hang("n1"), HEALTH], [UNHEALTHY]),
+    "idle disk returns errors": (
+        {},
+        [*hang("leader", kind="disk_fails"), TOLERANCE, HEALTH],
+        ["stopped_by_dead_disk", FAILED, UNHEALTHY],
+    ),
     "journal": ({"disks": 2}, [*hang("follower", devices="data"), STOP], [REFUSED]),
     "blob disks": (
         {"disks": 2, **ENCODED},

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NoReturn, Protocol, cast
 from unittest.mock import patch
 
+from sos.base.errors import EXIT_DISK
 from sos.blob.store.layout import BEGUN, FAN_OUT, PINS, QUARANTINE, TEMPORARY, blob_path
 from sos.catalog.schema.model import BlobId, FormationRecord
 from sos.catalog.store.apply import Entry
@@ -232,9 +233,10 @@ class Machine:
         self.world.at(self.world.process.uniform(*_RESTART_S), restart)
 
     def process_ends(self, loop: SimLoop, code: int) -> None:
-        """Handle the exit of any process. ``code`` is negative for a signal, and is ignored
-        here.
-        """
+        """Handle the exit of any process. ``code`` is negative for a signal."""
+        if code == EXIT_DISK and self.devices[0].returns_errors:
+            self.kill()  # As the real supervisor does. After a single error, a run goes on instead.
+            return
         if self.core is not None and self.core.loop is loop:
             self.kill_core()
         for number, gateway in list(self.gateways.items()):
