@@ -19,11 +19,12 @@ from sos.blob.store.buffers import Buffer
 class BufferLedger:
     """The held buffers of one gateway. Only its event loop may use the ledger."""
 
-    __slots__ = ("_hold_counts", "held_bytes")
+    __slots__ = ("_hold_counts", "_owners", "held_bytes")
 
     def __init__(self) -> None:
         self.held_bytes = 0
         self._hold_counts: dict[int, int] = {}  # Keyed by the id of the memory's owner.
+        self._owners: dict[int, object] = {}  # These references keep the ids unique.
 
     def hold(self, data: Buffer) -> Hold:
         """Count all the memory of which ``data`` is a view, until the hold is released."""
@@ -32,6 +33,7 @@ class BufferLedger:
         count = self._hold_counts.get(key, 0)
         self._hold_counts[key] = count + 1
         if not count:
+            self._owners[key] = memory.obj
             self.held_bytes += memory.nbytes
         return Hold(self, memory)
 
@@ -40,6 +42,7 @@ class BufferLedger:
         if count := self._hold_counts.pop(key) - 1:
             self._hold_counts[key] = count
         else:
+            del self._owners[key]
             self.held_bytes -= memory.nbytes
 
 
@@ -50,7 +53,7 @@ class Hold:
 
     def __init__(self, ledger: BufferLedger, memory: memoryview | None) -> None:
         self._ledger = ledger
-        self._memory = memory  # The reference keeps the id unique until the release.
+        self._memory = memory
 
     def release(self) -> None:
         """End the use. Further calls do nothing."""

@@ -33,6 +33,11 @@ _SHORT_DELAY_S: Final = 0.02  # CPU is short if wake-ups are often this late. A 
 _SCHEDSTAT_BYTES: Final = 128
 
 
+def _sleep(seconds: float) -> None:
+    """Under libfaketime 0.9.10, ``time.sleep`` fails, and would end the witness."""
+    threading.Event().wait(seconds)
+
+
 class _RunQueue:
     """Reads the time on a run queue of the thread that creates it.
 
@@ -68,7 +73,6 @@ class MeasuredCpuWaits(CpuWaits):
         self._due_at = inf  # When the witness must wake up. It is infinite while there is no call.
         self._is_needed = threading.Lock()  # Released to wake the witness.
         self._is_needed.acquire()
-        self._never_set = threading.Event()
         # For each recent wake-up: its time, its delay, and the part that was not for a run queue.
         self._wake_ups: deque[tuple[float, float, float]] = deque(maxlen=_WAKE_UPS_MAX)
         self._woke_at = -inf
@@ -136,7 +140,7 @@ class MeasuredCpuWaits(CpuWaits):
     def _sleep_until(self, due_at: float) -> None:
         before_s = self.thread_waited_s()
         due_at = max(due_at, time.monotonic())
-        self._never_set.wait(due_at - time.monotonic())  # libfaketime breaks ``time.sleep``.
+        _sleep(max(due_at - time.monotonic(), 0.0))
         now = time.monotonic()
         after_s = self.thread_waited_s()
         delay_s = max(now - due_at, 0.0)
