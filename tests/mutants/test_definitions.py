@@ -56,6 +56,7 @@ _REQUIRED_LAYERS = {
     range(165, 170): [_CLUSTER],
     range(170, 171): [_CLUSTER],
     range(171, 177): [_SIM],
+    range(177, 181): [_UNIT],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)

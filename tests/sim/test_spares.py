@@ -91,7 +91,7 @@ def test_hung_majority_leaves_no_spare(cluster, after_s):
         assert [row["name"] for row in stated["members"] if row["in_sync"]] == [leader.name]
         findings = diagnose(stated)
         assert findings[0].severity is Severity.BROKEN
-        assert f"the disks of {names} do not respond" in findings[0].what
+        assert f"the disks of {names} are stalled" in findings[0].what
         assert not any("sos recover" in finding.do for finding in findings)
         reasons, took_s = may_stop(cluster, leader.name, machine)
         assert reasons[-1] == f"there is no evidence that the disks of {names} work"

@@ -165,7 +165,7 @@ def _check_availability(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.WRITES_STALL,
-            what=f"no write can complete while the disks of {terms.names(stalled)} do not respond",
+            what=f"no write can complete while the disks of {terms.names(stalled)} are stalled",
             do="check `dmesg`, the cables and the power of those disks; writes continue by "
             f"themselves once a majority responds, so {terms.stop} no other {terms.node}",
         )

@@ -125,7 +125,7 @@ def hang_both_followers(directory):
             assert_refused_for(names, may_stop(leader, leader).stdout)
             assert_refused_for(names, rollout_refusal([leader], leader))
             doctor = run(leader, "doctor").stdout
-            assert f"the disks of {', '.join(names)} do not respond" in doctor, doctor
+            assert f"the disks of {', '.join(names)} are stalled" in doctor, doctor
             assert "survives 1" not in doctor
 
         with hung(*(disks[node.data] for node in followers)):
@@ -149,7 +149,7 @@ def hang_the_only_disk(directory):
     with filled(cluster, [node.data]) as disks:
         with hung(disks[node.data]):  # No client writes.
             wait_for_health(node, "unavailable", 25)
-            assert "do not respond" in run(node, "doctor").stdout
+            assert "are stalled" in run(node, "doctor").stdout
         wait_for_health(node, "healthy")
 
 

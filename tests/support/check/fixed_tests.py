@@ -37,6 +37,10 @@ FEATURES: Final = {
         quick="unit/host/test_memory_budgets.py unit/s3/test_upload_health.py",
         fault="integration/s3/test_budgets.py::test_full_disk*",
     ),
+    "the trusted time": Feature(
+        quick="unit/cluster/test_trusted_time.py sim/test_trusted_time.py",
+        fault="integration/node/test_wrong_starts.py::test_start_in_a_later_year_*[1]",
+    ),
     "quotas": Feature(
         quick="unit/catalog/test_quotas.py",
         fault="integration/s3/test_quotas.py::test_quota_holds_after_the_leader_is_killed",
@@ -139,7 +143,10 @@ FEATURES: Final = {
         fault="integration/disks/test_growth.py::test_bare_mount_points_*",
     ),
     "running with little CPU": Feature(
-        quick="unit/base sim/test_idle_core.py::test_idle_cores_seldom_wake_*",
+        quick="""
+            unit/base sim/test_idle_core.py::test_idle_cores_seldom_wake_*
+            sim/test_stretched_deadlines.py
+        """,
         fault="chaos/test_short_of_cpu.py::*_not_taken_for_dead[four_drives]",
     ),
     "encryption": Feature(

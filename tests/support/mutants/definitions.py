@@ -1959,4 +1959,33 @@ MUTANTS: Final = (
         edits=[Edit("SizeCheck.run", "not sampled", "True")],
         tests={"sim": ["test_reports_can_be_relied_on_after_a_crash_has_emptied_files[fragments]"]},
     ),
+    # The trusted time
+    Mutant(
+        name="M177",
+        bug="Locks and lifecycle rules believe the time of the command.",
+        promises=("P44",),
+        edits=[Edit("expiry_time_ms", "time is None", "True")],
+        tests={"unit": ["test_clock_that_is_minutes_fast_ends_no_lock_early"]},
+    ),
+    Mutant(
+        name="M178",
+        bug="An object's age counts from the date that a slow clock gave it.",
+        promises=("P44",),
+        edits=[Edit("age_start_ms", "time is None", "True")],
+        tests={"unit": ["test_clock_that_ntp_corrects_after_the_start_expires_nothing_new"]},
+    ),
+    Mutant(
+        name="M179",
+        bug="A time at which the clock was wrong leads to a state.",
+        promises=("P44",),
+        edits=[Edit("is_state_unknown", "time is None", "True")],
+        tests={"unit": ["test_history_after_a_fast_start_is_right_or_refused"]},
+    ),
+    Mutant(
+        name="M180",
+        bug="A jump of years is accepted by waiting.",
+        promises=("P44",),
+        edits=[Edit("_needed_ms", "jump.size_ms <= JUMP_MS_MAX + _set_back_ms(time)", "True")],
+        tests={"unit": ["test_jump_of_over_90_days_needs_ntp_or_the_operator"]},
+    ),
 )

@@ -33,10 +33,10 @@ def test_fast_start_expires_nothing_and_ends_no_lock(store, error_ms):
     written = store.write()
     store.restart(error_ms=error_ms)
 
-    assert not store.is_expired(written)
-    assert not store.is_unlocked(written)
+    assert not store.is_expired(written), "P44: the object expired early"
+    assert not store.is_unlocked(written), "P44: the lock ended early"
     store.run_for(11 * HOUR_MS)
-    assert not store.is_expired(written)
+    assert not store.is_expired(written), "P44: the object expired early"
     assert store.offset_ms == pytest.approx(error_ms, abs=MINUTE_MS)
     assert store.keys_at(store.date_ms()) == {written.key}
 
@@ -55,7 +55,7 @@ def test_clock_that_is_minutes_fast_ends_no_lock_early(store):
 
     store.clock.error_ms = 10 * MINUTE_MS
 
-    assert not store.is_unlocked(written)
+    assert not store.is_unlocked(written), "P44: the lock ended early"
     store.run_for(6 * MINUTE_MS)
     assert store.is_unlocked(written)
 
@@ -74,9 +74,9 @@ def test_object_of_a_slow_start_gets_its_full_time(store, off_days, wrong_ms, er
     store.run_for(DAY_MS)
 
     assert store.offset_ms == 0
-    assert not store.is_unlocked(written)
+    assert not store.is_unlocked(written), "P44: the lock ended early"
     store.run_for((EXPIRY_DAYS - 2) * DAY_MS)
-    assert not store.is_expired(written)
+    assert not store.is_expired(written), "P44: the object expired early"
     store.run_for(3 * DAY_MS)
     assert store.is_expired(written)
     assert store.is_unlocked(written)
@@ -95,8 +95,8 @@ def test_clock_that_ntp_corrects_after_the_start_expires_nothing_new(store):
 
     assert store.offset_ms == 0
     assert store.is_expired(old)
-    assert not store.is_expired(new)
-    assert not store.is_unlocked(new)
+    assert not store.is_expired(new), "P44: the object expired early"
+    assert not store.is_unlocked(new), "P44: the lock ended early"
 
 
 def test_store_that_was_off_resumes_after_12_running_hours_across_restarts(store):
@@ -105,7 +105,7 @@ def test_store_that_was_off_resumes_after_12_running_hours_across_restarts(store
     store.run_for(8 * HOUR_MS)
     store.restart(off_ms=16 * HOUR_MS)
     store.run_for(3 * HOUR_MS)
-    assert not store.is_expired(written)
+    assert not store.is_expired(written), "P44: the object expired early"
 
     store.run_for(HOUR_MS + MINUTE_MS)
 
@@ -118,7 +118,7 @@ def test_jump_of_over_90_days_needs_ntp_or_the_operator(store, evidence):
     written = store.write()
     store.restart(off_ms=91 * DAY_MS)
     store.run_for(20 * DAY_MS)
-    assert not store.is_expired(written)
+    assert not store.is_expired(written), "P44: the object expired early"
     assert store.trusted_clock.wait_ms(store.trusted_clock.current) is None
 
     if evidence == "ntp":
@@ -199,7 +199,7 @@ def test_history_after_a_fast_start_is_right_or_refused(store, write_count):
     store.write()
 
     assert store.keys_at(before_ms - 1000) == {first.key}
-    assert store.keys_at(during_ms) is Rejection.CLOCK_WAS_WRONG
+    assert store.keys_at(during_ms) is Rejection.CLOCK_WAS_WRONG, "P44: a wrong state was given"
     assert store.keys_at(after_ms) == {written.key for written in (first, *fast, report)}
 
 
