@@ -7,7 +7,7 @@ import pytest
 from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.node_sim import report_actions, status_checks
 from tests.support.node_sim.faults import Fault
-from tests.support.node_sim.outages import ACTIONS, MINUTE_S, YEAR_S
+from tests.support.node_sim.outages import ACTIONS, MINUTE_S, STOP_OF_HUNG, YEAR_S
 from tests.support.node_sim.processes import SimCore
 from tests.support.node_sim.schedule import run_plain, run_seed
 from tests.support.node_sim.status import ask_statuses, status
@@ -16,6 +16,7 @@ from tests.support.seeds import seed_of
 
 QUICK = {"load": "light", "timers": "short"}
 STOP, TOLERANCE, HEALTH = (Fault(0.0, kind, "n1") for kind in ACTIONS)
+STOP_HUNG = Fault(0.0, STOP_OF_HUNG, "n1")
 WRITING = Fault(0.0, "keep_writing", "n1", amount=2.0)
 ENCODED = {"erasure": "2+1"}
 # The counts that show what the operator was told, and did.
@@ -63,6 +64,8 @@ HUNG = {
         [NO_SPARE, UNHEALTHY, REFUSED],
     ),
     "both idle followers": ({}, [*hang(*FOLLOWERS), HEALTH, TOLERANCE], [UNHEALTHY, NO_SPARE]),
+    "stop of the hung one": (ENCODED, [*hang("follower"), STOP_HUNG], ["hung_member_stopped"]),
+    "stop of one of two hung": ({}, [*hang(*FOLLOWERS), STOP_HUNG], ["hung_member_kept"]),
     "all": ({}, [WRITING, *hang(*ALL), HEALTH, TOLERANCE], [UNHEALTHY, NO_SPARE]),
     "only node": ({"nodes": 1}, [*hang("n1"), WRITING, HEALTH], [UNHEALTHY]),
     "only idle node": ({"nodes": 1}, [*hang("n1"), HEALTH], [UNHEALTHY]),

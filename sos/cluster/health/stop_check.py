@@ -31,8 +31,15 @@ def reasons_not_to_stop(
 
 
 def is_down(rows: Sequence[MemberStatus], name: str) -> bool:
-    """Whether the cluster already does without the node ``name``, whose stop changes nothing."""
-    return not any(row.name == name and row.is_listed and row.reachable for row in rows)
+    """Whether the cluster already does without the node ``name``, whose stop changes nothing.
+
+    A member whose disk hangs is shown as unreachable, but is not down. It still confirms read
+    barriers, which keeps the leader in office, and it serves what it has cached.
+    """
+    return not any(
+        row.name == name and row.is_listed and (row.reachable or row.has_stalled_disk)
+        for row in rows
+    )
 
 
 def _shortfalls(
@@ -66,12 +73,16 @@ def _shortfalls(
             f"{replication.write_quorum}"
         )
     # The census does not say which member has a blob's last replica, so it could be this one.
+    # It leaves out the replicas of a hung member.
     fewest = replication.fewest_replicas
+    is_counted = any(row.name == name and row.reachable for row in members)
     if tolerance.blobs is None:
         reasons.append("the leader has not finished counting the replicas")
     # The tolerance is lower than the count where drives share a disk, which a stop does not affect.
-    elif (tolerance.blobs + 1 if fewest is None else fewest) < 2:
+    elif is_counted and (tolerance.blobs + 1 if fewest is None else fewest) < 2:
         reasons.append(replication.describe_no_spare())
+    elif fewest == 0:
+        reasons.append("the other members have no replica, or too few fragments, of some blobs")
     return reasons
 
 

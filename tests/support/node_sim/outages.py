@@ -39,9 +39,10 @@ from tests.support.node_sim.status_checks import (
 from tests.support.node_sim.workloads.known_objects import BLOB_BYTES, INLINE_BYTES, KnownObjects
 
 ACTIONS: Final = ("act_on_may_stop", "act_on_tolerance", "act_on_health")
+STOP_OF_HUNG: Final = "act_on_may_stop_of_hung"
 OUTAGE_KINDS: Final = frozenset(
     {"disk_hangs", "disk_fails", "disks_sleep", "files_emptied", "wrong_start", "keep_writing"}
-).union(ACTIONS)
+).union(ACTIONS, [STOP_OF_HUNG])
 # A member whose disk hangs with an entry to apply falls behind, which is much easier to notice.
 _REST_S: Final = 3.0
 MINUTE_S: Final = 60.0
@@ -95,7 +96,7 @@ def run_outage(cluster, steps: Sequence[Fault]) -> None:
     injector, began_s = OutageInjector(cluster, objects), world.now
     for step in steps:
         monitor.run_until(began_s + step.at)
-        if step.kind in ACTIONS:
+        if step.kind in (*ACTIONS, STOP_OF_HUNG):
             getattr(actions, step.kind)()
         else:
             injector.inject(step)

@@ -2,7 +2,8 @@
 
 - `may-stop` is allowed no delay. The operator asks every node about every member whose data
   directory works, and stops a member at the first permission. A write and all reads must then work.
-  The permission for a member that is shown as unreachable promises nothing, and is ignored.
+  The permission for a member that is shown as disconnected promises nothing, and is ignored.
+- The same holds for the members whose data directory hangs, once they are shown as unreachable.
 - The tolerance is read once the faults are due (``StatusMonitor``). The operator fails as many of
   the worst nodes as the boldest status allows. All reads must then work.
 - ``healthy`` is read at the same time. A write and all reads must work through that node.
@@ -23,10 +24,11 @@ _ASK_S: Final = 0.5
 _ASKING_S: Final = 15.0  # How long the operator repeats a refused question, as a rollout does.
 _ANSWER_S: Final = 70.0  # `sos member may-stop` waits for a hung disk and a spin-up.
 _STEP_S: Final = 0.02
+_UNTIL_HUNG_S: Final = 35.0  # From the report of a stalled disk until its member is unreachable.
 
 
 class ReportActions:
-    """Each action leaves the cluster with the faults that it had before."""
+    """Each action leaves the faults as they were, except that a hung member stays stopped."""
 
     def __init__(self, cluster, monitor, objects):
         self._cluster = cluster
@@ -37,15 +39,22 @@ class ReportActions:
     def act_on_may_stop(self):
         self._world.count("stopped_as_permitted" if self._stop_a_member() else "stop_refused")
 
-    def _stop_a_member(self) -> bool:
+    def act_on_may_stop_of_hung(self):
+        self._monitor.await_detection()
+        self._monitor.run_until(self._world.now + _UNTIL_HUNG_S)
+        is_stopped = self._stop_a_member(is_hung=True)
+        self._world.count("hung_member_stopped" if is_stopped else "hung_member_kept")
+
+    def _stop_a_member(self, *, is_hung=False) -> bool:
         """Return whether a member was permitted to stop."""
-        permission = self._await_permission()
+        permission = self._await_permission(is_hung)
         if permission is None:
             return False
         asked, stopped = permission
         self._switch_off(stopped, power=False)
         self._require_service(f"{asked.name} says that {stopped.name} may stop", self._usable())
-        self._switch_on(stopped)
+        if not is_hung:
+            self._switch_on(stopped)
         return True
 
     def act_on_tolerance(self):
@@ -98,13 +107,15 @@ class ReportActions:
                 self._fail(f"no member may stop, although the tolerance is {tolerance}")
             self._world.count("stopped_after_outage")
 
-    def _await_permission(self):
+    def _await_permission(self, is_hung):
         """Return the first node that permits a stop and the member that may stop, or None."""
         world, machines = self._world, self._cluster.machines.values()
         end_s = world.now + _ASKING_S
         while world.now < end_s:
             candidates = [
-                machine for machine in machines if machine.is_up and not machine.devices[0].is_dead
+                machine
+                for machine in machines
+                if machine.is_up and machine.devices[0].is_dead == is_hung
             ]
             questions = [
                 (asked, member, ask_core(asked, partial(_may_stop, member.name)))
@@ -173,12 +184,13 @@ class ReportActions:
 async def _may_stop(name, core):
     """Return whether ``core`` permits the stop of a member that it regards as running."""
 
-    def is_reachable():
+    def is_connected():
+        rows = status(core.machine)["members"]
         return any(
-            row["name"] == name and row["reachable"] for row in status(core.machine)["members"]
+            row["name"] == name and (row["reachable"] or row["disk_stalled"]) for row in rows
         )
 
-    return is_reachable() and not await core.may_stop(name) and is_reachable()
+    return is_connected() and not await core.may_stop(name) and is_connected()
 
 
 def _is_decided(questions):

@@ -74,3 +74,26 @@ def test_replicas_of_a_member_without_a_test_write_do_not_count(replicas, may_st
 
     assert not reasons_not_to_stop(status, "n1")
     assert (not reasons_not_to_stop(status, "n1", unproven=["n5"])) is may_stop
+
+
+HUNG = {"reachable": False, "in_sync": False, "disk_stalled": True}
+
+
+@pytest.mark.parametrize(("replicas", "may_stop"), [(0, False), (1, True), (2, True)])
+def test_hung_member_may_stop_if_the_others_have_the_data(replicas, may_stop):
+    """The leader's count leaves out the replicas of a hung member."""
+    replication = ReplicationStatus(write_quorum=2, fewest_replicas=replicas)
+    tolerance = FailureTolerance(blobs=max(replicas - 1, 0), catalog=0)
+
+    assert (not reasons("n3", HUNG, replication=replication, tolerance=tolerance)) is may_stop
+
+
+@pytest.mark.parametrize(("third", "may_stop"), [(HUNG, False), ({"reachable": False}, True)])
+def test_only_a_disconnected_member_may_stop_without_a_majority_of_others(third, may_stop):
+    rows = [
+        MemberStatus(name="n1", voter=True, reachable=True, in_sync=True),
+        MemberStatus(name="n2", voter=True, **HUNG),
+        MemberStatus(name="n3", voter=True, **third),
+    ]
+
+    assert (not reasons("n3", {}, members=rows)) is may_stop
