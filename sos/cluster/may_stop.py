@@ -6,7 +6,8 @@ question:
 
 - It applies a new log entry that changes nothing. A member of any release does that, and only
   after it has synced the entry.
-- From feature level 21 on, it also writes to each of its blob directories (``write_checks``).
+- From feature level 21 on, it also writes to each of its blob directories, and samples the sizes
+  of its files if it has not since its start (``write_checks``).
 
 Neither raises the cluster's level. The pure ``reasons_not_to_stop`` then decides, and treats the
 members without evidence as failed.
@@ -24,6 +25,7 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.timing.shared_runs import SharedRuns
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.schema.model import NodeId
+from sos.cluster.health.drive_types import DriveState
 from sos.cluster.health.status_types import MemberStatus, parse_status
 from sos.cluster.health.stop_check import is_down, reasons_not_to_stop
 from sos.cluster.local_member import LocalMember
@@ -73,9 +75,17 @@ class StopChecks:
                     for row in _remaining(status.members, name)
                     if not _has_evidence(row, index, results)
                 ]
-                reasons = reasons_not_to_stop(status, name, unproven=unproven)
-                failed = [row.name for row in status.members if results.get(row.node) is False]
-                is_final = bool(failed) and unproven == failed
+                # A node exits at an I/O error, so only the supervisor of its drive can tell.
+                broken = {
+                    drive.name for drive in status.drives if drive.state == DriveState.IO_ERRORS
+                }
+                failed = {
+                    row.name
+                    for row in status.members
+                    if row.node in writes and (results.get(row.node) is False or row.name in broken)
+                }
+                reasons = reasons_not_to_stop(status, name, unproven=failed.union(unproven))
+                is_final = bool(failed) and failed.issuperset(unproven)
                 if index is not None and (is_final or not reasons):
                     return reasons
                 if loop.time() >= deadline:

@@ -8,8 +8,9 @@ from sos.base.disk_health import HUNG_S
 from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
+from sos.cluster.may_stop import StopChecks
 from tests.support.node_sim.scenario import Scenario, filled
-from tests.support.node_sim.status import status
+from tests.support.node_sim.status import ask_core, status
 
 NO_SPARE = {"blobs": 0, "catalog": 0, "zones": None}
 ONE_SPARE = {"blobs": 1, "catalog": 1, "zones": None}
@@ -137,6 +138,27 @@ def test_may_stop_finds_a_hung_disk_that_no_status_shows(cluster):
 
     assert f"there is no evidence that the disks of {hung.name} work" in reasons, "P27"
     assert took_s < HUNG_S + 2.0
+
+
+def test_may_stop_names_a_drive_whose_node_exits_at_the_test_write_at_once(cluster):
+    asked, (other, failed) = cluster.leader(), followers(cluster)
+
+    async def status_with_drive():
+        drive = {
+            "name": failed.name,
+            "path": "/mnt",
+            "state": "ok" if failed.is_up else "io_errors",
+        }
+        return await asked.core.status() | {"drives": [drive]}
+
+    hang(cluster, failed, 100.0)
+    cluster.world.at(1.0, failed.kill)
+    checks = StopChecks(asked.member, status_with_drive)
+
+    answers = ask_core(asked, lambda _: checks.reasons_not_to_stop(other.name))
+
+    assert cluster.world.wait_for(lambda: answers, HUNG_S / 3)
+    assert f"there is no evidence that the disks of {failed.name} work" in answers[0]
 
 
 def test_may_stop_names_only_the_hung_disks_of_an_idle_majority():
