@@ -33,6 +33,7 @@ from sos.workers.delivery import DeliverEvents, WebhookDelivery
 from sos.workers.disk_moves import DiskMover, MoveBlobs
 from sos.workers.gc import GarbageCollector
 from sos.workers.inline_repair import restore_inline_bodies
+from sos.workers.inventory.sizes import SampleSizes
 from sos.workers.lifecycle import ExpireDue, LifecycleScan
 from sos.workers.repair.messages import ResyncMember, WatchReplicas
 from sos.workers.repair.resync import Resync
@@ -97,6 +98,7 @@ def open_jobs(
     handlers.register(TakeCensus, lambda job, _: job.run(gateway.access))
     handlers.register(WatchReplicas, Surveyor(gateway.access, gateway.orders, gateway.clock).run)
     handlers.register(ResyncMember, Resync(gateway.access, gateway.orders, metrics).run)
+    handlers.register(SampleSizes, lambda *_: gateway.inventory.has_right_sizes())
     handlers.register(MoveBlobs, mover.step)
     handlers.register(FetchSnapshot, lambda job, report: fetcher.fetch(job.peer, report))
     handlers.register(ExpireDue, lambda job, _: job.run(gateway.access, lifecycle))

@@ -179,6 +179,8 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
             disk=given.disk,
             home=home_directory(config.node.data),
             check_blob_disks=given.check_blob_disks,
+            jobs=jobs,
+            inventory=replication.inventory,
             stop=given.stop,
         ),
         traces=TraceRelay(

@@ -112,6 +112,16 @@ class Inventory:
         finally:
             self._requested_count -= 1
 
+    async def has_right_sizes(self) -> bool:
+        """Take a quick sample, unless a pass has checked the sizes since the start.
+
+        Raises: Unavailable.
+        """
+        if self._last_began_at is not None:
+            return True
+        sizes = SizeCheck(access=self._access, files=self._files)
+        return await sizes.passes_quick_sample(self._budget.urgent_step)
+
     async def run_routinely(self, collector: GarbageCollector, period_s: float) -> None:
         """Run passes until cancelled. A small store has one at least every ``period_s``."""
         self._collector = collector

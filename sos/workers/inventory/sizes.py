@@ -7,10 +7,12 @@ file, so each disk is sampled. One wrong size discredits its disk, which is then
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from heapq import merge
 from itertools import islice
+from math import ceil
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import DiskFull, Unavailable
@@ -18,6 +20,7 @@ from sos.base.reporting.telemetry import log
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import FAN_OUT
 from sos.catalog.schema.model import BlobId, BlobRecord
+from sos.link.jobs import Job
 
 if TYPE_CHECKING:
     from sos.blob.rate_limit import DiskStep
@@ -28,12 +31,19 @@ if TYPE_CHECKING:
 _NEWEST_FILES: Final = 1024
 _ONE_IN: Final = 64
 _STEP_FILES: Final = 128  # About a second on a hard disk, if no inode is cached.
+# The limits of a quick sample, for each disk. They make a few seconds on a hard disk.
+_QUICK_FILES: Final = 256
+_QUICK_LISTED_IDS: Final = _QUICK_FILES * _ONE_IN
 
 # Verifies the files of some blobs, and corrects the catalog.
 Correct = Callable[[Sequence[BlobRecord]], Awaitable[None]]
 
 
-def sample_of(directories: Sequence[SortedIds]) -> list[BlobId]:
+class SampleSizes(Job[None, bool], frozen=True):
+    """Returns whether the sizes of the node's files are right, as far as a sample can tell."""
+
+
+def sample_of(directories: Sequence[SortedIds], *, is_partial: bool = False) -> list[BlobId]:
     """Choose the files of one disk whose sizes are checked.
 
     A crash damages what was written last. After uploads, these are the highest ids. New files may
@@ -42,9 +52,11 @@ def sample_of(directories: Sequence[SortedIds]) -> list[BlobId]:
 
     The choice depends on the ids alone. An idle node therefore asks for the same inodes in each
     pass, and does not wake its disk while they are cached.
+
+    ``is_partial`` means that directories were left out, so that the newest files are unknown.
     """
     newest_first = merge(*map(reversed, directories), reverse=True)
-    chosen = set(islice(newest_first, _NEWEST_FILES))
+    chosen = set(islice(newest_first, 0 if is_partial else _NEWEST_FILES))
     for ids in directories:
         chosen.update(islice(reversed(ids), 1), ids.sample(_ONE_IN))
     return sorted(chosen)
@@ -52,11 +64,12 @@ def sample_of(directories: Sequence[SortedIds]) -> list[BlobId]:
 
 @dataclass(slots=True, kw_only=True)
 class SizeCheck:
-    """The size checks of one inventory pass."""
+    """The size checks of one inventory pass, or one quick sample."""
 
     access: CatalogClient
     files: BlobFiles
-    on_wrong_size: Callable[[], None]  # Called before the full check of a disk, which can be long.
+    # Called before the full check of a disk, which can be long.
+    on_wrong_size: Callable[[], None] = lambda: None
     error: str = field(default="", init=False)  # Why some sizes are unknown.
     _checked_disks: set[str] = field(default_factory=set, init=False)
 
@@ -87,6 +100,32 @@ class SizeCheck:
             rest = [blob for blob in ids.above(None) if blob not in postponed]
             await self._remove(disk, await self._wrong_among(disk, rest, step), correct)
         await self._remove(disk, sampled, correct)
+
+    async def passes_quick_sample(self, step: DiskStep) -> bool:
+        """Return whether a few files of each disk have the right size. Nothing is corrected.
+
+        These files are among those that a pass samples, so the next pass finds the same fault.
+
+        Raises: Unavailable.
+        """
+        await self.files.attached.refresh()
+        checks = (self._passes_quick_sample_on(disk.path, step) for disk in self.files.disks())
+        return all(await asyncio.gather(*checks))
+
+    async def _passes_quick_sample_on(self, disk: str, step: DiskStep) -> bool:
+        directories: list[SortedIds] = []
+        for name in FAN_OUT:
+            if sum(map(len, directories)) >= _QUICK_LISTED_IDS:
+                break
+            async with step():
+                ids = await self.files.list_on(disk, name)
+            if isinstance(ids, OSError):
+                return False
+            directories.append(ids)
+        chosen = sample_of(directories, is_partial=len(directories) < len(FAN_OUT))
+        # The newest files alone would not do, because they may all be newer than the damage.
+        stride = max(ceil(len(chosen) / _QUICK_FILES), 1)
+        return not await self._wrong_among(disk, chosen[::stride], step)
 
     async def _wrong_among(
         self, disk: str, blobs: Sequence[BlobId], step: DiskStep

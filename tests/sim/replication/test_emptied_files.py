@@ -13,7 +13,7 @@ from sos.catalog.schema.replicas.placement import SetReplicas
 from tests.support.node_sim.blob_disks import simulating_blob_disks
 from tests.support.node_sim.disk import ProcessDisk
 from tests.support.node_sim.scenario import Scenario, filled
-from tests.support.node_sim.status import status
+from tests.support.node_sim.status import ask_core, status
 
 
 @pytest.fixture
@@ -51,6 +51,19 @@ def wrongly_listed(cluster, machine):
     ]
 
 
+def encode(cluster):
+    cluster.erasure = Scheme(2, 1)
+    cluster.propose(SetErasure(scheme=cluster.erasure, min_bytes=10_000))
+    cluster.propose(SetErasureAge(after_s=0))
+    cluster.wait(lambda: not any(record.is_replicated for record in rows(cluster)))
+
+
+def may_stop(cluster, asked, member):
+    answers = ask_core(asked, lambda core: core.may_stop(member.name))
+    cluster.wait(lambda: answers)
+    return not answers[0]
+
+
 def is_in_sync(cluster, machine):
     members = status(cluster.leader())["members"]
     return next(row["in_sync"] for row in members if row["name"] == machine.name)
@@ -67,10 +80,7 @@ def test_files_that_a_crash_emptied_do_not_count_and_are_repaired(cluster, layou
         cluster.set_replicas(None)
         cluster.propose(SetReplicas(replicas=None))
     if layout == "fragments":
-        cluster.erasure = Scheme(2, 1)
-        cluster.propose(SetErasure(scheme=cluster.erasure, min_bytes=10_000))
-        cluster.propose(SetErasureAge(after_s=0))
-        cluster.wait(lambda: not any(record.is_replicated for record in rows(cluster)))
+        encode(cluster)
 
     def is_complete():
         return sum(len(record.holders) for record in rows(cluster)) == file_count
@@ -110,6 +120,50 @@ def test_clean_start_reads_no_size_and_its_first_routine_pass_finds_the_files(cl
     monkeypatch.setattr("sos.workers.inventory.passes.SCRUB_START_S", 0.0)
     cluster.wait(lambda: not wrongly_listed(cluster, machine) and cluster.is_whole())
     assert calls["size"]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "role"), [(0, "leader"), (0, "follower"), (2, "leader")], indirect=["cluster"]
+)
+def test_may_stop_finds_the_files_after_a_clean_start_and_refuses_until_their_repair(cluster, role):
+    encode(cluster)
+    cluster.wait(cluster.is_whole)
+    machine, leader = cluster.follower(), cluster.leader()
+    (other,) = (node for node in cluster.machines.values() if node not in (machine, leader))
+    asked = leader if role == "leader" else other
+    cluster.stop(machine)
+    cut(cluster, machine, [row for row in rows(cluster) if machine.node_id in row.holders])
+    machine.start()
+    cluster.world.run_for(5.0)
+    assert status(asked)["health"] == "healthy"
+
+    assert not may_stop(cluster, asked, other), "P27"
+
+    assert any(may_stop(cluster, asked, other) for _ in range(200))
+    assert not wrongly_listed(cluster, machine), "P27"
+    assert sum(len(record.holders) for record in rows(cluster)) == 6 * 3, "P27"
+
+
+def test_may_stop_reads_a_bounded_sample_of_sizes_once_after_a_start(cluster, monkeypatch):
+    machine = cluster.follower()
+    cluster.stop(machine)
+    machine.start()
+    cluster.world.run_for(5.0)
+    read = []
+    size = ProcessDisk.size
+
+    def counted(self, path):
+        if any(path in machine.durable_files(record.blob) for record in rows(cluster)):
+            read.append(path)
+        return size(self, path)
+
+    monkeypatch.setattr(ProcessDisk, "size", counted)
+    monkeypatch.setattr("sos.workers.inventory.sizes._QUICK_FILES", 2)
+
+    for _ in range(3):
+        assert may_stop(cluster, cluster.leader(), cluster.leader())
+
+    assert 1 <= len(read) <= 2
 
 
 def test_member_stops_counting_while_the_rest_of_its_disk_is_checked(cluster, monkeypatch):

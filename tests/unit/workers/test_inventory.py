@@ -192,6 +192,35 @@ def test_sound_disk_costs_only_a_sample_of_sizes(large_bed):
     assert (large_bed.disk.size_count, large_bed.verified) == (32 + 15, [])
 
 
+@pytest.mark.parametrize("listed_max", [500, 5000])
+def test_quick_sample_is_bounded_and_finds_only_what_a_pass_corrects(
+    large_bed, listed_max, monkeypatch
+):
+    monkeypatch.setattr(sizes, "_QUICK_FILES", 8)
+    monkeypatch.setattr(sizes, "_QUICK_LISTED_IDS", listed_max)
+    if listed_max < len(large_bed.blobs):
+        large_bed.disk.unreadable = large_bed.directory / "08"
+    assert asyncio.run(large_bed.inventory.has_right_sizes())
+    assert 0 < large_bed.disk.size_count <= 8
+    large_bed.disk.unreadable = None
+    older = large_bed.blobs[:500]
+    for name in older:
+        os.truncate(large_bed.path(name), 0)
+
+    assert not asyncio.run(large_bed.inventory.has_right_sizes())
+
+    large_bed.run_now()
+    assert sorted(large_bed.verified) == older
+
+
+def test_no_quick_sample_follows_a_pass(large_bed):
+    large_bed.run_now()
+    large_bed.disk.size_count = 0
+
+    assert asyncio.run(large_bed.inventory.has_right_sizes())
+    assert large_bed.disk.size_count == 0
+
+
 @pytest.mark.parametrize("size_bytes", [0, 4096, 200_000])
 @pytest.mark.parametrize("damaged", [slice(-20, -19), slice(300, 364)], ids=["upload", "repair"])
 def test_one_wrong_size_in_the_sample_exposes_all_others(large_bed, damaged, size_bytes):
