@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sos.base.disk_health import DRIVE_LAG_S_MAX, DRIVE_UNRESPONSIVE_S
+from sos.base.disk_health import DRIVE_LAG_S_MAX, DRIVE_UNRESPONSIVE_S, spin_up_s
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED
 from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap.formation_rules import Phase
@@ -25,8 +25,10 @@ _BY_EXIT_CODE: Final = {
 class DriveReport:
     """The supervisor reports each event, and calls ``publish`` in every tick."""
 
-    def __init__(self, health: DriveHealth) -> None:
+    def __init__(self, health: DriveHealth, *, may_sleep: bool) -> None:
         self._health = health
+        # A drive that spins up fails its health checks. Clients avoid it, but it has not failed.
+        self._unresponsive_s = DRIVE_UNRESPONSIVE_S + spin_up_s(may_sleep=may_sleep)
         self._paths: dict[str, DriveStatus] = {}
         self._started_at: dict[str, float] = {}  # For the paths with a running node.
         self._crashed: set[str] = set()  # Such a drive stays failed while its node tries again.
@@ -102,7 +104,7 @@ class DriveReport:
             self._crashed.discard(path)
         # After a pause of the whole machine, one drive is the first to pass its check again.
         since = healthy_at if path in self._unresponsive else max(healthy_at, self._resumed_at)
-        if healthy_at and self._health.is_behind(since + DRIVE_UNRESPONSIVE_S):
+        if healthy_at and self._health.is_behind(since + self._unresponsive_s):
             self._unresponsive.add(path)
             return replace(drive, state=DriveState.HUNG, reason="does not respond")
         self._unresponsive.discard(path)

@@ -166,7 +166,7 @@ class _Supervisor:
         self._inspector = inspector
         self._authority = authority
         self._health = DriveHealth(ports.health_file)
-        self._report = DriveReport(self._health)
+        self._report = DriveReport(self._health, may_sleep=config.node.let_disks_sleep)
         self._slots: dict[str, _Slot] = {}
         self._has_served = False
         self._retired: set[str] = set()  # The names that an operator removed, until reused.

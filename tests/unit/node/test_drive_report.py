@@ -27,11 +27,14 @@ def on(device):
 
 
 @pytest.fixture
-def failed(tmp_path):
-    """A report in which /a has had an I/O error, and a function for what a node reads of /a."""
+def failed(tmp_path, request):
+    """A report in which /a has had an I/O error, and a function for what a node reads of /a.
+
+    The optional parameter says whether the drives may sleep.
+    """
     with (tmp_path / "shared").open("w+b") as file:
         file.truncate(mmap.PAGESIZE)
-        report = DriveReport(DriveHealth(file.fileno()))
+        report = DriveReport(DriveHealth(file.fileno()), may_sleep=getattr(request, "param", False))
 
         def seen():
             report.publish(LAYOUT)
@@ -109,7 +112,7 @@ def test_checks_of_a_read_only_drive_do_not_read_the_other_catalogs(tmp_path):
     with (tmp_path / "shared").open("w+b") as file:
         file.truncate(mmap.PAGESIZE)
         supervisor = _Supervisor(
-            None, LAYOUT, Mock(health_file=file.fileno()), inspector, b"", Mock()
+            Mock(), LAYOUT, Mock(health_file=file.fileno()), inspector, b"", Mock()
         )
         supervisor._slots = {"/a": _Slot()}
 
@@ -133,7 +136,7 @@ def test_catalogs_are_seldom_read_for_a_waiting_drive_until_something_changes(
         file.truncate(mmap.PAGESIZE)
         layout = replace(LAYOUT, is_formed=True)
         supervisor = _Supervisor(
-            None, layout, Mock(health_file=file.fileno()), inspector, b"", Mock()
+            Mock(), layout, Mock(health_file=file.fileno()), inspector, b"", Mock()
         )
         supervisor._slots = {"/a": _Slot()}
         for now in range(100, 700, 2):
@@ -161,7 +164,8 @@ def test_colon_in_a_path_does_not_start_the_remedy(failed, tmp_path):
     assert (drive.reason, drive.remedy) == ("awaits /usb: 1", "mount it")
 
 
-def test_pause_of_the_machine_makes_no_drive_hung(failed, tmp_path, monkeypatch):
+@pytest.mark.parametrize(("failed", "ok_s"), [(False, 9), (True, 39)], indirect=["failed"])
+def test_pause_of_the_machine_or_spin_up_makes_no_drive_hung(failed, ok_s, tmp_path, monkeypatch):
     report, seen = failed
     now = time.monotonic()
     for module in ("report", "health"):
@@ -179,5 +183,5 @@ def test_pause_of_the_machine_makes_no_drive_hung(failed, tmp_path, monkeypatch)
         return seen()[0]
 
     assert state_after(60) == "ok"
-    assert [state_after(1) for _ in range(10)] == ["ok"] * 9 + ["hung"]
+    assert [state_after(1) for _ in range(ok_s + 1)] == ["ok"] * ok_s + ["hung"]
     assert state_after(60) == "hung"
