@@ -28,15 +28,19 @@ def check_uploads(status: ClusterStatus, others: Sequence[Finding]) -> Iterator[
             continue
         storage = reports.get(warning.peer)
         refused = None if storage is None else storage.refused_uploads
-        if refused is not None and refused.lacks_space and is_short:
+        lacks_space = refused is not None and refused.lacks_space
+        if lacks_space and is_short:
             continue
-        meanwhile = "" if status.drives else "; clients can use another node"
+        # The gateway learns of free space only with the next upload, or with its own next test.
+        first = "if space was just freed, check again in 20 s; otherwise " if lacks_space else ""
+        has_other_node = not status.drives and len(status.members) > 1
+        meanwhile = "; clients can use another node" if has_other_node else ""
         restarted = "the store" if status.drives else terms.name(warning.peer)
         yield Finding(
             severity=Severity.BROKEN,
             runbook=Runbook.UPLOADS_REFUSED,
             what=warning.text,
-            do=f"correct the cause that this or another finding names; if there is none, restart "
-            f"{restarted} and report it with its log{meanwhile}",
+            do=f"{first}correct the cause that this or another finding names; if there is none, "
+            f"restart {restarted} and report it with its log{meanwhile}",
             member=warning.peer,
         )
