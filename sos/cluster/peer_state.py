@@ -264,7 +264,19 @@ class PeerState:
         }
 
     def has_stalled_disk(self, peer: NodeId) -> bool:
-        """Return whether the peer lacks evidence that its disk works, and so is no spare."""
+        """Return whether the peer lacks evidence that its disks work, and so is no spare."""
+        return self._has_stalled_process(peer) or self._has_stalled_blob_disk(peer)
+
+    def has_only_stalled_blob_disk(self, peer: NodeId) -> bool:
+        """Return whether the peer is no spare, but can still write to its other disks."""
+        return self._has_stalled_blob_disk(peer) and not self._has_stalled_process(peer)
+
+    def _has_stalled_blob_disk(self, peer: NodeId) -> bool:
+        storage = self.storage(peer)
+        return storage is not None and any(disk.is_stalled for disk in storage.disks)
+
+    def _has_stalled_process(self, peer: NodeId) -> bool:
+        """Return whether the core waits in vain for the data directory, or a gateway is hung."""
         disk = self.disk(peer)
         if disk is None:
             return False

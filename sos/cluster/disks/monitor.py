@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from math import inf
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
-from sos.base.disk_health import spin_up_s
+from sos.base.disk_health import spare_silent_s_max, spin_up_s, stretches_deadlines
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.timing.cpu_waits import CpuWaits
+from sos.base.timing.cpu_waits import PAUSE_RESOLUTION_S, CpuWaits
 from sos.blob.disks.record import DiskRecord, KnownDisk, failure_note, remove_record, write_record
 from sos.blob.store.disk_threads import await_uncancelled
 from sos.cluster.disks.enrolment import apply_flags, is_flagged, load_record, with_disk
@@ -36,9 +38,13 @@ from sos.host.filesystem.anchor import remove_file
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.disk_usage import DiskState, DiskUsage
 from sos.host.storage.volumes import mount_point_of, request_count
+from sos.link.disk_waits import DiskWaits
 
 PROBE_S: Final = 0.5
 _THOROUGH_S: Final = 5.0
+# A gateway's long wait does not say which disk causes it, nor whether that disk hangs or only has a
+# long queue. The test read of a thorough probe tells, so it runs more often during such a wait.
+_HURRIED_THOROUGH_S: Final = 1.0
 # A failed disk is tried again after this pause, which doubles with each failure.
 _RETRY_S: Final = 10.0
 _RETRY_S_MAX: Final = 3600.0
@@ -51,7 +57,8 @@ class _Watch:
     usage: DiskUsage | None = None
     running: asyncio.Future[DiskUsage] | None = None  # A probe, which may hang.
     is_hung: bool = False  # Whether the last probe has timed out.
-    thorough_at: float = 0.0
+    thorough_at: float = -inf  # When the last thorough probe began.
+    waits: DiskWaits | None = None  # The lengths of the probes that did not end at once.
     sleep: SleepSchedule = field(default_factory=SleepSchedule)
     backoff: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
 
@@ -68,7 +75,9 @@ class DiskMonitor:
         ids: IdSource,
         clock: Clock,
         cpu: CpuWaits,
+        gateway_waits_s: Callable[[], Iterable[float]],
     ) -> None:
+        """``gateway_waits_s`` returns the age of each gateway's oldest unfinished disk job."""
         self.data: Final = config.node.data
         self.home: Final = home_directory(self.data)
         self.record = DiskRecord(cluster=cluster_id.hex(), node=config.node.name)
@@ -82,6 +91,7 @@ class DiskMonitor:
         self._ids = ids
         self._clock = clock
         self._cpu = cpu
+        self._gateway_waits_s = gateway_waits_s
         self._home_reserve_bytes = disk_sizes(config).reserve
         self._home_usage: DiskUsage | None = None
         self._unflagged: set[str] = set()
@@ -215,10 +225,13 @@ class DiskMonitor:
         now, hung_s = asyncio.get_running_loop().time(), self._config.test.disk_hung_s
         may_sleep = self._config.node.let_disks_sleep
         may_wake = False
-        if watch.running is None or watch.running.done():
+        is_new = watch.running is None or watch.running.done()
+        if is_new:
             prepares = tests_write or disk.fault is not None or watch.usage is None
-            is_thorough = prepares or now >= watch.thorough_at
-            watch.thorough_at = now + _THOROUGH_S if is_thorough else watch.thorough_at
+            is_hurried = any(map(stretches_deadlines, self._gateway_waits_s()))
+            period_s = _HURRIED_THOROUGH_S if is_hurried else _THOROUGH_S
+            is_thorough = prepares or now >= watch.thorough_at + period_s
+            watch.thorough_at = now if is_thorough else watch.thorough_at
             if disk.fault is DiskState.FAILED and not watch.backoff.is_due(now):
                 prepares = is_thorough = False
             may_wake = is_thorough
@@ -244,9 +257,12 @@ class DiskMonitor:
         else:
             is_trial = False
         running = watch.running
+        assert running is not None
         hung_s += spin_up_s(may_sleep=may_sleep)
         with suppress(TimeoutError):
             async with self._cpu.running_timeout(hung_s):
+                if is_new:
+                    await self._time_if_slow(watch, running)
                 await asyncio.wait((running,))
         watch.is_hung = not running.done()
         if watch.is_hung:
@@ -260,6 +276,21 @@ class DiskMonitor:
         # Only a probe that began with a write test brings a failed disk back.
         is_still_failed = disk.fault is not None and not is_trial and not usage.state.is_lost
         return _failed(disk, disk.reason) if is_still_failed else usage
+
+    async def _time_if_slow(self, watch: _Watch, running: asyncio.Future[DiskUsage]) -> None:
+        """Timing a call wakes a thread, which the probes of an idle node should not do."""
+        await asyncio.wait((running,), timeout=PAUSE_RESOLUTION_S)
+        if not running.done():
+            waits = watch.waits = watch.waits or DiskWaits(self._clock, cpu=self._cpu)
+            call = waits.begin_call()
+            running.add_done_callback(lambda _: waits.end_call(call))
+
+    def _is_stalled(self, disk: KnownDisk) -> bool:
+        """Whether the running probe is overdue, even for a slow disk or one that spins up."""
+        if (waits := self._watches[disk.disk_id].waits) is None:
+            return False
+        silent_s = waits.unfinished_s() - spin_up_s(may_sleep=self._config.node.let_disks_sleep)
+        return silent_s >= spare_silent_s_max(waits.finished_s())
 
     async def _judge(self, disk: KnownDisk, watch: _Watch, usage: DiskUsage) -> None:
         note = Path(failure_note(self.data, disk))
@@ -321,7 +352,11 @@ class DiskMonitor:
         measured = self._watches[disk.disk_id].usage
         if measured is not None and disk.state.is_read:
             return replace(
-                measured, path=disk.path, state=disk.state, is_unflagged=self._is_unflagged(disk)
+                measured,
+                path=disk.path,
+                state=disk.state,
+                is_unflagged=self._is_unflagged(disk),
+                is_stalled=self._is_stalled(disk),
             )
         reason = disk.reason if disk.state.is_lost else ""
         return DiskUsage(

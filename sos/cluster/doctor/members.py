@@ -36,10 +36,11 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
         if row.name in warned:
             pass  # The warning has a finding of its own, and explains why it is not in sync.
         elif row.has_stalled_disk:
+            paths = "".join(f", {printable(disk.path)}" for disk in row.disks if disk.is_stalled)
             yield Finding(
                 severity=Severity.AT_RISK,
                 runbook=Runbook.MEMBER_UNREACHABLE,
-                what=f"{terms.name(row.name)} at {row.address} has a stalled disk "
+                what=f"{terms.name(row.name)} at {row.address} has a stalled disk{paths} "
                 f"({_margin(status)})",
                 do="check `dmesg` and the disk's cable on that machine; it catches up by itself "
                 "once the disk responds",

@@ -38,6 +38,7 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
     has_unknown_disks: bool = False  # ``physical_disks`` only names the file system.
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
     is_unchecked: bool = False  # A cache answers the test read, so a failure can go unnoticed.
+    is_stalled: bool = False  # A ``--blob-dir`` disk in service does not complete a test read.
 
     @property
     def is_in_service(self) -> bool:

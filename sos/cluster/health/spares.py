@@ -56,10 +56,12 @@ def has_drive_failed(drive: DriveStatus, row: MemberStatus) -> bool:
 
 
 def disks_blocking_writes(rows: Sequence[MemberStatus]) -> list[str]:
-    """Return the names of the voters with stalled disks, if no majority is left without them."""
+    """Return the names of the voters that cannot write, if no majority is left without them."""
     voters = [row for row in rows if row.voter]
-    working = sum(row.reachable and not row.has_stalled_disk for row in voters)
-    stalled = [row.name for row in voters if row.has_stalled_disk]
+    stalled = [
+        row.name for row in voters if row.has_stalled_disk and not row.only_blob_disk_stalled
+    ]
+    working = sum(row.reachable and row.name not in stalled for row in voters)
     return stalled if 2 * working <= len(voters) else []
 
 

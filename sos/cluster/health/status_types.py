@@ -41,6 +41,7 @@ _ROW_FIELDS_SINCE_0_5_0: Final = (
     "comparison_steps",
     "compared_at_ms",
     "disk_stalled",
+    "only_blob_disk_stalled",
 )
 
 
@@ -111,6 +112,7 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     compared_at_ms: int | None = None  # A file that has vanished since then may still be counted.
     comparison_steps: int = 0  # Rises while the member's files are compared with the catalog.
     disk_stalled: bool | None = None  # See ``has_stalled_disk``. An older leader omits it.
+    only_blob_disk_stalled: bool = False  # The member's journal and its other disks still work.
 
     @property
     def has_stalled_disk(self) -> bool:

@@ -166,6 +166,7 @@ def _member_row(
         disk_full=disk is not None and disk.is_full,
         disk_old=disk is not None and disk.is_rolled_back,
         disk_stalled=view.has_stalled_disk,
+        only_blob_disk_stalled=member.peers.has_only_stalled_blob_disk(view.node),
         sync_ms=None if disk is None else _sync_ms(disk, storage),
         version=None if report is None else report.version,
         level=None if report is None else report.level,

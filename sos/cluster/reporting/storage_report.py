@@ -71,5 +71,6 @@ def _blob_disk(disk: DiskUsage) -> BlobDisk:
         is_unflagged=disk.is_unflagged,
         checked_at_ms=disk.checked_at_ms,
         is_unchecked=bool(disk.is_unchecked),
+        is_stalled=disk.is_stalled,
         error=disk.reason.encode(errors="backslashreplace").decode(),
     )

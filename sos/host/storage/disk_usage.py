@@ -45,6 +45,7 @@ class DiskUsage:
     is_unflagged: bool = False  # The disk is active, although its ``--blob-dir`` was dropped.
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
     is_unchecked: bool | None = None  # A cache answered the test read. None if there was no read.
+    is_stalled: bool = False  # A probe is overdue, so the node counts as no spare.
 
     @property
     def device(self) -> int:

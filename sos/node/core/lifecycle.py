@@ -252,6 +252,7 @@ class CoreProcess:
             ids=self._ids,
             clock=self._clock,
             cpu=self.slowdown.cpu,
+            gateway_waits_s=lambda: [gateway.disk_wait_s for gateway in self._link.connections],
         )
         await disks.open()
         kept_comparison = await self._clean_mark(disks).read()

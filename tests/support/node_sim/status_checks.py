@@ -8,7 +8,7 @@ Fault                            Due
 ===============================  ==============================================================
 A node stops; emptied files      At once
 A disk returns errors            At its first call
-A blob disk hangs                30 s after its first call
+A blob disk hangs                7 s after its first call
 The data directory's disk hangs  5 s after its first write, or 10 s after its first call
 A wrong clock, or its end        At once. Below level 21, only if another clock differs.
 ===============================  ==============================================================
@@ -39,6 +39,7 @@ _STALE_S: Final = 8.0
 _POLL_S: Final = 2.0
 _PROBE_S: Final = 5.0
 _STALLED_S: Final = 5.0
+_HURRIED_PROBE_S: Final = 2.0  # From the start of a gateway's wait to the probe that it causes.
 _HUNG_S: Final = 30.0
 _SPIN_UP_S: Final = 30.0
 
@@ -98,7 +99,7 @@ class StatusMonitor:
         if device.returns_errors:
             return called_s
         has_journal = device is machine.devices[0]
-        wait_s = _STALLED_S if has_journal else _HUNG_S
+        wait_s = _STALLED_S if has_journal else _HURRIED_PROBE_S + _STALLED_S
         if self._may_sleep:
             wait_s = _SPIN_UP_S + _HUNG_S
         if has_journal:  # The leader adds a write once a read has waited.
