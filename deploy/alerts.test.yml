@@ -226,17 +226,19 @@ tests:
           - {labels: '{alertname="SosBucketQuotaNearlyFull",bucket="full"}', value: 1}
 
   # The test's clock starts at 0, so earlier backups have negative timestamps.
-  - name: one cluster stops its backups, one continues, and one never made any
+  - name: one cluster stops its backups, one continues, one had a fast clock, and one never made any
     interval: 1m
     input_series:
       - {series: 'sos_backup_last_success_timestamp_seconds{cluster="stopped"}', values: -180000x20}
       - {series: 'sos_backup_last_success_timestamp_seconds{cluster="daily"}', values: -86400x20}
+      - {series: 'sos_backup_last_success_timestamp_seconds{cluster="fast"}', values: 31536000x20}
       - {series: 'sos_backup_last_success_timestamp_seconds{cluster="never"}', values: 0x20}
     promql_expr_test:
       - expr: 'group by (cluster) (ALERTS{alertname="SosBackupTooOld",alertstate="firing"})'
         eval_time: 15m
         exp_samples:
           - {labels: '{cluster="stopped"}', value: 1}
+          - {labels: '{cluster="fast"}', value: 1}
 
   - name: one mirror lags, one fails in its first copy, and one is idle after a short outage
     interval: 1m

@@ -270,11 +270,12 @@ groups:
           runbook: docs/operating/runbooks.md#certificate-expires
       - alert: SosBackupTooOld
         # The timestamp is 0 until the first backup. Remove `!= 0` to alert on that too.
-        expr: time() - (max by (cluster) (sos_backup_last_success_timestamp_seconds) != 0) > 2 * 86400
+        # A fast clock dates a backup in the future, which would hide that later ones fail.
+        expr: abs(time() - (max by (cluster) (sos_backup_last_success_timestamp_seconds) != 0)) > 2 * 86400
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "The last successful backup ended {{ $value | humanizeDuration }} ago"
+          summary: "The date of the last successful backup is {{ $value | humanizeDuration }} from now"
           action: "Read the log of the backup job, and run sos backup create again."
           runbook: docs/operating/runbooks.md#backup-is-too-old
       - alert: SosMirrorBehind

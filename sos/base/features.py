@@ -58,8 +58,9 @@ LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not
 # What an upgraded cluster lacks while it is below a level, beyond the actions that raise the level.
 # `sos doctor` and the page on upgrades show these texts.
 LIMITS_BELOW: Final = {
-    LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early and stop scheduled "
-    "snapshots. A rollback is refused if it would restore lost data, instead of skipping it.",
+    LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
+    "snapshots and misdate history for `--at`. A rollback is refused if it would restore lost "
+    "data, instead of skipping it.",
     LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
     "failover carried. A website records no releases, and a key no creator.",
     LEVEL_LARGE_STORES: "A backup also holds the space of objects that are written while it runs.",

@@ -85,6 +85,7 @@ def node_options(function: Function) -> Function:
                 metavar=option.format.placeholder,
                 help=flag_help(setting),
                 multiple=True,
+                hidden=not setting.is_documented,
                 shell_complete=FILE.shell_complete if option.format.is_path else None,
             )(function)
     function = click.argument(

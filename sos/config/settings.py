@@ -50,8 +50,11 @@ class Setting:
 
     @property
     def is_on_command_line(self) -> bool:
-        """Secrets are excluded, because every user can read a command line."""
-        return self.is_documented and not self.option.is_secret
+        """Secrets are excluded, because every user can read a command line.
+
+        Users' tests shift the clock, so that test setting has a flag, which the help omits.
+        """
+        return (self.is_documented or self.key == "test.clock_file") and not self.option.is_secret
 
     def value_in(self, config: object) -> object:
         return getattr(getattr(config, self.section), self.name)

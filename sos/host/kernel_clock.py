@@ -1,9 +1,10 @@
-"""Asks the kernel whether a time service, such as NTP, keeps its clock right."""
+"""Asks the kernel whether a time service, such as NTP, keeps its clock right, and about sleep."""
 
 from __future__ import annotations
 
 import ctypes
 import sys
+import time
 from functools import cache
 from typing import Final
 
@@ -42,6 +43,14 @@ class KernelClock(SystemClock):
         state = _libc().adjtimex(ctypes.byref(timex))
         is_same_clock = abs(timex.tv_sec - self.wall_ms() / 1000) <= _READING_S_MAX
         return bool(0 <= state < _TIME_ERROR and is_same_clock)
+
+    def suspended_s(self) -> float:
+        """Compare with a clock that counts sleep. On Windows, ``monotonic`` itself does."""
+        if sys.platform == "linux":
+            return time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
+        if sys.platform == "darwin":
+            return time.clock_gettime(time.CLOCK_MONOTONIC_RAW) - time.monotonic()
+        return 0.0
 
 
 @cache

@@ -13,6 +13,10 @@ from sos.host.storage.atomic_file import write_file
 from sos.host.storage.disk import OwnerPreservingDisk
 
 
+class AuthorityNotValid(ValueError):
+    """The clock is outside the authority's lifetime. More often than not, the clock is wrong."""
+
+
 class Authority:
     """Issues server certificates. The methods raise OSError or FatalStop."""
 
@@ -26,7 +30,9 @@ class Authority:
             write_pem(path, new_authority(now, hosts).secret_pem())
         self._pair = CertifiedKey.parse(Path(path).read_bytes(), path)
         if not self._pair.is_valid(now, now):
-            raise ValueError(f"{path} is not valid on {now:%F}, the date of this machine's clock")
+            raise AuthorityNotValid(
+                f"{path} is not valid on {now:%F}, the date of this machine's clock"
+            )
 
     def may_sign(self, host: str) -> bool:
         return self._pair.may_sign(host)

@@ -346,7 +346,7 @@ async def open_gateway(
         identities=IdentityServices(
             access,
             master_keys,
-            clock=platform.clock,
+            clock=access.dating_clock(platform.clock),
             ids=platform.ids,
             metrics=metrics,
             minio_compat=config.s3.compat == "minio",
@@ -448,21 +448,25 @@ def open_app(
     stack.callback(executor.shutdown)
     services = open_services(gateway, stack, executor)
     gate = Authenticator(
-        gateway.access, settings=settings, clock=gateway.clock, master_keys=gateway.master_keys
+        gateway.access,
+        settings=settings,
+        clock=gateway.clock,
+        master_keys=gateway.master_keys,
+        expiry_clock=services.clock,
     )
     handlers = Handlers(
         services=services,
         gate=gate,
         settings=settings,
-        clock=gateway.clock,
+        clock=services.clock,
         admission=UploadAdmission(
             executor, memory_sizes(gateway.config).uploads, gateway.upload_memory.ledger
         ),
     )
-    query_api = QueryApi(gate, gateway.identities.handlers, settings=settings, clock=gateway.clock)
+    query_api = QueryApi(gate, gateway.identities.handlers, settings=settings, clock=services.clock)
     load_admin = partial(gateway.identities.minio_admin, gateway.link)
     minio_api = MinioAdminApi(
-        gate, gateway.access, load_admin, settings=settings, clock=gateway.clock
+        gate, gateway.access, load_admin, settings=settings, clock=services.clock
     )
     app.open(
         gate,

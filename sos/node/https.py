@@ -23,7 +23,7 @@ from sos.config.model import Config
 from sos.config.parsers import parse_certificate_host
 from sos.net.address import ANY_HOSTS
 from sos.net.binding import machine_addresses
-from sos.net.generated_certificate import Authority, write_pem
+from sos.net.generated_certificate import Authority, AuthorityNotValid, write_pem
 
 _CHECK_INTERVAL_S: Final = 60.0  # An address from DHCP may arrive after the node has started.
 _ADDRESSES_MAX: Final = 64  # A host of containers can have thousands.
@@ -43,6 +43,10 @@ def prepare_certificate(config: Config) -> None:
             advice="import this file into your browser, and name it in AWS_CA_BUNDLE",
         )
     except ValueError as error:
+        if isinstance(error, AuthorityNotValid) and os.access(files.server, os.R_OK):
+            # Clients judge the present certificate by their own clocks.
+            log.warning("https.renewal.failed", reason=str(error))
+            return
         raise StartRefused(
             f"--https: {error}; correct that, or delete the file to create a new authority, which "
             "clients must then trust"

@@ -88,7 +88,7 @@ class Handlers:
             ListingHandlers(buckets, checker, cluster, settings),
             ChangeHandlers(services.changes, checker, cluster),
             SnapshotHandlers(services.snapshots, checker, settings),
-            MirrorHandlers(services, checker, services.clock),
+            MirrorHandlers(services, checker, clock),
             ObjectReadHandlers(reader, checker, cluster, clock),
             ObjectWriteHandlers(
                 objects, services.copies, defaults, checker, cluster, clock, admission

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
@@ -14,6 +15,7 @@ from sos.base.features import LEVEL_PROTECTION
 from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.history.website_pin import served_snapshot
+from sos.catalog.rules.history.wrong_marks import is_state_unknown
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
@@ -25,7 +27,8 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     TaskKind,
     TaskOptions,
 )
-from sos.catalog.schema.tables import SCHEDULES
+from sos.catalog.schema.tables import SCHEDULES, TRUSTED_TIME
+from sos.catalog.schema.trusted_time import TrustedTime
 from sos.catalog.store.list_past import Cursor, PastPage, list_past
 from sos.service import invocations
 
@@ -140,6 +143,10 @@ class SnapshotService:
             now_ms=now_ms,
             at_ms=at_ms if ago_s is None else max(0, now_ms - ago_s * 1000),
         )
+        if command.at_ms is not None:
+            refusal = await call.read(partial(_future_mark_refusal, command.at_ms, now_ms))
+            if refusal is Rejection.CLOCK_WAS_WRONG:
+                return refusal
         attempt = self._attempt(call, "create", name, at_ms, ago_s)
         result = await call.session.propose(command, attempt)
         if isinstance(result, Rejection):
@@ -279,6 +286,19 @@ class SnapshotService:
     def _new_name(self, kind: str) -> str:
         now = datetime.fromtimestamp(self._clock.wall_ms() // 1000, UTC)
         return f"{kind}-{now:%Y%m%d-%H%M%S}-{self._ids.random_bytes(3).hex()}"
+
+
+def _future_mark_refusal(
+    at_ms: int, now_ms: int, view: View, bucket: BucketRecord
+) -> Rejection | None:
+    """Without a trusted time, apply must accept a mark in the future as released nodes do."""
+    if (
+        view.get(TRUSTED_TIME, None) is not None
+        or reads.state_at(view, bucket, at_ms, now_ms) is None
+    ):
+        return None
+    is_unknown = is_state_unknown(view, TrustedTime(trusted_ms=now_ms), bucket, at_ms, now_ms)
+    return Rejection.CLOCK_WAS_WRONG if is_unknown else None
 
 
 def _needs_options(view: View, command: _Start) -> bool:

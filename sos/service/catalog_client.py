@@ -15,12 +15,14 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from sos.base.errors import Corruption, CorruptRow, FatalStop, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import READ_BARRIER_S_MAX
+from sos.base.timing.clock import Clock
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind, ViewSource
 from sos.catalog.store.views import View
 from sos.link.client import CoreLink
 from sos.link.protocol import Watch
+from sos.service.dating_clock import DatingClock
 from sos.service.lookups import Lookups
 
 if TYPE_CHECKING:
@@ -109,6 +111,10 @@ class CatalogClient:
         self._durable_index = 0  # The applied index at this process's last sync of the catalog.
         self._generation = 0  # the newest catalog generation that the core has announced
         self._shared: _SharedView | None = None
+
+    def dating_clock(self, clock: Clock) -> Clock:
+        """Return a clock like ``clock`` that is never behind the store's trusted time."""
+        return DatingClock(clock, lambda: self.link.state.trusted_offset_ms)
 
     async def propose(self, command: Command) -> Result:
         """Commit a command of the node's own. Raises: Unavailable, OutcomeUnknown."""

@@ -1,4 +1,4 @@
-"""The clock that dates writes."""
+"""The clock that dates writes, and by which credentials expire."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ class DatingClock:
     """Shows the store's trusted time while ``clock`` is behind it, and otherwise ``clock``.
 
     An object with too early a date would expire early, and so would its default retention.
+    A key that has expired would work again.
     """
 
     def __init__(self, clock: Clock, trusted_offset_ms: Callable[[], int | None]) -> None:
@@ -32,3 +33,6 @@ class DatingClock:
 
     def is_synchronized(self) -> bool:
         return self._clock.is_synchronized()
+
+    def suspended_s(self) -> float:
+        return self._clock.suspended_s()

@@ -10,7 +10,6 @@ from sos.service.bodies import BodyStore, Encoder
 from sos.service.bucket_snapshots import SnapshotService
 from sos.service.buckets import BucketService
 from sos.service.changes import ChangeService
-from sos.service.dating_clock import DatingClock
 from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
 from sos.service.ingest.versions import IngestService
@@ -71,7 +70,7 @@ class Services:
         encoder: Encoder | None = None,
     ) -> Self:
         """``executor`` encrypts and decrypts large bodies. None means the event loop's own."""
-        clock = DatingClock(clock, lambda: catalog.link.state.trusted_offset_ms)
+        clock = catalog.dating_clock(clock)
         bodies = BodyStore(
             catalog.link,
             members=members,

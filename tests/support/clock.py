@@ -17,6 +17,9 @@ class ManualClock:
     def wall_ms(self) -> int:
         return self._wall_ms
 
+    def suspended_s(self) -> float:
+        return 0.0
+
     def is_synchronized(self) -> bool:
         return False
 

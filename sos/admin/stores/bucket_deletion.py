@@ -101,6 +101,7 @@ class BucketDeletion:
                 raise Conflict(
                     f"nothing was deleted: {bucket.name} keeps its {_contents(bucket)}, because "
                     f"at least one version is locked: {_describe(lock)} on {entry.key!r}"
+                    f"{self._clock_note(lock)}"
                 )
         checked = position.checked + len(page.versions)
         if not page.truncated or page.last is None:
@@ -172,6 +173,11 @@ class BucketDeletion:
                 raise
             return await self._delete_bucket(replace(command, abandons_uploads=False))
         return not isinstance(result, Rejection)
+
+    def _clock_note(self, lock: ObjectLock) -> str:
+        if is_locked(lock, self._clock.wall_ms(), bypasses=False):
+            return ""
+        return "; the store's trusted time has not reached that date, and `sos doctor` says why"
 
     def _now_ms(self, bucket: BucketRecord) -> int:
         """Return the time that locks are compared with. No fast clock may end a retention."""

@@ -23,6 +23,10 @@ class Clock(Protocol):
         """Whether something other than the wall clock itself says that it is right."""
         ...
 
+    def suspended_s(self) -> float:
+        """A sum that grows by the time for which the machine sleeps, which ``monotonic`` omits."""
+        ...
+
 
 class IdSource(Protocol):
     """Random bytes for ids."""
@@ -41,6 +45,9 @@ class SystemClock:
 
     def is_synchronized(self) -> bool:
         return False  # ``sos.host.kernel_clock`` asks the kernel.
+
+    def suspended_s(self) -> float:
+        return 0.0
 
 
 class ShiftedClock(SystemClock):

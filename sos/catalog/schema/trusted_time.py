@@ -52,6 +52,8 @@ class TrustedTime:
     # The kernel has not reported the clock as synchronized since this date. None while it does.
     unconfirmed_since_ms: int | None = None
     wrong_dates: tuple[WrongDates, ...] = ()  # The oldest first.
+    # The last step back of the clock. If the clock returns, the dates since then were too early.
+    step_back: ClockJump | None = None
 
     @property
     def offset_ms(self) -> int:

@@ -90,7 +90,7 @@ def accept_clock(admin: AdminEndpoint, data: str | None, yes: bool, as_json: boo
     if as_json:
         click.echo(json.dumps(document, indent=2))
     elif accepted.moved_s == 0:
-        click.echo("no jump of the clock was waiting, so nothing changed")
+        click.echo("nothing changed: no jump of the cluster's clock was waiting; see `sos doctor`")
     else:
         direction = "forward" if accepted.moved_s > 0 else "back"
         distance = describe_duration(abs(accepted.moved_s), units_max=2)

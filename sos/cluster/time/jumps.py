@@ -33,7 +33,7 @@ class ClockReading:
 
     clock_ms: int
     is_synchronized: bool
-    # Whether this process has seen the clock before. A jump is then no downtime.
+    # Whether this process has run by the clock, unconfirmed. A jump forward is then no downtime.
     was_running: bool
 
 
@@ -69,7 +69,7 @@ def accept_clock(time: TrustedTime) -> TrustedTime:
     while time.jumps:
         time = _accept_oldest(time)
     accepted = None if _set_back_ms(time) else time.accepted  # No return is to be expected.
-    return replace(time, accepted=accepted, unconfirmed_since_ms=None)
+    return replace(time, accepted=accepted, unconfirmed_since_ms=None, step_back=None)
 
 
 def wait_ms(time: TrustedTime, *, created_ms: int) -> int | None:
@@ -106,33 +106,49 @@ def _set_back_ms(time: TrustedTime) -> int:
 def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
     """Drop the jumps that the clock has taken back, and add one for the remaining difference."""
     gap_ms = reading.clock_ms - time.trusted_ms
-    kept, undone = list(time.jumps), list[ClockJump]()
+    step_ms = gap_ms - time.offset_ms
+    date_ms = max(reading.clock_ms, time.trusted_ms)
+    kept = list(time.jumps)
+    undone = []
     while kept and (kept[-1].size_ms < 0 or _total_ms(kept) > gap_ms + TOLERANCE_MS):
         undone.append(kept.pop())
     kept_ms = _total_ms(kept)
-    doubts_ms = [jump.doubted_since_ms for jump in undone]
     if (late_ms := _total_ms(undone)) > 0:
-        end_ms = max(reading.clock_ms, time.trusted_ms)
-        time = _with_period(time, WrongDates(undone[-1].at_ms + kept_ms, end_ms, late_ms=late_ms))
-    size_ms = gap_ms - kept_ms
-    if size_ms < -TOLERANCE_MS:
+        time = _with_period(time, WrongDates(undone[-1].at_ms + kept_ms, date_ms, late_ms=late_ms))
+
+    # Find since when the dates are too early, should the clock prove to be ahead of them.
+    doubts_ms = [jump.doubted_since_ms for jump in undone]
+    if gap_ms < -TOLERANCE_MS:
         # Writes are now dated by the trusted time, which lacks any downtime before this jump.
         doubts_ms.append(time.trusted_ms)
-    elif size_ms > TOLERANCE_MS:
-        if time.accepted is not None and 0 < _set_back_ms(time) <= 2 * size_ms:
-            doubts_ms.append(time.accepted.at_ms)  # The clock was behind after all.
-        if not undone:
-            if reading.was_running:  # The clock may have been behind until now.
-                doubts_ms.append(time.unconfirmed_since_ms)
-            else:  # The clock may have been set while the store was off.
-                time = replace(time, unconfirmed_since_ms=None)
-    if abs(size_ms) > TOLERANCE_MS:
-        kept.append(ClockJump(time.trusted_ms, size_ms, _earliest(doubts_ms)))
+    if step_ms < 0:
+        time = _with_step_back(time, date_ms, step_ms)
+    else:
+        # A step forward that makes up for most of a step back is no downtime, but its correction.
+        if (back := time.step_back) is not None and 2 * step_ms >= -back.size_ms:
+            doubts_ms.append(back.at_ms)
+            time = replace(time, step_back=None)
+        if reading.was_running:  # The clock may have been behind until now.
+            doubts_ms.append(time.unconfirmed_since_ms)
+        else:  # The clock may have been set while the store was off.
+            time = replace(time, unconfirmed_since_ms=None)
+
+    if abs(gap_ms - kept_ms) > TOLERANCE_MS:
+        kept.append(ClockJump(time.trusted_ms, gap_ms - kept_ms, _earliest(doubts_ms)))
     if len(kept) > _ITEMS_MAX:
         older, newer = kept[-2:]
         doubt_ms = _earliest([older.doubted_since_ms, newer.doubted_since_ms])
         kept[-2:] = [ClockJump(newer.at_ms, older.size_ms + newer.size_ms, doubt_ms)]
     return replace(time, jumps=tuple(kept))
+
+
+def _with_step_back(time: TrustedTime, date_ms: int, size_ms: int) -> TrustedTime:
+    """Note that writes get dates from ``date_ms`` on again. An earlier step stays in doubt."""
+    step = ClockJump(date_ms, size_ms)
+    if (earlier := time.step_back) is not None:
+        step = ClockJump(min(earlier.at_ms, date_ms), max(earlier.size_ms, size_ms))
+    since_ms = _earliest([time.unconfirmed_since_ms, date_ms])
+    return replace(time, step_back=step, unconfirmed_since_ms=since_ms)
 
 
 def _accept_oldest(time: TrustedTime) -> TrustedTime:
@@ -145,7 +161,7 @@ def _accept_oldest(time: TrustedTime) -> TrustedTime:
         if accepted is not None and accepted.size_ms + TOLERANCE_MS >= -jump.size_ms:
             start_ms = accepted.at_ms
         time = _with_period(time, WrongDates(start_ms, trusted_ms, late_ms=-jump.size_ms))
-        time = replace(time, unconfirmed_since_ms=None)
+        time = _with_step_back(time, trusted_ms, jump.size_ms)
         accepted = ClockJump(trusted_ms, jump.size_ms)
     else:
         if (period := early_dates(jump)) is not None:

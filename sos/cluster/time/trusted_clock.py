@@ -67,6 +67,7 @@ class TrustedClock:
         self._stored: TrustedTime | None = None  # The catalog's record at the last ``update``.
         self._running_offset_ms = 0  # The running time minus the monotonic clock.
         self._was_running = False
+        self._suspended_s = clock.suspended_s()
         self._wall_offset_ms = 0  # The wall clock minus the monotonic clock, at that update.
         self._fresh_until_ms: float = -inf  # Until then, the stored record needs no successor.
         self._has_unrecorded_jump = False
@@ -81,6 +82,7 @@ class TrustedClock:
         """
         monotonic_ms, wall_ms = self._monotonic_ms(), self._clock.wall_ms()
         self._wall_offset_ms = wall_ms - monotonic_ms
+        self._note_sleep()
         with self._open_view() as view:
             level, stored = view.level(), view.get(TRUSTED_TIME, None)
         time = None if stored is None else self._continue(stored, monotonic_ms)
@@ -134,6 +136,13 @@ class TrustedClock:
         """Return the running time until the clock is accepted, or None if it never will be."""
         return jumps.total_wait_ms(time, created_ms=self._created_ms)
 
+    def _note_sleep(self) -> None:
+        """The jump after a machine's sleep is downtime, and casts no doubt on earlier dates."""
+        suspended_s = self._clock.suspended_s()
+        if (suspended_s - self._suspended_s) * 1000 > RECORD_AGE_MS_MAX:
+            self._was_running = False
+        self._suspended_s = suspended_s
+
     def _continue(self, stored: TrustedTime, monotonic_ms: int) -> TrustedTime:
         """Return ``stored`` with the running time since it was written."""
         trusted_ms = stored.trusted_ms
@@ -164,7 +173,7 @@ class TrustedClock:
             return jumps.first_time(reading)
         self._has_unrecorded_jump = jumps.has_jumped(time, clock_ms)
         if not self._has_unrecorded_jump:
-            self._was_running = True
+            self._was_running = not reading.is_synchronized
             if not time.jumps:  # Follow the clock's drift, which would otherwise become a jump.
                 self._running_offset_ms = clock_ms - monotonic_ms
                 time = replace(time, trusted_ms=clock_ms)

@@ -109,7 +109,7 @@ class CoreAdminBackend:
             disks=disks,
             keys=keys,
             identities=partial(_open_identities, member, keys, indexer, clock, ids),
-            logins=partial(_open_logins, member, indexer, self._config.s3.region, self._clock, ids),
+            logins=partial(_open_logins, member, indexer, self._config.s3.region, clock, ids),
             mirrors=partial(_open_mirrors, member, self._clock),
             buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
             compactions=Compactions(member),

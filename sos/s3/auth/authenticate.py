@@ -2,8 +2,8 @@
 
 Callers are cached, with their secrets decrypted. A stale entry can only let a request proceed,
 because the caller is checked again in the view or log entry that decides the request. Well-formed
-credentials are rejected only after a lookup behind a read barrier. This node's clock decides their
-expiry.
+credentials are rejected only after a lookup behind a read barrier. The later of this node's clock
+and the trusted time decides their expiry.
 """
 
 from __future__ import annotations
@@ -57,9 +57,12 @@ class Authenticator:
         settings: S3Settings,
         clock: Clock,
         master_keys: KeyWrapper | None = None,
+        expiry_clock: Clock | None = None,
     ) -> None:
+        """``clock`` checks the time of a signature, and ``expiry_clock`` the end of credentials."""
         self._catalog = catalog
-        self.callers = Callers(master_keys, clock)
+        self._expiry_clock = expiry_clock or clock
+        self.callers = Callers(master_keys, self._expiry_clock)
         self._settings = settings
         self._clock = clock
         self._keys = SigningKeys()
@@ -91,7 +94,7 @@ class Authenticator:
         caller = await self._catalog.read(self._lookup(claim))
         if not caller.secret_key:
             raise InvalidAccessKeyId(claim.access_key)
-        caller.check_expiry(self._clock.wall_ms())
+        caller.check_expiry(self._expiry_clock.wall_ms())
         verify_form(claim, caller.secret_key, self._keys)
         return caller
 
@@ -158,5 +161,5 @@ class Authenticator:
                 claim, caller.secret_key, head, self._keys, minio_compat=self._settings.minio_compat
             )
         if caller.expires_ms:
-            caller.check_expiry(self._clock.wall_ms())
+            caller.check_expiry(self._expiry_clock.wall_ms())
         return verified

@@ -18,6 +18,7 @@ from tests.support.s3.raw_client import VERSIONING_ENABLED, Credentials, RawClie
 
 pytestmark = needs("faketime")
 
+ROOT = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 HOUR_S = 3600
 DAY_S = 24 * HOUR_S
 YEAR_S = 365 * DAY_S
@@ -52,6 +53,7 @@ class Server(Machine):
             "FAKETIME_TIMESTAMP_FILE": str(directory / "clock"),
             "FAKETIME_CACHE_DURATION": "1",
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",  # It makes Python's threads spin.
             "NO_FAKE_STAT": "1",
             "PYTHONPATH": str(directory),
         }
@@ -63,9 +65,9 @@ class Server(Machine):
         self.error_s = error_s
 
     @contextmanager
-    def started(self, error_s=0):
+    def started(self, error_s=0, *flags):
         self.set_clock(error_s)
-        with self.running():
+        with self.running("serve", *self.drives, *flags):
             self.wait_ready(len(self.drives))
             yield
 
@@ -79,8 +81,7 @@ class Server(Machine):
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
-    def request(self, method, path, body=b"", **query):
-        credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+    def request(self, method, path, body=b"", credentials=ROOT, **query):
         with RawClient(host="127.0.0.1", port=self.s3_port, credentials=credentials) as client:
             client.signer.now = time.time() + self.error_s
             pairs = tuple((name.replace("_", "-"), text) for name, text in query.items())
@@ -241,3 +242,44 @@ def test_backup_of_a_fast_start_has_no_age(server, tmp_path):
     with server.started():
         assert "in the future" in server.succeeds("status")
         assert "in the future" in server.sos("doctor").stdout
+
+
+def test_expired_key_stays_expired_under_a_slow_clock(server):
+    def status():
+        return server.request("GET", "/expiring", credentials=credentials).status
+
+    with server.started():
+        key = json.loads(server.succeeds("key", "create", "--expires", "3s", "--json"))
+        credentials = Credentials(access_key=key["access_key"], secret_key=key["secret_key"])
+        until(lambda: status() != 200, "the key expires", 30)
+
+    with server.started(-YEAR_S):
+        assert "expired" in server.succeeds("key", "list")
+        assert status() != 200
+        key = json.loads(server.succeeds("key", "create", "--expires", "1h", "--json"))
+        credentials = Credentials(access_key=key["access_key"], secret_key=key["secret_key"])
+        assert status() == 200
+
+    with server.started():
+        assert status() == 200
+
+
+@pytest.mark.parametrize("error_s", [-YEAR_S, 25 * YEAR_S])
+def test_generated_certificate_outlasts_a_wrong_start(tmp_path, error_s):
+    server = Server(tmp_path, 1)
+    certificate = server.drives[0] / "tls" / "server.pem"
+    with server.started(0, "--https"):
+        before = certificate.read_bytes()
+
+    with server.started(error_s, "--https"):
+        assert certificate.read_bytes() == before
+
+
+@pytest.mark.parametrize("drive_count", [1, 3])
+def test_clock_file_skips_the_wait(server, tmp_path):
+    file = tmp_path / "offset"
+    with server.started(0, "--test-clock-file", file):
+        file.write_text(str(YEAR_S))
+        server.error_s = YEAR_S
+
+        until(lambda: server.request("HEAD", "/expiring/keep-old").status == 404, "expiry", 30)

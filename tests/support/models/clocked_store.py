@@ -48,12 +48,16 @@ class MachineClock:
         self.running_ms = 0
         self.error_ms = error_ms
         self.has_ntp = False
+        self.slept_ms = 0
 
     def monotonic(self):
         return self.running_ms / 1000
 
     def wall_ms(self):
         return self.true_ms + self.error_ms
+
+    def suspended_s(self):
+        return self.slept_ms / 1000
 
     def is_synchronized(self):
         return self.has_ntp and not self.error_ms

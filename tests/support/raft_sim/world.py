@@ -98,6 +98,9 @@ class SimClock:
     def wall_ms(self) -> int:
         return self._world.wall_ms() + self.wall_offset_ms
 
+    def suspended_s(self) -> float:
+        return 0.0
+
     def is_synchronized(self) -> bool:
         return self.is_ntp_on and not self.wall_offset_ms
 

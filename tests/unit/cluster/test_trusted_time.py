@@ -82,6 +82,37 @@ def test_object_of_a_slow_start_gets_its_full_time(store, off_days, wrong_ms, er
     assert store.is_unlocked(written)
 
 
+@pytest.mark.parametrize("is_set_while_running", [False, True])
+def test_slow_start_during_the_wait_after_downtime_ends_nothing(store, is_set_while_running):
+    """The slow clock is still ahead of the trusted time, so it looks like a correction."""
+    store.restart(off_ms=60 * DAY_MS)
+    store.write()
+    store.restart(error_ms=-40 * DAY_MS)
+    written = store.write()
+    if is_set_while_running:
+        store.clock.error_ms = 0
+    else:
+        store.restart()
+
+    store.run_for(DAY_MS)
+
+    assert store.offset_ms == 0
+    assert not store.is_expired(written), "P44: the object expired early"
+    assert not store.is_unlocked(written), "P44: the lock ended early"
+    assert store.keys_at(written.true_ms - HOUR_MS) is Rejection.CLOCK_WAS_WRONG
+
+
+def test_sleep_of_the_machine_is_downtime(store):
+    written = store.write()
+    store.write()
+
+    store.clock.true_ms += 8 * HOUR_MS
+    store.clock.slept_ms += 8 * HOUR_MS
+    store.run_for(MINUTE_MS)
+
+    assert store.keys_at(written.true_ms + 1000) == {written.key}
+
+
 def test_clock_that_ntp_corrects_after_the_start_expires_nothing_new(store):
     """A machine without a battery starts with the time of its last stop."""
     store.clock.has_ntp = True

@@ -26,6 +26,7 @@ from sos.catalog.schema.snapshots.history import (
     SetHistoryWindow,
 )
 from sos.catalog.schema.snapshots.history_tables import HISTORIES, SNAPSHOT_ORDER, SNAPSHOTS, packed
+from sos.catalog.schema.tables import TRUSTED_TIME
 
 
 @rule_for(CreateSnapshot)
@@ -41,7 +42,8 @@ def decide_create_snapshot(
         past = state_at(view, bucket, command.at_ms, command.now_ms)
         if past is None:
             return Decision(Rejection.TIME_OUTSIDE_WINDOW)
-        if is_state_unknown(view, bucket, command.at_ms, command.now_ms):
+        time = view.get(TRUSTED_TIME, None)
+        if is_state_unknown(view, time, bucket, command.at_ms, command.now_ms):
             return Decision(Rejection.CLOCK_WAS_WRONG)
         past_number, time_ms = past
         number = min(past_number, number)

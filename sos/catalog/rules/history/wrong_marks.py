@@ -27,9 +27,11 @@ from sos.catalog.schema.tables import TRUSTED_TIME
 from sos.catalog.schema.trusted_time import TOLERANCE_MS, TrustedTime, WrongDates
 
 
-def is_state_unknown(view: Rows, bucket: BucketRecord, at_ms: int, now_ms: int) -> bool:
+def is_state_unknown(
+    view: Rows, time: TrustedTime | None, bucket: BucketRecord, at_ms: int, now_ms: int
+) -> bool:
     """Return whether the marks may show another state than the bucket had at ``at_ms``."""
-    time, window = view.get(TRUSTED_TIME, None), bucket.window
+    window = bucket.window
     if time is None or window is None:
         return False
     at_s = at_ms // 1000
