@@ -201,7 +201,8 @@ class Proposer:
             self._in_flight += 1
             self.entries_count += 1
             self.operations_count += len(batch)
-            if not self._raft.is_recovering and (first_row := self._first_row()) is not None:
+            first_row = None if self._raft.is_recovering else self._first_row()
+            if first_row is not None and self._may_propose(first_row[2]):
                 batch.insert(0, (first_row, _NOBODY))
             operations = [
                 Operation(request_id=RequestId(request_id), first_index=index, command=command)

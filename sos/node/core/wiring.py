@@ -18,6 +18,7 @@ from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, encode_command, has_long_report
+from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -246,7 +247,7 @@ def _build_consensus(
         slowdown=given.slowdown,
         lowest_level=feature_gate.supported_level,
         awaits_level_reports=feature_gate.awaits_reports,
-        first_row=partial(_time_row, trusted_clock, raft, given.ids),
+        first_row=partial(_first_row, feature_gate, trusted_clock, raft, given.ids),
     )
     core_proposals = CoreProposals(
         proposer,
@@ -298,9 +299,17 @@ def _clocks_ms(
     return peers.clocks_ms(members)
 
 
-def _time_row(trusted_clock: TrustedClock, raft: RaftNode, ids: IdSource) -> Row | None:
-    """Return the record of the trusted time that the leader's next entry must begin with."""
-    if (command := trusted_clock.record_for_entry()) is None:
+def _first_row(
+    feature_gate: FeatureGate, trusted_clock: TrustedClock, raft: RaftNode, ids: IdSource
+) -> Row | None:
+    """Return the operation that the leader's next entry must begin with, if any.
+
+    A new cluster adopts its level with its first write. If it were stopped before the next
+    periodic round, it would otherwise count as upgraded, and keep no trusted time.
+    """
+    level = feature_gate.level_to_adopt()
+    command = trusted_clock.record_for_entry() if level is None else RaiseLevel(level=level)
+    if command is None:
         return None
     return ids.random_bytes(ID_BYTES), raft.applied_index, encode_command(command)
 

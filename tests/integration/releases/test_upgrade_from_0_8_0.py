@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
@@ -26,7 +27,7 @@ from tests.integration.releases.test_upgrade_from_0_6_0 import start_upgraded, s
 from tests.support.cluster import backups
 from tests.support.cluster.fragments import WAIT_S
 from tests.support.cluster.mirrors import Sites
-from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import check_all, make_bucket, until
 from tests.support.cluster.operator import error_code, post, refusal, run, run_json, s3_client
 from tests.support.cluster.releases import RELEASE_0_8_0, checkout
@@ -34,6 +35,7 @@ from tests.support.cluster.sites import Site, serving_websites
 from tests.support.faults.site_link import SiteLink
 from tests.support.oidc.issuer import LoopbackIssuer
 from tests.support.s3.conversion import Server, fill_small, keys, sos, stopped_volume
+from tests.support.s3.raw_client import Credentials, RawClient
 
 pytestmark = pytest.mark.timeout(600)
 has_checkpoints = pytest.mark.skipif(sys.platform != "linux", reason="other systems always sync")
@@ -278,3 +280,38 @@ def test_converted_volume_is_cleaned_up_by_its_manifest(tmp_path, old):
         assert keys(s3) == ["cat", "cat"]
         assert s3.head_object(Bucket="photos", Key="/cat")["ContentLength"] == 1
         assert_import_deletes_nothing(tmp_path / "emptied", s3, data)
+
+
+def test_mark_of_a_fast_clock_is_refused_and_then_repaired(tmp_path, old):
+    def create_at(name, at_ms):
+        query = (("sos-snapshots", ""), ("name", name), ("at-ms", str(at_ms)))
+        return client.request("PUT", "/www", query=query).status
+
+    def next_second_ms():
+        second = int(time.time()) + 1
+        until(lambda: time.time() >= second, "the next second", WAIT_S)
+        return second * 1000
+
+    clock = tmp_path / "clock"
+    clock.write_text("0")
+    with Cluster(tmp_path, count=1, environment={"SOS_TEST_CLOCK_FILE": str(clock)}) as cluster:
+        start_released(cluster, old)
+        (node,) = cluster.nodes
+        s3 = s3_client(node)
+        s3.create_bucket(Bucket="www")
+        run_json(node, "bucket", "history", "www", "--keep", "7d")
+        clock.write_text("600")
+        s3.put_object(Bucket="www", Key="fast")
+        clock.write_text("0")
+        s3.put_object(Bucket="www", Key="report")
+        unmarked_ms = next_second_ms()
+        cluster.stop_node(node)
+        start_upgraded(cluster, node)
+        credentials = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
+        with RawClient(host="127.0.0.1", port=node.s3_port, credentials=credentials) as client:
+            assert create_at("before", unmarked_ms) == 400
+
+            run_json(node, "cluster", "raise-level", "--yes")
+
+            until(lambda: create_at("after", next_second_ms()) == 200, "the repair", WAIT_S)
+            assert create_at("before", unmarked_ms) == 400
