@@ -334,7 +334,8 @@ def test_resent_request_is_deduplicated_after_a_snapshot_install() -> None:
         found = cluster.call(_find, run.machine.gateways[0])
         assert cluster.world.wait_for(lambda: bool(found), 5.0)
         assert isinstance(outcomes[0], Applied)
-        assert cluster.world.counts["deduplicated"] == 1
+        # The entry may begin with a record of the trusted time.
+        assert cluster.world.counts["deduplicated"] == len(outcomes[0].result) > 0
         assert found[0].record.etag == etag_of(b"second")
         cluster.watch.check()
 
