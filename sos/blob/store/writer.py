@@ -270,12 +270,16 @@ class BlobSink:
         self._job = self._spool.threads.submit(write, self._queued)
         holds = self._holds
         self._job.add_done_callback(lambda _: release_all(holds))
-        self._queued, self._holds, self._queued_bytes = [], [], 0
+        self._queued = []
+        self._holds = []
+        self._queued_bytes = 0
         return self._job
 
     def _discard_queued(self) -> None:
         release_all(self._holds)
-        self._queued, self._holds, self._queued_bytes = [], [], 0
+        self._queued = []
+        self._holds = []
+        self._queued_bytes = 0
 
     def _confirm_disk(self) -> None:
         """Leave a disk that stopped taking blobs while the first bytes arrived. Raises: DiskFull.

@@ -81,7 +81,8 @@ def accept_clock(admin: AdminEndpoint, data: str | None, yes: bool, as_json: boo
 
     After a jump, lifecycle rules, history and object locks keep to the store's trusted time.
     `sos doctor` shows both times. This command sets the trusted time to the clock, so all that is
-    due by the clock expires. Check the clocks first.
+    due by the clock expires. Check the clocks first. If the store was created with a clock that
+    was far behind, turn on NTP instead, which lets no object expire early.
     """
     if not yes:
         require_terminal("accepting a wrong clock lets objects and locks expire early")

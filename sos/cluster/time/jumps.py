@@ -35,6 +35,7 @@ class ClockReading:
     is_synchronized: bool
     # Whether this process has run by the clock, unconfirmed. A jump forward is then no downtime.
     was_running: bool
+    is_test: bool  # A test sets the clock, and means each jump as time that has passed.
 
 
 def first_time(reading: ClockReading) -> TrustedTime:
@@ -55,7 +56,7 @@ def after_reading(time: TrustedTime, reading: ClockReading, *, created_ms: int) 
     if is_new_jump:
         time = _after_jump(time, reading)
     if reading.is_synchronized:
-        time = accept_clock(time)
+        time = accept_clock(time if reading.is_test else _doubt_large_jumps(time))
     while wait_ms(time, created_ms=created_ms) == 0:
         time = _accept_oldest(time)
     if not reading.is_synchronized and time.unconfirmed_since_ms is None:
@@ -90,6 +91,19 @@ def total_wait_ms(time: TrustedTime, *, created_ms: int) -> int | None:
         waited_ms += next_ms
         time = _accept_oldest(replace(time, trusted_ms=time.trusted_ms + next_ms))
     return waited_ms
+
+
+def _doubt_large_jumps(time: TrustedTime) -> TrustedTime:
+    """The kernel confirms the clock now, but not the one that dated the writes before the jump.
+
+    That clock may have been years behind, as in a store that was created without a network. Only
+    the operator can tell that the store was really off for so long.
+    """
+    doubted = []
+    for jump in time.jumps:
+        since_ms = time.unconfirmed_since_ms if jump.size_ms > JUMP_MS_MAX else None
+        doubted.append(jump._replace(doubted_since_ms=_earliest([jump.doubted_since_ms, since_ms])))
+    return replace(time, jumps=tuple(doubted))
 
 
 def _needed_ms(time: TrustedTime, jump: ClockJump, created_ms: int) -> int | None:
@@ -130,7 +144,7 @@ def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
             time = replace(time, step_back=None)
         if reading.was_running:  # The clock may have been behind until now.
             doubts_ms.append(time.unconfirmed_since_ms)
-        else:  # The clock may have been set while the store was off.
+        elif step_ms <= JUMP_MS_MAX:  # After downtime, a new setting of the clock begins.
             time = replace(time, unconfirmed_since_ms=None)
 
     if abs(gap_ms - kept_ms) > TOLERANCE_MS:

@@ -57,6 +57,7 @@ class TrustedClock:
         peers: PeerClocks,
         created_ms: int,
         at_last_stop: RunningTime | None,
+        is_test: bool = False,
     ) -> None:
         self._clock = clock
         self._open_view = open_view
@@ -64,6 +65,7 @@ class TrustedClock:
         self._peers = peers
         self._created_ms = created_ms
         self._at_last_stop = at_last_stop
+        self._is_test = is_test
         self._stored: TrustedTime | None = None  # The catalog's record at the last ``update``.
         self._running_offset_ms = 0  # The running time minus the monotonic clock.
         self._was_running = False
@@ -167,6 +169,7 @@ class TrustedClock:
             clock_ms=clock_ms,
             is_synchronized=any(abs(ms - clock_ms) <= TOLERANCE_MS for ms in synchronized_ms),
             was_running=self._was_running,
+            is_test=self._is_test,
         )
         if time is None:
             self._has_unrecorded_jump = True

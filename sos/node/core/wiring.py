@@ -239,6 +239,7 @@ def _build_consensus(
         peers=peers,
         created_ms=decode_formation(formation.record).created_ms,
         at_last_stop=given.time_at_last_stop,
+        is_test=bool(given.config.test.clock_file),
     )
     trusted_clock.update()  # The gateways must not date a write before they know the time.
     proposer = Proposer(

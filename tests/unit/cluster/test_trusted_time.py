@@ -146,7 +146,10 @@ def test_store_that_was_off_resumes_after_12_running_hours_across_restarts(store
 
 @pytest.mark.parametrize("evidence", ["ntp", "operator"])
 def test_jump_of_over_90_days_needs_ntp_or_the_operator(store, evidence):
+    store.clock.has_ntp = evidence == "ntp"
+    store.tick()
     written = store.write()
+    store.clock.has_ntp = False
     store.restart(off_ms=91 * DAY_MS)
     store.run_for(20 * DAY_MS)
     assert not store.is_expired(written), "P44: the object expired early"
@@ -160,6 +163,23 @@ def test_jump_of_over_90_days_needs_ntp_or_the_operator(store, evidence):
 
     assert store.offset_ms == 0
     assert store.is_expired(written)
+
+
+@pytest.mark.parametrize("ntp_delay_ms", [0, MINUTE_MS])
+def test_store_that_was_created_in_the_past_keeps_its_objects_under_ntp(tmp_path, ntp_delay_ms):
+    with clocked_store(tmp_path, error_ms=-10 * YEAR_MS) as store:
+        written = store.write()
+        store.clock.has_ntp = not ntp_delay_ms
+        store.restart()
+        store.run_for(ntp_delay_ms)
+        store.clock.has_ntp = True
+        store.run_for(DAY_MS)
+
+        assert store.offset_ms == 0
+        assert not store.is_expired(written), "P44: the object expired early"
+        assert not store.is_unlocked(written), "P44: the lock ended early"
+        store.run_for(EXPIRY_MS)
+        assert store.is_expired(written)
 
 
 def test_store_that_was_created_in_the_future_needs_no_operator(tmp_path):

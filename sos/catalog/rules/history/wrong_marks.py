@@ -80,7 +80,9 @@ def decide_repair_marks(view: CatalogView, command: RepairMarks, position: Posit
     bucket = None if owner is None else owning_bucket(view, owner)
     if time is None or bucket is None or bucket.history is None or bucket.window is None:
         return Decision(Done(existed=False))
-    window, bucket_id, now_s = bucket.window, bucket.bucket_id, command.now_ms // 1000
+    window = bucket.window
+    bucket_id = bucket.bucket_id
+    now_s = command.now_ms // 1000
     if not has_future_marks(time, window, command.now_ms):
         return Decision(Done(existed=False))
     period = _just_corrected(time, command.now_ms)
