@@ -70,6 +70,7 @@ def play(store, actions):
 def test_wrong_start_costs_nothing(
     tmp_path_factory, has_ntp, before, off_ms, error_ms, wrong_ms, is_set_while_running, after
 ):
+    """P44: the model knows the true time of every write."""
     with clocked_store(tmp_path_factory.mktemp("store")) as store:
         store.clock.has_ntp = has_ntp
         store.write()

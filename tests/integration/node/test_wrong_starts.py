@@ -144,6 +144,7 @@ def server(tmp_path, drive_count):
 
 @pytest.mark.parametrize("drive_count", [1, 3])
 def test_start_in_a_later_year_deletes_nothing(server):
+    """P44: neither lifecycle, nor a client, nor the operator ends anything by the wrong clock."""
     with server.started():
         version = server.put("/locked/key").header("x-amz-version-id")
 
