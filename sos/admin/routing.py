@@ -215,6 +215,11 @@ class RouteTable:
         """The public paths that ``--admin-auth all`` protects."""
         return {path for path, route in self._public.items() if route.reveals_state}
 
+    def reveals_state(self, path: str) -> bool:
+        """Whether ``path`` is one of ``state_paths``, which may end in a name."""
+        route = self.find("GET", path)
+        return isinstance(route, PublicRoute) and route.reveals_state
+
     def find(self, method: str, path: str) -> Route[Any, Any] | PublicRoute:
         """Return the route of a request. For an unknown request, the route answers 404 or 405."""
         if route := self._routes.get((method, path)):

@@ -69,7 +69,7 @@ class AdminServer:
         self._audit = AuditLog(clock)
 
     async def handle(self, request: Request) -> Response:
-        if request.is_console_call and request.path not in ROUTES.state_paths():
+        if request.is_console_call and not ROUTES.reveals_state(request.path):
             return await self._map_errors(request, answer_console(self._backend, request))
         route = ROUTES.find(request.method, request.path)
         if isinstance(route, PublicRoute):

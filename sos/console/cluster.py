@@ -92,7 +92,7 @@ class ClusterRoutes:
     async def admin(self, call: Call) -> web.StreamResponse:
         """Call one admin route. The core authorizes it, unless it is public."""
         request = await read_json(call.raw, _AdminRequest)
-        if request.method == "GET" and request.path in ROUTES.state_paths():
+        if request.method == "GET" and ROUTES.reveals_state(request.path):
             await self._require_cluster_right(call)
         reply = await self._admin.send(
             call.caller, request.method, request.path, request.body or {}

@@ -84,7 +84,7 @@ def session(root, key, call, **arguments):
 def test_routes_that_reach_the_clusters_secrets_or_hosts_have_no_action():
     assert {path for _, path, route in GUARDED if route.operation.needs is None} == {
         *("/backup/begin", "/backup/renew", "/backup/abort", "/backup/end", "/bulk/session"),
-        "/backup/narrow",
+        *("/backup/narrow", "/cluster/accept-clock"),
         *("/keys/rotate-root", "/master-key/rotate", "/cluster/rotate-key"),
         *("/member", "/disks/add", "/disks/drain", "/disks/remove", "/disks/retiring"),
     }
@@ -149,7 +149,8 @@ def test_no_console_route_serves_a_user_without_rights(root, tmp_path):
 def test_only_an_administrator_reads_the_state(root, alice):
     key = root.new_user("reader")
     console = ConsoleClient(root.node).sign_in(**key)
-    for path in ROUTES.state_paths():
+    for template in ROUTES.state_paths():
+        path = template.replace("NAME", root.node.name)
         assert (send(root, key, path=path).status, console.admin("GET", path).status) == (401, 403)
         assert send(root, alice, path=path).status == 200
     for route in ("cluster", "doctor"):

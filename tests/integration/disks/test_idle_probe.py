@@ -115,7 +115,7 @@ def test_ext4_needs_no_further_file(tmp_path):
 def test_counted_read_is_no_evidence_on_a_file_system_with_its_own_cache(
     tmp_path, monkeypatch, kind
 ):
-    monkeypatch.setattr(device_read, "_blocks_read", iter(range(100)).__next__)
+    monkeypatch.setattr(device_read, "blocks_read", iter(range(100)).__next__)
     assert not prober(tmp_path, kind)()
     assert not os.listdir(tmp_path / "pins")
 
