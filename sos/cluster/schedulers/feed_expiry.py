@@ -59,7 +59,8 @@ class FeedExpiry:
     def _due(self, view: View, time: ClusterTime | None) -> list[_Command]:
         feeds = dict(islice(feeds_from(view, self._next_id), FEEDS_EXAMINED_MAX))
         self._next_id = max(feeds) + 1 if len(feeds) == FEEDS_EXAMINED_MAX else 0
-        return [step for each in feeds.items() if (step := self._step(view, time, *each))]
+        steps = (self._step(view, time, bucket_id, feed) for bucket_id, feed in feeds.items())
+        return [step for step in steps if step is not None]
 
     def _following(
         self, view: View, time: ClusterTime | None, step: Command, result: Result

@@ -80,7 +80,9 @@ class StepRunner:
     def _next_turn(self, committed: list[tuple[Command, Result]]) -> list[Command]:
         time = self._read_time()
         with self._open_view() as view:
-            following = (self.work.following(view, time, *each) for each in committed)
+            following = (
+                self.work.following(view, time, step, result) for step, result in committed
+            )
             steps = [step for step in following if step is not None]
             if steps and self._is_search_due:
                 self._is_search_due = False

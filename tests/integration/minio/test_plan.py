@@ -118,7 +118,8 @@ def test_the_steps_for_a_full_volume_give_the_same_store_on_another_drive(tmp_pa
     with server.serving(new) as s3:
         assert "kept 0 items" in sos("minio", "cleanup", *clean).stdout
         assert_serves(s3, replace(written, drives=[new]))
-    assert not minio_files(written.drives)
+    # The mark keeps the former command from forming an empty store.
+    assert {path.name for path in minio_files(written.drives)} == {".sos-converted"}
 
 
 def test_wrong_drives_are_refused_with_advice_that_works(tmp_path):

@@ -370,7 +370,10 @@ def test_object_deleted_during_its_restore_leaves_no_file(site):
         await call.send_message([True])
 
     assert store(site, send) == [Status.NOT_FOUND]
-    assert not any(blob in blobs_on_disk(node) for node in site.nodes)
+    # Garbage collection unlinks the files, once the deletion is durable.
+    until(
+        lambda: not any(blob in blobs_on_disk(node) for node in site.nodes), "no file is left", 40.0
+    )
 
 
 # --- a disk that has outlived its data directory --------------------------------------------------

@@ -27,7 +27,7 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 
 HOME = Path(__file__).parent
 # These scopes hold nothing, and each idle connection between nodes has them.
-TIMEOUTS = ("deadline", "stretched_timeout")
+TIMEOUTS = ("deadline", "_stretched_timeout")
 
 
 @cache
