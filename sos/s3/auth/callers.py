@@ -25,7 +25,7 @@ from sos.s3.access.principal import principal_of
 from sos.s3.auth.caller import Caller, unlimited_key
 from sos.s3.auth.session_endings import LAST_ENDING, is_ended
 from sos.s3.auth.session_token import SessionClaims, SessionKind, open_token
-from sos.s3.errors import InvalidAccessKeyId, InvalidToken, S3Error
+from sos.s3.errors import InvalidAccessKeyId, InvalidToken, S3Error, SignatureDoesNotMatch
 from sos.service.lookups import caller_id, managed_key_id
 
 if TYPE_CHECKING:
@@ -40,7 +40,8 @@ if TYPE_CHECKING:
 class Callers:
     """Methods raise InvalidAccessKeyId or InvalidToken if the view does not accept the caller.
 
-    Those that decrypt a secret also raise MasterKeyUnavailable.
+    ``refresh`` raises SignatureDoesNotMatch if the key now has another secret. Methods that
+    decrypt a secret also raise MasterKeyUnavailable.
     """
 
     def __init__(self, master_keys: KeyWrapper | None = None, clock: Clock | None = None) -> None:
@@ -99,8 +100,10 @@ class Callers:
         if key.root or key.incarnation != caller.key.incarnation:
             # The request's signature is valid for a new key only if that has the same secret.
             secret_key = with_plain_secret(key, self._master_keys).secret_key
-            is_same = hmac.compare_digest(secret_key.encode(), caller.secret_key.encode())
-            if not (is_same and (key.root or key.incarnation) and key.account == caller.account):
+            if not hmac.compare_digest(secret_key.encode(), caller.secret_key.encode()):
+                # A node that had not cached the caller would give this code too.
+                raise SignatureDoesNotMatch(key.access_key, message="The secret key was replaced.")
+            if not (key.root or key.incarnation) or key.account != caller.account:
                 raise InvalidAccessKeyId(key.access_key, message="The access key was replaced.")
         return self._of_key(view, key, caller.secret_key)
 

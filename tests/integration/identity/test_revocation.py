@@ -1,6 +1,7 @@
 """A change of access that one of three real nodes has acknowledged holds on all of them."""
 
 import time
+import uuid
 
 import pytest
 from botocore.exceptions import ClientError
@@ -15,6 +16,7 @@ from tests.support.cluster.identity import (
     trust,
 )
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.cluster.operator import run_json
 from tests.support.s3.raw_client import Credentials, RawClient
 
 EVERYTHING = allow("s3:*")
@@ -57,6 +59,15 @@ def answer(cluster, client, method, path):
     return response.code
 
 
+def replace_secret(node, key):
+    """Create ``key`` again with another secret, and return the new pair."""
+    user, access_key, secret = key["UserName"], key["AccessKeyId"], uuid.uuid4().hex
+    run_json(node, "user", "key", "delete", user, access_key)
+    flags = ("--access-key", access_key, "--secret-key-file", "-")
+    run_json(node, "user", "key", "create", user, *flags, stdin=secret)
+    return key | {"SecretAccessKey": secret}
+
+
 def test_grants_and_revocations_hold_on_every_node(three, name):
     iam, path = aws_client(three.nodes[0], "iam"), f"/{name}/k"
     aws_client(three.nodes[0], "s3").create_bucket(Bucket=name)
@@ -76,6 +87,20 @@ def test_grants_and_revocations_hold_on_every_node(three, name):
         assert codes(three, path, key, session) == {""}
         iam.delete_group_policy(GroupName=name, PolicyName="p")
         assert codes(three, path, key, session) == {"AccessDenied"}
+
+
+def test_replaced_secret_gets_one_error_code_however_recently_it_was_used(three, name):
+    first, path = three.nodes[0], f"/{name}/k"
+    aws_client(first, "s3").create_bucket(Bucket=name)
+    _, key = create_user(aws_client(first, "iam"), name, EVERYTHING)
+
+    for request in (("PUT", path), ("GET", path), ("GET", "/")):
+        for node in three.nodes:
+            with raw(node, key) as client:
+                assert answer(three, client, *request) == ""
+                key = replace_secret(first, key)
+                assert answer(three, client, *request) == "SignatureDoesNotMatch", request
+                assert answer(three, client, *request) == "SignatureDoesNotMatch", request
 
 
 def test_uploads_in_progress_end_with_their_role(three, name):

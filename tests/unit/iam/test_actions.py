@@ -215,7 +215,7 @@ def test_operator_chooses_and_replaces_a_secret(iam):
     iam("EditAccessKey", **key, Expiration=None, PolicyDocument="")
     iam("CreateGroup", ann, GroupName="staff")
     iam("EditAccessKey", **key, SecretAccessKey="second secret")
-    assert iam.error("GetUser", ann) == "InvalidAccessKeyId"
+    assert iam.error("GetUser", ann) == "SignatureDoesNotMatch"
     iam("PurgeUser", UserName="ann")
     assert iam.error("GetUser", iam.user("ann", AccessKeyId="ann-key")) == "AccessDenied"
 
