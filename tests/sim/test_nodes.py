@@ -61,14 +61,18 @@ def test_no_promise_is_broken_by_whole_nodes(feature, record_property):
     check_runs(reports, record_property, events, seeds_min=1)
 
 
-@pytest.mark.parametrize("versioning", [True, False])
-def test_lifecycle_removes_what_is_due_and_nothing_else(versioning, record_property):
-    """P36: the leader's clock jumps an hour ahead, and later the leader loses its power."""
-    faults = [Fault(1.0, "wall_clock", "leader", "", 3600.0), Fault(3.0, "power_cut", "leader")]
+@pytest.mark.parametrize(
+    ("versioning", "level"), [(True, "newest"), (False, "newest"), (False, "kept")]
+)
+def test_lifecycle_removes_what_is_due_and_nothing_else(versioning, level, record_property):
+    """P36: the leader's clock jumps an hour ahead, and later the leader loses its power.
 
-    report = run_plain(
-        1, faults=faults, lifecycle=True, versioning=versioning, load="light", timers="short"
-    )
+    The kept level has no trusted time, so only the majority of the clocks prevents an early expiry.
+    """
+    faults = [Fault(1.0, "wall_clock", "leader", "", 3600.0), Fault(3.0, "power_cut", "leader")]
+    choices = {"versioning": versioning, "level": level, "load": "light", "timers": "short"}
+
+    report = run_plain(1, faults=faults, lifecycle=True, **choices)
 
     check_runs([report], record_property, ("object_expired", "upload_expired"))
 
