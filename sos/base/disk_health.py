@@ -60,6 +60,9 @@ _HANDOVER_LAG_S: Final = 1.0
 # A member may lag by this share of a write that waited for it. Under full load a healthy member
 # exceeds SLOW_SYNC_S, and waiting keeps it in step.
 _REPLICA_LAG_SHARE: Final = 0.25
+# A member applies an entry after one sync of its journal and two of its catalog. Each write may
+# first wait for the one before it, which makes six syncs. The other two allow for their spread.
+_APPLY_LAG_SYNCS: Final = 8
 
 # --- stalled disks ------------------------------------------------------------------------------
 # Reads prefer peers to the local disk. The value is well above a peer's response deadline: if all
@@ -113,6 +116,16 @@ def spare_silent_s_max(usual_s: float = 0.0) -> float:
     because most or all of them may have stalled together.
     """
     return min(max(_SPARE_SILENT_S_MAX, _CLEAR_RATIO * usual_s), HUNG_S)
+
+
+def apply_lag_s_max(sync_s: float | None) -> float:
+    """Return how long a slow disk may delay a committed entry while its member stays in sync.
+
+    The result is 0 for any faster disk, which needs less than the time between two reports.
+    """
+    if sync_s is None or classify(sync_s=sync_s) < DiskClass.SLOW:
+        return 0.0
+    return min(_APPLY_LAG_SYNCS * sync_s, _SPARE_SILENT_S_MAX)
 
 
 def needs_test_write(silent_s: float, usual_s: float) -> bool:

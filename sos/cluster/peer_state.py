@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from sos.base.disk_health import (
     DiskClass,
+    apply_lag_s_max,
     classify,
     cluster_wait_s,
     is_stalled,
@@ -48,11 +49,12 @@ _Message = TypeVar("_Message")
 
 @value()
 class _ReceivedReport:
-    """A report, with this node's time and commit index when it arrived."""
+    """A report, with this node's time when it arrived."""
 
     at: float
     report: NodeReport
-    commit_index: int
+    # This node's time and commit index at this report and at the recent ones, oldest first.
+    commits: tuple[tuple[float, int], ...]
     keeps_up: bool
 
 
@@ -141,16 +143,22 @@ class PeerState:
     def take_report(self, peer: NodeId, report: NodeReport, *, commit_index: int) -> None:
         """Record a report. ``commit_index`` is this node's current commit index."""
         now = self._clock.monotonic()
-        before = self._fresh(peer, _UP_TO_DATE_S)
-        due = commit_index if before is None else before.commit_index
+        commits = (*self._commits_from_due(peer, now), (now, commit_index))
+        _, due_index = commits[0]
         self._reports[peer] = _ReceivedReport(
-            at=now,
-            report=report,
-            commit_index=commit_index,
-            keeps_up=report.applied_index >= due,
+            at=now, report=report, commits=commits, keeps_up=report.applied_index >= due_index
         )
         self._levels[peer] = report.level
         self._recent_levels.take(peer, report.level)
+
+    def _commits_from_due(self, peer: NodeId, now: float) -> tuple[tuple[float, int], ...]:
+        """Return the earlier commit indexes, from the one that the peer must have applied."""
+        before, disk = self._fresh(peer, _UP_TO_DATE_S), self.disk(peer)
+        if before is None:
+            return ()
+        due_at = now - apply_lag_s_max(None if disk is None else disk.sync_s)
+        due_count = sum(at <= due_at for at, _ in before.commits)
+        return before.commits[max(due_count - 1, 0) :]
 
     def take_log_end(self, peer: NodeId, end: LogEnd) -> None:
         self._log_ends.take(peer, end)
@@ -385,6 +393,8 @@ class PeerState:
     def is_up_to_date(self, peer: NodeId) -> bool:
         """Return whether the peer's last report covers all that was committed at its previous
         report.
+
+        A peer with a slow disk gets more time: see ``apply_lag_s_max``.
 
         A threshold in entries would fail both ways. Under load, a healthy member is always hundreds
         of entries behind, while a stuck member may be only a few entries behind.

@@ -194,21 +194,24 @@ def test_may_stop_waits_for_a_slow_disk(cluster):
     assert took_s > 20.0
 
 
-def test_slow_disks_under_steady_writes_stay_spares(cluster):
+@pytest.mark.parametrize("sync_range_s", [(0.1, 0.3), (0.3, 0.6)])
+def test_slow_disks_under_steady_writes_stay_spares(cluster, sync_range_s):
     for machine in cluster.machines.values():
-        machine.sync_range_s = (0.1, 0.3)
+        machine.sync_range_s = sync_range_s
         hang(cluster, machine, 0.0)
 
     def write_and_look():
         start_a_write(cluster)
-        tolerances.append(status(cluster.leader())["tolerance"]["catalog"])
+        statuses.append(status(cluster.leader()))
         cluster.world.at(0.2, write_and_look)
 
-    tolerances = []
+    statuses = []
     write_and_look()
     cluster.world.run_for(35.0)
 
-    assert set(tolerances) == {1}
+    assert {stated["tolerance"]["catalog"] for stated in statuses} == {1}
+    # The first 10 s are left out, in which the nodes learn that their disks have become slow.
+    assert {stated["health"] for stated in statuses[50:]} == {"healthy"}
     assert may_stop(cluster, "n1", cluster.leader())[0] == []
 
 

@@ -35,6 +35,7 @@ from sos.catalog.schema.results import Done, Rejection, Result
 from sos.cluster import messages
 from sos.cluster.clocks import is_clock_off
 from sos.cluster.health.status_types import LeaderTable, MemberStatus
+from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.messages import (
     NodeReport,
 )
@@ -653,6 +654,20 @@ def test_up_to_date_means_the_previous_commit_index_is_applied() -> None:
     clock.advance(1.6)
     assert not peers.is_up_to_date(N1), "silent"
     assert peers.report(N1) is not None
+
+
+@pytest.mark.parametrize(("sync_s", "noticed_s"), [(0.02, 1.0), (0.25, 2.5), (10.0, 5.5)])
+def test_member_that_stops_applying_gets_the_time_that_its_disk_needs(sync_s, noticed_s):
+    clock = ManualClock()
+    peers = PeerState(clock=clock, slowdown=Slowdown())
+    up_to_date = []
+    for commit_index in range(100, 120):
+        peers.take_disk(N1, DiskReport(sync_s=sync_s, is_full=False))
+        peers.take_report(N1, _report(applied=100), commit_index=commit_index)
+        up_to_date.append(peers.is_up_to_date(N1))
+        clock.advance(0.5)
+
+    assert up_to_date == [number * 0.5 < noticed_s for number in range(20)]
 
 
 def test_leader_table_expires() -> None:
