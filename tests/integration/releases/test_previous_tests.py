@@ -69,7 +69,9 @@ class Suite(NamedTuple):
             env=os.environ | variables | {"PYTHONPATH": str(self.tree)},
         )
         cases = list(ElementTree.parse(report).iter("testcase"))
-        failed = [case.get("name") for case in cases if case.find("failure") is not None]
+        failed = [
+            case.get("name") for case in cases if case.findall("failure") or case.findall("error")
+        ]
         assert done.returncode == 0, f"tests of the previous release failed: {failed}"
         passed = sum(case.find("skipped") is None for case in cases)
         assert passed > len(cases) / 2, "most cases were skipped"

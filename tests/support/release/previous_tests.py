@@ -12,6 +12,10 @@ from tests.support.cluster.releases import unpack
 _COMMIT = (REPOSITORY / "tests/upgrade/previous").read_text().split()[1]
 _IMPORT = re.compile(r"^from (sos\b[\w.]*) import (\([^)]*\)|[\w, ]+)", re.MULTILINE)
 _DOTTED_NAME = re.compile(r"\bsos(?:\.\w+)+")
+# A file assembles a server itself, or takes over that fixture from another test module.
+_OWN_SERVER = re.compile(
+    r"tests\.support\.s3\.endpoint|^endpoint\b.* = \w+\.endpoint\b", re.MULTILINE
+)
 # The Python API, the command line with its errors, and what it takes to call the admin port.
 _ENTRY_POINTS = {
     "sos",
@@ -34,7 +38,7 @@ def is_black_box(path):
     """Whether a test file imports only entry points, and assembles no server from internals."""
     source = path.read_text()
     modules = {module for module, _ in _IMPORT.findall(source)}
-    return modules <= _ENTRY_POINTS and "tests.support.s3.endpoint" not in source
+    return modules <= _ENTRY_POINTS and not _OWN_SERVER.search(source)
 
 
 def adapt_imports(tree):
