@@ -39,7 +39,7 @@ OTHER_VARIABLES = {
     "NOTIFY_SOCKET": "Set by systemd. The node reports there that it is ready.",
     "JOURNAL_STREAM": "Set by systemd. Log lines that go to the journal get their priority.",
     "PYTHONIOENCODING": "Overrides the encoding of the output on Windows.",
-    "MALLOC_ARENA_MAX": "A node sets it to 1 to save memory, unless you set it.",
+    "MALLOC_ARENA_MAX": "Nodes and tools that copy data set it to 1 to save memory, unless you do.",
     " ".join(_CONFLICTING_VARIABLES): "The [pytest plugin](python-api.md#variables) unsets these.",
     " ".join(f"MINIO_{name}_FILE" for name in _MINIO_SECRETS): (
         "Files with the secrets of [MinIO mode](minio-server.md), whose page has its other "

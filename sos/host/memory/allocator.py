@@ -34,8 +34,7 @@ def use_one_arena() -> None:
     also reserves 64 MiB of addresses, which the catalog needs under ``RLIMIT_AS``. Call this before
     any thread or child process starts.
     """
-    if "MALLOC_ARENA_MAX" not in os.environ:
-        os.environ["MALLOC_ARENA_MAX"] = "1"  # for children that exec
+    if os.environ.setdefault("MALLOC_ARENA_MAX", "1") == "1":  # Children that exec read this.
         _set_option(_M_ARENA_MAX, 1)
 
 

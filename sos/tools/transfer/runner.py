@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 from sos.base import failpoints
 from sos.base.errors import StartRefused
-from sos.host.memory.allocator import reuse_large_buffers
+from sos.host.memory.allocator import reuse_large_buffers, use_one_arena
 from sos.host.process.signals import on_stop_signal
 
 _Result = TypeVar("_Result")
@@ -48,6 +48,7 @@ def run_until_signal(
         on_stop_signal(cancel)
         return await work
 
+    use_one_arena()  # Otherwise each thread keeps the largest buffers that it has ever held.
     reuse_large_buffers()
     try:
         with asyncio.Runner(loop_factory=loop_factory) as runner:
