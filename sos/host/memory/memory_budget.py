@@ -18,6 +18,9 @@ from sos.host.resources import physical_memory_bytes
 # The idle size of the supervisor, the core and the admin process together, and of each gateway.
 _CORE_BYTES: Final = 80 * MIB
 _GATEWAY_BYTES: Final = 48 * MIB
+# The resident size of an idle gateway is about 64 MiB, because it includes the pages that all
+# processes share. Under the smallest budget, its uploads and responses need 48 MiB beyond that.
+_SHORT_AT_BYTES_MIN: Final = 112 * MIB
 
 
 class MemoryBudget:
@@ -81,7 +84,7 @@ def sizes_for(memory_bytes: int, gateways: int) -> MemorySizes:
         uploads=rest // 2,
         responses=responses,
         read_ahead=min(READ_AHEAD_BYTES_MAX, rest // 4 - responses),
-        short_at=_GATEWAY_BYTES + rest * 3 // 4,
+        short_at=max(_GATEWAY_BYTES + rest * 3 // 4, _SHORT_AT_BYTES_MIN),
     )
 
 
