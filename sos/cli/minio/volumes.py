@@ -33,6 +33,7 @@ def make_request(
     """A switch is on if its flag or its variable says so. Raises: ConfigProblems."""
     if not all(map(trim, convert_from)):
         raise click.UsageError("--convert-from is empty: give a drive of MinIO")
+    minio_variables = dict(variables.unused)
     variables = deepcopy(variables)  # Reading a variable uses it up.
     user, password = map(trim, root_login(variables))
     return Request(
@@ -42,6 +43,7 @@ def make_request(
         root_login=password and f"{user}:{password}",
         kms_key=kms_key(variables),
         progress=_progress,
+        minio_variables=minio_variables,
         **{name: _is_set(f"SOS_{name.upper()}", variables) or on for name, on in switches.items()},
     )
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 
@@ -26,6 +26,8 @@ class Request:
     # The display runs in a thread, so no process can be forked while it is open.
     progress: Callable[[], AbstractContextManager[Meter]]
     root_login: str = field(default="", repr=False)  # USER:PASSWORD, which decrypts old files.
+    # The MINIO_* variables that are set, also in the environment file, named without that prefix.
+    minio_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
     accept_loss: bool = False
     accept_lost_settings: bool = False
     ignore_minio_writes: bool = False
