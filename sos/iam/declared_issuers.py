@@ -13,8 +13,8 @@ from sos.catalog.schema.security.identities import ProviderRecord, SignInSetting
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.iam.actions import minio, providers
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
-from sos.iam.oidc.mappings import EVERYONE
 from sos.iam.scope import Scope
+from sos.s3.access.sign_on_groups import EVERYONE
 
 if TYPE_CHECKING:
     from sos.config.model import DeclaredIssuer

@@ -23,7 +23,6 @@ from sos.iam.oidc import issuers, tokens
 from sos.iam.oidc.code_flow import requested_scopes
 from sos.iam.oidc.grants import claim_values, granted_policies
 from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, Jwk
-from sos.iam.oidc.mappings import policy_names
 from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, UnverifiedToken, WebIdentity
 from sos.iam.results import IssuerFinding
@@ -32,6 +31,7 @@ from sos.iam.sts.rules import SessionRules
 from sos.iam.sts.service import registered_provider
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.principal import principal_of
+from sos.s3.access.sign_on_groups import policy_names
 from sos.s3.auth.session_endings import ENDING_CLAIMS
 from sos.s3.errors import S3Error
 

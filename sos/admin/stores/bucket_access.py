@@ -19,7 +19,6 @@ from sos.catalog.schema.security.identity_tables import IDENTITIES
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
-from sos.iam.oidc.mappings import EVERYONE, policies_for
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.context import context_of_time
@@ -27,6 +26,7 @@ from sos.s3.access.policy.model import Policy
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rights import RightsSummary
 from sos.s3.access.rules_index import without_public_reads
+from sos.s3.access.sign_on_groups import EVERYONE, policies_for
 from sos.s3.access.stored_principals import as_person, managed_policies, narrowed_by_key
 from sos.s3.auth.caller import unlimited_key
 

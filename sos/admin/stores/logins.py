@@ -26,7 +26,6 @@ from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.iam.oidc.grants import granted_policies
 from sos.iam.oidc.issuers import Issuer
-from sos.iam.oidc.mappings import mapped_policies
 from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
 from sos.s3.access.administration import Login, admin_denials
@@ -34,6 +33,7 @@ from sos.s3.access.decisions import decide
 from sos.s3.access.policy.context import context_of_connection
 from sos.s3.access.prediction import OPERATIONS, Predictor, Target
 from sos.s3.access.rules_cache import RulesCache
+from sos.s3.access.sign_on_groups import mapped_policies
 from sos.s3.access.stored_principals import administrator_context
 from sos.s3.auth.caller import Caller
 from sos.s3.auth.callers import Callers

@@ -14,7 +14,6 @@ from sos.catalog.schema.security.identities import (
 from sos.catalog.schema.security.identity_tables import folded
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
-from sos.iam.oidc.mappings import people_with_policy
 from sos.iam.results import Holder, Policy, Version
 from sos.iam.scope import BUILTIN_RECORDS, Scope, noun
 from sos.iam.shapes import (
@@ -39,6 +38,7 @@ from sos.iam.shapes import (
     with_tags,
     without_tags,
 )
+from sos.s3.access.sign_on_groups import people_with_policy
 
 VERSIONS_MAX: Final = 5
 _Usage = Literal["PermissionsPolicy", "PermissionsBoundary"]

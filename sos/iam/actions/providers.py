@@ -14,7 +14,6 @@ from sos.catalog.schema.security.identities import ProviderRecord, SignInSetting
 from sos.iam.declaration import On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.oidc.issuers import Issuer, check_issuer
-from sos.iam.oidc.mappings import POLICIES_MAX, describe_rights, policies_for, policy_names
 from sos.iam.results import Grant, MappingEffect, NewProvider, Options, Provider, SignIn
 from sos.iam.scope import Scope
 from sos.iam.shapes import (
@@ -33,6 +32,7 @@ from sos.iam.shapes import (
     with_tags,
     without_tags,
 )
+from sos.s3.access.sign_on_groups import POLICIES_MAX, describe_rights, policies_for, policy_names
 
 PROVIDERS_MAX: Final = 100
 AUDIENCES_MAX: Final = 100

@@ -7,8 +7,8 @@ from typing import Final
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import ProviderRecord
-from sos.iam.oidc.mappings import POLICIES_MAX, policies_for
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
+from sos.s3.access.sign_on_groups import POLICIES_MAX, policies_for
 
 _CLAIM_VALUES_MAX: Final = 1000  # The core looks up each one.
 

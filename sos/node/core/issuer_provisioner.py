@@ -19,8 +19,8 @@ from sos.config.model import DeclaredIssuer
 from sos.iam.actors import Operator
 from sos.iam.declared_issuers import declare, withdraw_others
 from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, request
-from sos.iam.oidc.mappings import EVERYONE
 from sos.iam.scope import Scope
+from sos.s3.access.sign_on_groups import EVERYONE
 from sos.s3.errors import S3Error
 
 T = TypeVar("T")

@@ -22,7 +22,7 @@ def policies_for(
     named = {
         policy_id: f"{name} (named by the claim)"
         for name in names
-        if provider.matches_policy_names and (policy_id := _named_by_claim(reader, name))
+        if provider.matches_policy_names and (policy_id := named_by_claim(reader, name))
     }
     return named | mapped_policies(reader, provider, names)
 
@@ -35,7 +35,7 @@ def describe_rights(reader: IdentityReader, provider: ProviderRecord, group: str
         return f"{who} has more than {POLICIES_MAX} policies, and cannot sign in"
     text = f"at the next sign-in, {who} gets {', '.join(granted.values()) or 'no policy'}"
     text += f", and their {'other ' if group else ''}groups can add policies"
-    if provider.matches_policy_names and (group == EVERYONE or _named_by_claim(reader, group)):
+    if provider.matches_policy_names and (group == EVERYONE or named_by_claim(reader, group)):
         text += (
             "; a group also gets the policy of its own name, until you run "
             f"`sos issuer set {shlex.quote(provider.url)} --no-match-policy-names`"
@@ -57,7 +57,7 @@ def mapped_policies(
 
 def people_with_policy(reader: IdentityReader, policy: PolicyRecord) -> list[str]:
     """Describe the groups of every issuer that get ``policy`` at a sign-in."""
-    is_claimable = _named_by_claim(reader, policy.name) == policy.unique_id
+    is_claimable = named_by_claim(reader, policy.name) == policy.unique_id
     found = []
     for provider in reader.providers():
         for group, policy_ids in provider.grants:
@@ -75,7 +75,7 @@ def policy_names(reader: IdentityReader, policy_ids: Sequence[str]) -> dict[str,
     return names | {each.unique_id: each.name for each in map(reader.policy, policy_ids) if each}
 
 
-def _named_by_claim(reader: IdentityReader, name: str) -> str | None:
+def named_by_claim(reader: IdentityReader, name: str) -> str | None:
     """The path must be ``/``, so that the right to create policies under a path grants nothing."""
     # An existing group must not gain a right because a release adds a policy with its name.
     if name in BUILTIN_POLICIES and name not in LEVEL_16_POLICIES:
