@@ -13,7 +13,7 @@ from fractions import Fraction
 from typing import Final
 
 from sos.base.limits import JOURNAL_KEPT_BYTES_MAX, JOURNAL_SEGMENT_BYTES, MIB
-from sos.base.names.bucket_names import check_bucket_name
+from sos.base.names.bucket_names import check_bucket_name, split_bucket_path
 from sos.base.text.text_input import BYTE_ORDER_MARK, split_list, trim
 from sos.base.values import value
 from sos.net.address import (
@@ -170,12 +170,18 @@ def _parse_hosts(text: str) -> tuple[str, ...]:
 
 
 def _parse_buckets(text: str) -> tuple[str, ...]:
-    names = tuple(dict.fromkeys(split_list(text)))
+    names = tuple(dict.fromkeys(map(_parse_bucket, split_list(text))))
     if len(names) > _BUCKETS_MAX:
         raise ValueError(f"expected at most {_BUCKETS_MAX} buckets")
-    for name in names:
-        check_bucket_name(name)
     return names
+
+
+def _parse_bucket(text: str) -> str:
+    name, path = split_bucket_path(text)
+    check_bucket_name(name)
+    if path:
+        raise ValueError(f"{text!r} has a path after the bucket's name: write {name}")
+    return name
 
 
 def _parse_public_url(text: str) -> str:

@@ -1,42 +1,129 @@
-"""The types of arguments that name a bucket, a snapshot or keys."""
+"""The types of all arguments that name a bucket, a snapshot or keys."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import shlex
 from typing import Final
 
 import click
 
-from sos.base.names.bucket_names import check_bucket_name
+from sos.base.limits import KEY_BYTES_MAX
+from sos.base.names.bucket_names import check_bucket_name, split_bucket_path
 from sos.base.text.text_input import trim
 
 
+def _label(param: click.Parameter | None) -> str:
+    """Return the name by which the help calls an argument, such as --prefix or BUCKET."""
+    if param is None:
+        return "the argument"
+    return param.opts[0] if isinstance(param, click.Option) else param.human_readable_name
+
+
 class _Text(click.ParamType[str]):
-    def __init__(self, name: str, parse: Callable[[str], str]) -> None:
-        self.name = name
-        self._parse = parse
+    """UTF-8 text. ``parse`` raises a ValueError whose message can follow the argument's name."""
+
+    name = "text"
+
+    def __init__(self, *, allows_empty: bool = False) -> None:
+        self._allows_empty = allows_empty
+
+    def parse(self, text: str, ctx: click.Context | None) -> str:
+        return trim(text)
 
     def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
         try:
             value.encode()
-            text = self._parse(value)
+            text = self.parse(value, ctx)
         except UnicodeError:
-            self.fail("it must be UTF-8 text", param, ctx)
+            raise click.UsageError(f"{_label(param)} must be UTF-8 text", ctx) from None
         except ValueError as error:
-            self.fail(str(error), param, ctx)
-        if not text:  # An unset shell variable must not select the whole bucket, or the present.
-            self.fail("it is empty", param, ctx)
+            raise click.UsageError(f"{_label(param)} {error}", ctx) from None
+        # An unset shell variable must not select the whole bucket, or the present.
+        if not text and not self._allows_empty:
+            is_optional = param is not None and not param.required
+            advice = ": give a value, or leave it out" if is_optional else ""
+            raise click.UsageError(f"{_label(param)} is empty{advice}", ctx)
         return text
 
 
-def _parse_bucket(text: str) -> str:
-    name = trim(text).removeprefix("s3://").removesuffix("/")
-    if name.endswith("-s3alias"):
-        raise ValueError("only S3 clients take a snapshot's alias: give the bucket's own name")
-    check_bucket_name(name)
-    return name
+class _SnapshotName(_Text):
+    """The name of a snapshot. The node checks the rules for names."""
+
+    name = "name"
 
 
-BUCKET: Final = _Text("bucket", _parse_bucket)
-SNAPSHOT: Final = _Text("name", trim)  # The node checks the rules for names.
-KEY_TEXT: Final = _Text("text", str)
+class _KeyText(_Text):
+    """A key, or the start of keys. Blanks are part of it."""
+
+    def parse(self, text: str, ctx: click.Context | None) -> str:
+        if len(text.encode()) > KEY_BYTES_MAX:
+            raise ValueError(f"must be UTF-8 text of at most {KEY_BYTES_MAX} bytes")
+        return text
+
+
+class Bucket(_Text):
+    """A whole bucket, written as photos, photos/ or s3://photos.
+
+    A path after the name is refused. Dropping it would widen the command to the whole bucket, and
+    a prefix cannot simply be implied, because --prefix applies to every --bucket of a command.
+
+    Args:
+        has_prefix: Whether the command's --prefix, if any, selects keys of this bucket.
+        checks_name: Whether to refuse a name that no bucket of SOS can have, or an empty one.
+        naming_advice: What to add to the refusal of a name.
+    """
+
+    name = "bucket"
+
+    def __init__(
+        self,
+        *,
+        has_prefix: bool = True,
+        checks_name: bool = True,
+        naming_advice: str = "",
+    ) -> None:
+        super().__init__(allows_empty=not checks_name)
+        self._has_prefix = has_prefix
+        self._checks_name = checks_name
+        self._naming_advice = naming_advice
+
+    def parse(self, text: str, ctx: click.Context | None) -> str:
+        text = trim(text)
+        if not text:
+            return text
+        name, path = split_bucket_path(text)
+        if not name or name.endswith(":"):  # A path of the file system, or another kind of URL.
+            raise ValueError(f"{text!r} names no bucket: write NAME or s3://NAME")
+        if self._checks_name:
+            self._check_name(name, ctx)
+        if path:
+            advice = self._path_advice(name, path, ctx)
+            raise ValueError(f"{text!r} has a path after the bucket's name: {advice}")
+        return name
+
+    def _check_name(self, name: str, ctx: click.Context | None) -> None:
+        if name.endswith("-s3alias"):
+            raise click.UsageError(
+                "only S3 clients take a snapshot's alias: give the bucket's own name", ctx
+            )
+        try:
+            check_bucket_name(name)
+        except ValueError as error:
+            raise click.UsageError(f"{error}{self._naming_advice}", ctx) from None
+
+    def _path_advice(self, name: str, path: str, ctx: click.Context | None) -> str:
+        prefix = path.rstrip("*").lstrip("/")  # A prefix has no wildcards.
+        params = ctx.command.params if ctx else ()
+        if prefix and self._has_prefix and any("--prefix" in param.opts for param in params):
+            return f"write {name} --prefix {shlex.quote(prefix)}"
+        return f"only a whole bucket can be named here, so write {name} if you mean all of it"
+
+
+BUCKET: Final = Bucket()
+# The store that receives this name checks it. Another store has other rules, and SOS accepts `*`
+# in some requests.
+UNCHECKED_BUCKET: Final = Bucket(checks_name=False)
+SNAPSHOT: Final = _SnapshotName()
+KEY_TEXT: Final = _KeyText()
+# An empty prefix selects all keys where they are only read. The node refuses it in a grant.
+KEY_TEXT_OR_EMPTY: Final = _KeyText(allows_empty=True)

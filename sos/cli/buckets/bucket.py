@@ -35,11 +35,11 @@ from sos.admin.operations.buckets import (
     PublicPrefix,
 )
 from sos.base.errors import SosError
-from sos.base.names.bucket_names import check_bucket_name
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
 from sos.catalog.schema.buckets.differences import describe_access
 from sos.cli.buckets import losses
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT
 from sos.cli.buckets.leading_slash import drop_leading_slash
 from sos.cli.buckets.overview import overview
 from sos.cli.buckets.retention import expiry, versioning
@@ -50,6 +50,7 @@ from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, Function, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
+from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, list_all, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
@@ -64,15 +65,7 @@ def _common_options(function: Function) -> Function:
     return admin_option(data_option(as_json(function)))
 
 
-def _check_name(context: click.Context, parameter: click.Parameter, name: str) -> str:
-    try:
-        check_bucket_name(name)
-    except ValueError as error:
-        raise click.UsageError(str(error)) from error
-    return name
-
-
-_name_argument = click.argument("name", type=TRIMMED, callback=_check_name)
+_name_argument = click.argument("name", type=BUCKET)
 
 
 @click.group(cls=Verbs)
@@ -127,7 +120,7 @@ def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 
 @bucket.command()
 @_common_options
-@click.option("--account", type=TRIMMED, help="The bucket's owner (default: the root account).")
+@one_value_option("--account", type=TRIMMED, help="The bucket's owner (default: the root account).")
 @_name_argument
 def create(admin: Address, data: str | None, as_json: bool, account: str | None, name: str) -> None:
     """Create the bucket NAME."""
@@ -180,15 +173,18 @@ def _deletion_state(progress: DeletionProgress) -> str:
 
 @bucket.command()
 @_common_options
-@click.option("--prefix", help="Only keys that start with this text. It has no wildcards.")
+@one_value_option(
+    "--prefix",
+    advice="run the command once for each prefix",
+    type=KEY_TEXT,
+    help="Only keys that start with this text. It has no wildcards.",
+)
 @_name_argument
 def public(admin: Address, data: str | None, as_json: bool, prefix: str | None, name: str) -> None:
     """Let everyone download the objects in NAME. Listing and writing still need a key.
 
     Each call adds to the earlier ones. Other policy statements are preserved.
     """
-    if prefix == "":  # An unset shell variable must not publish the whole bucket.
-        raise click.UsageError("--prefix is empty: leave it out to publish the whole bucket")
     body = PublicPrefix(name, prefix=prefix or "")
     row, document = ask(admin, data, MAKE_PUBLIC, body)
     print_reply(document, as_json, f"{name} is {_access(row)}")
@@ -305,7 +301,7 @@ def changes() -> None:
 
 @changes.command()
 @_common_options
-@click.option(
+@one_value_option(
     "--keep",
     "keep_s",
     type=DURATION_S,

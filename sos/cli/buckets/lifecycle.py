@@ -21,9 +21,9 @@ from sos.admin.operations.buckets import DESCRIBE_BUCKET, LIST_BUCKETS, BucketRo
 from sos.admin.operations.declaration import Page
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
+from sos.cli.buckets.arguments import UNCHECKED_BUCKET
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option
-from sos.cli.options import TRIMMED
 from sos.cli.replies import ask, list_all
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
@@ -38,7 +38,7 @@ _CAUSES: Final = {
 }
 
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-_bucket_argument = click.argument("bucket", type=TRIMMED, required=False)
+_bucket_argument = click.argument("bucket", type=UNCHECKED_BUCKET, required=False)
 
 
 @click.group(cls=Verbs)

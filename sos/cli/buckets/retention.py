@@ -10,11 +10,12 @@ import click
 
 from sos.admin.bucket_text import describe_actions, describe_scope
 from sos.catalog.schema.buckets.lifecycle import LifecycleRule, Rules
-from sos.cli.buckets.snapshot import Output, on_bucket, prefix_option
+from sos.cli.buckets.snapshot import Output, on_bucket, one_prefix_option
 from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import fail
 from sos.cli.quantities import DAYS
+from sos.cli.repetition import one_value_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.s3.documents.lifecycle import PAUSED_HEADER, parse_lifecycle, render_lifecycle
@@ -82,15 +83,17 @@ def show_expiry(api: SnapshotApi) -> Output:
 
 @expiry.command("set")
 @on_bucket
-@prefix_option
-@click.option("--objects", "days", type=DAYS, help="Delete objects at this age, such as 90d.")
-@click.option(
+@one_prefix_option
+@one_value_option("--objects", "days", type=DAYS, help="Delete objects at this age, such as 90d.")
+@one_value_option(
     "--old-versions",
     "noncurrent_days",
     type=DAYS,
     help="Delete a version this long after it was overwritten or deleted.",
 )
-@click.option("--uploads", "abort_days", type=DAYS, help="Abort unfinished uploads at this age.")
+@one_value_option(
+    "--uploads", "abort_days", type=DAYS, help="Abort unfinished uploads at this age."
+)
 @yes_option
 def set_expiry(
     api: SnapshotApi,
@@ -106,8 +109,6 @@ def set_expiry(
     """
     if not (days or noncurrent_days or abort_days):
         raise click.UsageError("give --objects, --old-versions or --uploads")
-    if prefix == "":  # An unset shell variable must not expire the whole bucket.
-        raise click.UsageError("--prefix is empty: leave it out for the whole bucket")
     prefix = prefix or ""
     name = f"sos-{hashlib.sha256(prefix.encode()).hexdigest()[:12]}" if prefix else "sos-expiry"
     rules = _read_rules(api)

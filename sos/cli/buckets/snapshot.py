@@ -26,6 +26,7 @@ from sos.cli.options import fail, warn
 from sos.cli.progress import LiveLine
 from sos.cli.protection import report_differences, strict_option
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
+from sos.cli.repetition import OneValueOption, one_value_option
 from sos.cli.target.flags import endpoint_options
 from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
@@ -72,11 +73,16 @@ def _check_prefix(_: click.Context, __: click.Parameter, prefix: str | None) -> 
     return prefix
 
 
-prefix_option = click.option(
+_prefix_option = functools.partial(
+    click.option,
     "--prefix",
     type=KEY_TEXT,
     callback=_check_prefix,
     help="Only keys that start with this text. It has no wildcards.",
+)
+# The --prefix of a command that deletes the keys that it selects.
+one_prefix_option = _prefix_option(
+    cls=OneValueOption, advice="run the command once for each prefix"
 )
 _keep_encryption_option = click.option(
     "--keep-encryption",
@@ -161,7 +167,7 @@ def delete(api: SnapshotApi, name: str) -> Output:
 @on_bucket
 @click.argument("old", type=SNAPSHOT)
 @click.argument("new", type=SNAPSHOT, required=False)
-@prefix_option
+@_prefix_option()
 def diff(api: SnapshotApi, old: str, new: str | None, prefix: str | None) -> Output:
     """Show the keys that differ between the snapshot OLD and the snapshot NEW, or the present."""
     changes = sorted(_changes(api, old, new, prefix), key=itemgetter("key"))
@@ -176,7 +182,7 @@ def diff(api: SnapshotApi, old: str, new: str | None, prefix: str | None) -> Out
 @snapshot.command()
 @on_bucket
 @click.argument("name", type=SNAPSHOT)
-@prefix_option
+@one_prefix_option
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @_keep_encryption_option
 @strict_option
@@ -247,8 +253,8 @@ def _describe_lost(row: JsonObject) -> str:
 
 @snapshot.command()
 @on_bucket
-@click.option("--every", "every_s", type=DURATION_S, help="The interval, such as 1h or 1d.")
-@click.option("--keep", type=COUNT_LIMIT, help="How many scheduled snapshots to keep.")
+@one_value_option("--every", "every_s", type=DURATION_S, help="The interval, such as 1h or 1d.")
+@one_value_option("--keep", type=COUNT_LIMIT, help="How many scheduled snapshots to keep.")
 @click.option("--disable", "off", is_flag=True, help="End the schedule. Its snapshots stay.")
 @yes_option
 def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool) -> Output:
@@ -270,7 +276,9 @@ def schedule(api: SnapshotApi, every_s: int | None, keep: int | None, off: bool)
 
 @click.command()
 @on_bucket
-@click.option("--keep", "keep_s", type=DURATION_S, help="How long to keep each state, such as 7d.")
+@one_value_option(
+    "--keep", "keep_s", type=DURATION_S, help="How long to keep each state, such as 7d."
+)
 @click.option("--disable", "off", is_flag=True, help="Discard the states that no snapshot holds.")
 @yes_option
 def history(api: SnapshotApi, keep_s: int | None, off: bool) -> Output:

@@ -10,10 +10,10 @@ from typing import Final
 import click
 import msgspec
 
-from sos.base.names.bucket_names import check_bucket_name
 from sos.base.reporting.log_text import printable
 from sos.base.text.times import format_iso_time
 from sos.base.timing.backoff import Backoff
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY
 from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED, fail
 from sos.cli.target.flags import endpoint_options
@@ -49,9 +49,15 @@ class _Page(msgspec.Struct):
 
 
 @click.command()
-@click.argument("bucket", type=TRIMMED)
+@click.argument("bucket", type=BUCKET)
 @endpoint_options
-@click.option("--prefix", metavar="PREFIX", default="", help="Print only keys with this prefix.")
+@click.option(
+    "--prefix",
+    metavar="PREFIX",
+    type=KEY_TEXT_OR_EMPTY,
+    default="",
+    help="Print only keys with this prefix.",
+)
 @click.option(
     "--after",
     metavar="CURSOR",
@@ -76,12 +82,9 @@ def watch(
     reconnects and misses no event. Ctrl-C prints the cursor at which to continue.
     """
     try:
-        check_bucket_name(bucket)
-        f"{prefix}{after}".encode()
+        (after or "").encode()
     except UnicodeError as error:
-        raise click.UsageError("--prefix and --after must be UTF-8 text") from error
-    except ValueError as error:
-        raise click.UsageError(str(error)) from error
+        raise click.UsageError("--after must be UTF-8 text") from error
     if after == "":
         raise click.UsageError("--after needs a cursor, or `now`")
     settings = s3_settings(endpoint)

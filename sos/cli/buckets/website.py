@@ -13,6 +13,7 @@ from sos.cli.buckets.snapshot import Output, on_bucket, readable_listing, releas
 from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line, command_line
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import fail
+from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE, columns, read_text
 from sos.s3.protocol.xml import document, escape
 from sos.tools.transfer.s3_replies import S3Refused
@@ -35,7 +36,7 @@ _OPTIONAL: Final = {
 @click.option("--rules", type=TEXT_FILE, help="A file with AWS's RoutingRules, as a JSON list.")
 @click.option("--redirect-all", type=KEY_TEXT, metavar="[https://]HOST", help="Only redirect.")
 @click.option("--unset", type=click.Choice([*_OPTIONAL]), multiple=True, help="Remove a setting.")
-@click.option("--snapshot", type=SNAPSHOT, help="Serve this snapshot, on all nodes at once.")
+@one_value_option("--snapshot", type=SNAPSHOT, help="Serve this snapshot, on all nodes at once.")
 @click.option("--live", is_flag=True, help="Serve the live objects instead of a snapshot.")
 @click.option("--disable", is_flag=True, help="Delete the settings, but keep the pin.")
 @yes_option

@@ -18,6 +18,7 @@ from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
 from sos.cli.options import TRIMMED, fail, warn
+from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
 from sos.host.filesystem.user_files import clean_pem
@@ -29,32 +30,36 @@ _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name
 
 _url_argument = click.argument("url", type=TRIMMED)
 _audience_option = partial(click.option, "--audience", "audiences", type=TRIMMED, multiple=True)
-_group_option = click.option("--group", help="A value of the policy claim, exactly as it is sent.")
+_group_option = one_value_option(
+    "--group",
+    advice="run the command once for each group",
+    help="A value of the policy claim, exactly as it is sent.",
+)
 _everyone_option = click.option("--everyone", is_flag=True, help="All whom the issuer signs in.")
 _OPTIONS: Final = (
-    click.option(
+    one_value_option(
         "--ca-file",
         metavar="FILE",
         type=TEXT_FILE,
         help="Trust these PEM certificates for the issuer's HTTPS, instead of the system's.",
     ),
-    click.option(
+    one_value_option(
         "--internal-url", metavar="URL", help="Where nodes reach it. '' means at its URL."
     ),
-    click.option(
+    one_value_option(
         "--keys-file", metavar="FILE", type=TEXT_FILE, help="Use this JWK set, and fetch no keys."
     ),
-    click.option(
+    one_value_option(
         "--allow-http/--no-allow-http",
         default=None,
         help="Allow plain HTTP. Whoever can alter that traffic can sign in as anyone.",
     ),
-    click.option(
+    one_value_option(
         "--accept-azp/--no-accept-azp",
         default=None,
         help="Let STS also find the audience in azp, as Keycloak's access tokens need.",
     ),
-    click.option(
+    one_value_option(
         "--match-policy-names/--no-match-policy-names",
         default=None,
         help="Also give each group the policy of its own name, whatever is mapped (the default).",
@@ -358,7 +363,7 @@ def delete(client: Client, url: str) -> None:
     help="Request this scope (repeatable). By default, a new issuer is asked for those that it "
     "lists among profile, email and the claim's name.",
 )
-@click.option(
+@one_value_option(
     "--policy-claim",
     type=TRIMMED,
     help="The claim that names a person's groups or policies (default: policy).",

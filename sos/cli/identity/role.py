@@ -25,6 +25,7 @@ from sos.cli.identity.shared_commands import (
 )
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
+from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE
 from sos.cli.verbs import Verbs
 from sos.iam.results import Identity
@@ -38,13 +39,14 @@ def _check_max_session(_: click.Context, __: click.Parameter, seconds: int | Non
 
 
 _trust_option = partial(
-    click.option,
+    one_value_option,
     "--trust",
+    advice="merge the statements into one file",
     metavar="FILE",
     type=TEXT_FILE,
     help="The trust policy, which says who may assume the role, or - for standard input.",
 )
-_max_session_option = click.option(
+_max_session_option = one_value_option(
     "--max-session",
     "max_session_s",
     type=DURATION_S,
@@ -120,7 +122,13 @@ def session() -> None:
 
 @session.command("delete")
 @pass_client
-@click.option("--issuer", type=TRIMMED, metavar="URL", help="NAME signs on through this issuer.")
+@one_value_option(
+    "--issuer",
+    advice="run the command once for each issuer",
+    type=TRIMMED,
+    metavar="URL",
+    help="NAME signs on through this issuer.",
+)
 @yes_option
 @name_argument
 def delete_sessions(client: Client, issuer: str | None, name: str) -> None:

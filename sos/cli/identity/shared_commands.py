@@ -17,6 +17,7 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
+from sos.cli.buckets.arguments import KEY_TEXT_OR_EMPTY, UNCHECKED_BUCKET
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.access_text import change_lines, remaining_text
 from sos.cli.identity.client import (
@@ -30,6 +31,7 @@ from sos.cli.identity.client import (
     read_policy,
 )
 from sos.cli.options import TRIMMED, fail, warn
+from sos.cli.repetition import one_value_option
 from sos.cli.rights import fetch_rights_and_note, rights_text
 from sos.cli.security.key import warn_of_likely_mistakes
 from sos.cli.text import TEXT_FILE, columns
@@ -71,6 +73,11 @@ USER: Final = Kind("User")
 GROUP: Final = Kind("Group")
 ROLE: Final = Kind("Role")
 
+_ONE_LEVEL: Final = (
+    "one level applies to every --bucket, so give the first level with its buckets now, and then "
+    "each other level with the `add-access` of the user, group or role"
+)
+
 _templates = click.Group()
 
 
@@ -93,8 +100,9 @@ def policy_options(function: Callable[..., None]) -> Callable[..., None]:
         multiple=True,
         help="Attach this managed policy, such as read-only or read-write (repeatable).",
     )
-    inline = click.option(
+    inline = one_value_option(
         "--policy-file",
+        advice="merge the files, or add the second with `set-policy`",
         metavar="FILE",
         type=TEXT_FILE,
         help="Store this file, or - for standard input, as the inline policy `inline`.",
@@ -102,11 +110,15 @@ def policy_options(function: Callable[..., None]) -> Callable[..., None]:
     return attach(inline(function))
 
 
-def access_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the flags that grant access to buckets. The command gets their IAM arguments."""
+def access_options(function: Callable[..., None], advice: str = _ONE_LEVEL) -> Callable[..., None]:
+    """Add the flags that grant access to buckets. The command gets their IAM arguments.
 
-    @click.option(
+    ``advice`` says how to get two levels of access.
+    """
+
+    @one_value_option(
         "--access",
+        advice=advice,
         type=click.Choice(("read", "write", "deploy"), case_sensitive=False),
         help="`write` can also change and delete objects, but not old versions or snapshots. "
         "`deploy` can upload, take snapshots and switch a public website.",
@@ -114,12 +126,16 @@ def access_options(function: Callable[..., None]) -> Callable[..., None]:
     @click.option(
         "--bucket",
         "buckets",
-        type=TRIMMED,
+        type=UNCHECKED_BUCKET,
         multiple=True,
         help="Limit --access to this bucket (repeatable).",
     )
     @click.option(
-        "--prefix", "prefixes", multiple=True, help="Limit --bucket to this prefix (repeatable)."
+        "--prefix",
+        "prefixes",
+        type=KEY_TEXT_OR_EMPTY,
+        multiple=True,
+        help="Limit --bucket to this prefix (repeatable).",
     )
     @wraps(function)
     def command(
@@ -303,7 +319,7 @@ def add_access(client: Client, kind: Kind, access: JsonObject, name: str) -> Non
 @click.option(
     "--bucket",
     "buckets",
-    type=TRIMMED,
+    type=UNCHECKED_BUCKET,
     multiple=True,
     required=True,
     help="The bucket, with all its prefixes (repeatable). `*` is the grant on all buckets.",

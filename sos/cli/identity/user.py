@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from functools import wraps
+from functools import partial, wraps
 
 import click
 
@@ -30,9 +30,10 @@ from sos.cli.identity.shared_commands import (
 )
 from sos.cli.options import TRIMMED
 from sos.cli.quantities import DURATION_S
+from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask
 from sos.cli.rights import fetch_rights, rights_text
-from sos.cli.security.key import import_options, print_pair, sealed_import
+from sos.cli.security.key import ONE_LEVEL_PER_KEY, import_options, print_pair, sealed_import
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.iam.results import AccessKey
@@ -137,10 +138,10 @@ def _key_arguments(function: Callable[..., None]) -> Callable[..., None]:
 
 @key.command("create")
 @pass_client
-@click.option(
+@one_value_option(
     "--expires", "expires_s", type=DURATION_S, help="The key's lifetime, such as 12h or 30d."
 )
-@access_options
+@partial(access_options, advice=ONE_LEVEL_PER_KEY)
 @import_options
 @_optional_name
 def create_key(

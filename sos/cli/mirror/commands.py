@@ -51,6 +51,7 @@ from sos.cli.mirror.verification import verify_mirror
 from sos.cli.options import TRIMMED, Function, fail, warn
 from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
+from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, checked
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
@@ -70,7 +71,7 @@ _secret_option = click.option(
     type=TEXT_FILE,
     help="The file with the secret of --access-key, or - for standard input.",
 )
-_access_option = click.option(
+_access_option = one_value_option(
     "--access",
     type=click.Choice(["source", "own"]),
     help="With source, as for a new mirror, the source's Denies apply, and the bucket's earlier "

@@ -18,6 +18,7 @@ from sos.base.timing.clock import SystemClock
 from sos.cli.confirmation import confirm
 from sos.cli.offline.drives import choose_survivors, data_paths, survey_drives
 from sos.cli.options import DIRECTORY, UserPath, fail
+from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
 from sos.cluster.recovery.force_recover import RecoveryPlan, Survey
@@ -38,8 +39,9 @@ class _Probe(Enum):
 
 @click.command()
 @click.argument("directories", metavar="DIR...", nargs=-1, required=True, type=DIRECTORY)
-@click.option(
+@one_value_option(
     "--only",
+    advice="give one list with commas",
     default="",
     metavar="NAME,...",
     help="The names of all surviving members. Required, unless several drives are given.",
@@ -55,8 +57,9 @@ class _Probe(Enum):
     is_flag=True,
     help="Continue even if a process responds at another member's address.",
 )
-@click.option(
+@one_value_option(
     "--never-admitted",
+    advice="give one list with commas",
     default="",
     metavar="NAME,...",
     help="Nodes that asked to join but never became members.",

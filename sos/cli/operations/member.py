@@ -44,6 +44,7 @@ from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
+from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
@@ -74,7 +75,7 @@ def _describe(change: MemberProgress) -> str:
     return text if change.eta_s is None else f"{text}, {approximate_duration(change.eta_s)} to go"
 
 
-lost_option = click.option(
+lost_option = one_value_option(
     "--lost",
     type=click.IntRange(min=0),
     default=0,

@@ -40,12 +40,13 @@ from sos.admin.operations.keys import (
     NewLimits,
 )
 from sos.base.errors import SosError
-from sos.base.names.bucket_names import is_bucket_name
 from sos.base.text.times import format_iso_time, parse_iso_time
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import cluster_key, data_option, environment_root_secret, seal_for_node
 from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
+from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, checked, list_all
 from sos.cli.rights import fetch_rights_and_note, rights_text
 from sos.cli.target.directories import default_directory
@@ -58,6 +59,10 @@ from sos.net.address import Address
 
 # The flag behind each request field that an older node refuses as unknown.
 _NEWER_FLAGS = {"access": "--access write", "expires_s": "--expires", "access_key": "--access-key"}
+ONE_LEVEL_PER_KEY: Final = (
+    "a key has one level for every --bucket, so create a key for each level, or give a user each "
+    "level with `sos user add-access`"
+)
 _IF_DONE: Final = (
     "if so, DATA/root-keys on each node has the new pair, and this command can be repeated with "
     "--data DIR or the cluster key"
@@ -66,10 +71,10 @@ _IF_DONE: Final = (
 
 def import_options(function: Function) -> Function:
     """Add the flags that import an existing pair. ``sealed_import`` reads them."""
-    access_key = click.option(
+    access_key = one_value_option(
         "--access-key", metavar="ID", type=TRIMMED, help="Import an existing pair with this id."
     )
-    secret_key_file = click.option(
+    secret_key_file = one_value_option(
         "--secret-key-file",
         metavar="FILE",
         type=TEXT_FILE,
@@ -142,30 +147,32 @@ def _age(row: KeyReply) -> str:
 @admin_option
 @data_option
 @click.option("--name", default="", help="A label that `sos key list` shows.")
-@click.option(
+@one_value_option(
     "--account", type=TRIMMED, default="", help="The key's account (default: the root account)."
 )
 @click.option(
     "--bucket",
     "buckets",
-    type=TRIMMED,
+    type=BUCKET,
     multiple=True,
     help="Limit the key to this bucket (repeatable).",
 )
 @click.option(
     "--prefix",
     "prefixes",
+    type=KEY_TEXT_OR_EMPTY,
     multiple=True,
     help="Limit the key to objects with this prefix (repeatable).",
 )
-@click.option(
+@one_value_option(
     "--access",
+    advice=ONE_LEVEL_PER_KEY,
     type=click.Choice(ACCESS_LEVELS, case_sensitive=False),
     help="`write` can also change objects and delete old versions. `admin` (the default) can also "
     "manage buckets, and delete snapshots and history.",
 )
 @click.option("--read-only", is_flag=True, help="The same as `--access read`.")
-@click.option(
+@one_value_option(
     "--expires", "expires_s", type=DURATION_S, help="The key's lifetime, such as 12h or 30d."
 )
 @import_options
@@ -188,7 +195,6 @@ def create(
 
     The expiry time cannot be changed later, and `sos key rotate` passes it on to the new key.
     """
-    _check_buckets(buckets)
     if read_only and access not in (None, "read"):
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
     read_only = read_only or access == "read"
@@ -245,12 +251,6 @@ def warn_of_likely_mistakes(
             warn(f"the bucket {bucket!r} does not exist yet{suggestion}")
 
 
-def _check_buckets(buckets: tuple[str, ...]) -> None:
-    for bucket in buckets:
-        if not is_bucket_name(bucket):
-            raise click.UsageError(f"--bucket {bucket!r}: no bucket can have this name")
-
-
 @key.command()
 @admin_option
 @data_option
@@ -258,17 +258,24 @@ def _check_buckets(buckets: tuple[str, ...]) -> None:
 @click.option(
     "--bucket",
     "buckets",
-    type=TRIMMED,
+    type=BUCKET,
     multiple=True,
     help="Replace the key's buckets (repeatable).",
 )
 @click.option("--all-buckets", is_flag=True, help="Remove the limit to buckets.")
 @click.option(
-    "--prefix", "prefixes", multiple=True, help="Replace the key's prefixes (repeatable)."
+    "--prefix",
+    "prefixes",
+    type=KEY_TEXT_OR_EMPTY,
+    multiple=True,
+    help="Replace the key's prefixes (repeatable).",
 )
 @click.option("--all-prefixes", is_flag=True, help="Remove the limit to prefixes.")
-@click.option(
-    "--access", type=click.Choice(ACCESS_LEVELS, case_sensitive=False), help="A new access level."
+@one_value_option(
+    "--access",
+    advice=ONE_LEVEL_PER_KEY,
+    type=click.Choice(ACCESS_LEVELS, case_sensitive=False),
+    help="A new access level.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
 @click.argument("access_key", type=TRIMMED)
@@ -288,7 +295,6 @@ def limit(
 
     A limit that is not given stays as it is.
     """
-    _check_buckets(buckets)
     if buckets and all_buckets:
         raise click.UsageError("--all-buckets contradicts --bucket: give one of them")
     if prefixes and all_prefixes:

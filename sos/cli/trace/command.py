@@ -19,11 +19,11 @@ from msgspec import Struct
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.trace import StrictPoll, TracePage
-from sos.base.names.bucket_names import check_bucket_name
 from sos.base.reporting.log_text import printable
 from sos.base.text.durations import parse_duration_s
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT
 from sos.cli.credentials import data_option, signing_secret
 from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED
@@ -36,21 +36,13 @@ from sos.net.address import Address
 _FILTER_BYTES_MAX: Final = 1024
 
 
-def _text_filter(_: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> str:
-    if not texts:
-        return ""
+def _check_access_key(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
     try:
-        if len(texts) > 1:
-            raise ValueError("give it only once")
-        if not 0 < len(texts[0].encode()) <= _FILTER_BYTES_MAX:
-            raise ValueError(f"expected 1 to {_FILTER_BYTES_MAX} bytes")
-        if option.name == "bucket":
-            check_bucket_name(texts[0])
+        if text is not None and not 0 < len(text.encode()) <= _FILTER_BYTES_MAX:
+            raise click.BadParameter(f"expected 1 to {_FILTER_BYTES_MAX} bytes")
     except UnicodeError as error:
         raise click.BadParameter("expected UTF-8 text") from error
-    except ValueError as error:
-        raise click.BadParameter(printable(str(error))) from error
-    return texts[0]
+    return text
 
 
 def _statuses(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[int, ...]:
@@ -75,30 +67,16 @@ def _milliseconds(_: click.Context, __: click.Parameter, text: str | None) -> fl
 @click.command()
 @admins_option
 @data_option
+@click.option("--bucket", metavar="NAME", type=BUCKET, help="Only requests for this bucket.")
+@click.option("--key", metavar="KEY", type=KEY_TEXT, help="Only this object key.")
 @click.option(
-    "--bucket",
-    metavar="NAME",
-    type=TRIMMED,
-    multiple=True,
-    callback=_text_filter,
-    help="Only requests for this bucket.",
-)
-@click.option(
-    "--key", metavar="KEY", multiple=True, callback=_text_filter, help="Only this object key."
-)
-@click.option(
-    "--prefix",
-    metavar="PREFIX",
-    multiple=True,
-    callback=_text_filter,
-    help="Only object keys with this prefix.",
+    "--prefix", metavar="PREFIX", type=KEY_TEXT, help="Only object keys with this prefix."
 )
 @click.option(
     "--access-key",
     metavar="ID",
     type=TRIMMED,
-    multiple=True,
-    callback=_text_filter,
+    callback=_check_access_key,
     help="Only requests with this access key or its sessions, even if their signature is wrong.",
 )
 @click.option(
@@ -122,10 +100,10 @@ def trace(
     *,
     admins: tuple[Address, ...],
     data: str | None,
-    bucket: str,
-    key: str,
-    prefix: str,
-    access_key: str,
+    bucket: str | None,
+    key: str | None,
+    prefix: str | None,
+    access_key: str | None,
     statuses: tuple[int, ...],
     slower_than_ms: float,
     as_json: bool,
@@ -139,7 +117,13 @@ def trace(
     if key and prefix:
         raise click.UsageError("give --key or --prefix, not both")
     poll = StrictPoll(
-        secrets.token_hex(8), bucket, key, prefix, access_key, statuses, slower_than_ms
+        secrets.token_hex(8),
+        bucket or "",
+        key or "",
+        prefix or "",
+        access_key or "",
+        statuses,
+        slower_than_ms,
     )
     for stop_signal in (signal.SIGINT, signal.SIGTERM):
         signal.signal(stop_signal, lambda number, _: sys.exit(128 + number))

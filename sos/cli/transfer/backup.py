@@ -18,6 +18,7 @@ from sos.base.text.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress
+from sos.cli.repetition import one_value_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
 from sos.cli.transfer.backup_options import destination_options, open_repository, read_passphrase
@@ -226,8 +227,10 @@ def _advice(result: Verification) -> str:
 
 @backup.command()
 @click.argument("location", metavar="DEST", type=TRIMMED)
-@click.option("--keep-last", metavar="N", type=click.IntRange(0), help="Keep the N newest backups.")
-@click.option(
+@one_value_option(
+    "--keep-last", metavar="N", type=click.IntRange(0), help="Keep the N newest backups."
+)
+@one_value_option(
     "--keep-daily",
     metavar="N",
     type=click.IntRange(0),

@@ -12,14 +12,15 @@ import click
 
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import StartRefused
-from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.base.text.text_input import trim
+from sos.cli.buckets.arguments import BUCKET, Bucket
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
+from sos.cli.repetition import one_value_option
 from sos.cli.replies import list_all
 from sos.cli.target.flags import admin_option
 from sos.cli.tool_runner import run_tool
@@ -53,13 +54,17 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     "buckets",
     metavar="NAME",
     multiple=True,
-    type=TRIMMED,
+    type=Bucket(
+        naming_advice=". To import a folder under another name, give --from FOLDER --into BUCKET"
+    ),
     help="Import this bucket. Repeat the flag for several. [default: all buckets]",
 )
-@click.option(
-    "--into", metavar="BUCKET", type=TRIMMED, help="Import the directory itself into this bucket."
+@one_value_option(
+    "--into", metavar="BUCKET", type=BUCKET, help="Import the directory itself into this bucket."
 )
-@click.option("--account", type=TRIMMED, help="The owner of new buckets and users. [default: root]")
+@one_value_option(
+    "--account", type=TRIMMED, help="The owner of new buckets and users. [default: root]"
+)
 @click.option(
     "--identities",
     is_flag=True,
@@ -156,6 +161,12 @@ def import_buckets(
     size and time, unless --deep is given.
     """
     if "://" in sources[-1] and not any(map(os.path.isdir, sources)):
+        if delete and len({trim(source).rstrip("/") for source in sources}) > 1:
+            # The URLs are not shown, because they may hold a secret.
+            raise click.UsageError(
+                "--from is given different endpoints, and --delete would delete what the last one "
+                "lacks: give only one"
+            )
         sources = sources[-1:]  # As with other options, the last endpoint wins.
     sources += tuple(click.get_current_context().args)
     if not all(map(trim, sources)):
@@ -178,7 +189,8 @@ def import_buckets(
         raise click.UsageError("--dry-run makes no comparison: use --verify --strict")
     if verify and allow_namesakes:
         raise click.UsageError("--verify only compares: leave out --allow-namesakes")
-    _check_names(buckets, into)
+    if into is not None and buckets:
+        raise click.UsageError("--into names the only bucket: leave out --bucket")
     if allow_empty and (not delete or "://" in sources[0]):
         raise click.UsageError("--allow-empty needs --delete, and a directory in --from")
     store = _open_source(sources, into, has_identities=identities)
@@ -224,19 +236,6 @@ def import_buckets(
         report_differences(report.differences, strict=strict, as_json=as_json)
         if report.problem_count:
             raise SystemExit(1)
-
-
-def _check_names(buckets: tuple[str, ...], into: str | None) -> None:
-    if into is not None and buckets:
-        raise click.UsageError("--into names the only bucket: leave out --bucket")
-    if into is not None and not is_bucket_name(into):
-        raise click.UsageError(f"--into {into!r} is not a valid bucket name: {NAMING_RULE}")
-    for name in buckets:
-        if not is_bucket_name(name):
-            raise click.UsageError(
-                f"--bucket {name!r} is not a valid bucket name: {NAMING_RULE}. To import a folder"
-                " under another name, give --from FOLDER --into BUCKET"
-            )
 
 
 def _open_source(

@@ -12,15 +12,15 @@ import click
 from click.core import ParameterSource
 
 from sos.base.errors import ConfigProblems
-from sos.base.limits import KEY_BYTES_MAX
-from sos.base.names.bucket_names import check_bucket_name
 from sos.base.text.units import format_count
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY, Bucket
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.operations.scrub import scrub_reachable
 from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
+from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import container_directory, default_directory
 from sos.cli.target.flags import restore_admin_option
 from sos.cli.target.resolver import current_target
@@ -131,9 +131,26 @@ def _keep_all(context: click.Context, _: click.Parameter, given: tuple[str, ...]
     type=TRIMMED,
     help="A backup that `sos backup list` shows. [default: the latest]",
 )
-@click.option("--bucket", metavar="NAME", type=TRIMMED, help="Restore only this bucket.")
-@click.option("--into", metavar="NEW", type=TRIMMED, help="The bucket that receives --bucket.")
-@click.option("--prefix", metavar="TEXT", help="Restore only the keys that start with this text.")
+@one_value_option(
+    "--bucket",
+    advice="run the command once for each bucket",
+    metavar="NAME",
+    type=BUCKET,
+    help="Restore only this bucket.",
+)
+@one_value_option(
+    "--into",
+    metavar="NEW",
+    type=Bucket(has_prefix=False),
+    help="The bucket that receives --bucket.",
+)
+@one_value_option(
+    "--prefix",
+    advice="run the command once for each prefix",
+    metavar="TEXT",
+    type=KEY_TEXT_OR_EMPTY,
+    help="Restore only the keys that start with this text.",
+)
 @click.option("--snapshot", metavar="NAME", type=TRIMMED, help="Restore this snapshot of --bucket.")
 @restore_admin_option
 @click.option(
@@ -230,7 +247,6 @@ def restore(
         _refuse_other_options(_BUCKET)
         if into is None:
             raise click.UsageError("--bucket needs --into NEW, the bucket that receives it")
-        _check_names(bucket, into, prefix or "")
         request = BucketRequest(
             bucket=bucket,
             into=into,
@@ -367,14 +383,3 @@ def _read_master_keys(path: str | None, minio: Variables) -> str:
         return ",".join(parse_master_keys(text)) if text else ""
     except ValueError as error:
         fail(f"{'SOS_MASTER_KEY' if path is None else f'--master-key-file {path}'}: {error}", 2)
-
-
-def _check_names(bucket: str, into: str, prefix: str) -> None:
-    try:
-        check_bucket_name(bucket)
-        check_bucket_name(into)
-    except ValueError as error:
-        raise click.UsageError(str(error)) from error
-    encoded = prefix.encode(errors="replace")
-    if encoded.decode() != prefix or len(encoded) > KEY_BYTES_MAX:
-        raise click.UsageError(f"--prefix must be UTF-8 text of at most {KEY_BYTES_MAX} bytes")

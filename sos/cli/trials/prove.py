@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 from rich.console import Console
 
+from sos.cli.buckets.arguments import UNCHECKED_BUCKET
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.signing_options import signing_options
 from sos.cli.trials.prove_output import PipeSafeOutput, print_report, show_progress
@@ -42,7 +43,7 @@ _PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
 @signing_options
 @click.option(
     "--bucket",
-    type=TRIMMED,
+    type=UNCHECKED_BUCKET,
     metavar="NAME",
     default="",
     help="Use this existing, empty bucket. [default: create one]",

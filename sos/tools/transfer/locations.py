@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from sos.base.errors import StartRefused
+from sos.base.names.bucket_names import is_s3_url, split_bucket_path
 from sos.host.storage.volumes import missing_mount
 from sos.tools.transfer.destination import Destination
 from sos.tools.transfer.directory_destination import DirectoryDestination
@@ -17,7 +18,8 @@ from sos.tools.transfer.s3_destination import S3Destination
 from sos.tools.transfer.s3_settings import settings_from_environment
 
 _PREFIX_BYTES_MAX: Final = 800  # Leaves room for a file's name in a key of 1024 bytes.
-_S3_URL: Final = re.compile(r"s3://([\w-][\w.-]{0,254})(?:/(.*))?", re.ASCII | re.IGNORECASE)
+# Other stores allow more names than SOS does.
+_BUCKET: Final = re.compile(r"[\w-][\w.-]{0,254}", re.ASCII)
 # Also matches a mistyped URL such as s3:/bucket, which must not become a local directory.
 _ANY_URL: Final = re.compile(r"s3:|[a-z][a-z0-9+.-]+:/", re.IGNORECASE)
 
@@ -32,8 +34,8 @@ async def open_destination(
 
     Raises: StartRefused.
     """
-    url = _S3_URL.fullmatch(location)
-    if url is None:
+    bucket, path = split_bucket_path(location)
+    if not (is_s3_url(location) and _BUCKET.fullmatch(bucket)):
         if not location or _ANY_URL.match(location):
             raise StartRefused(
                 f"{location!r} is not a backup location: give a directory or s3://BUCKET/PREFIX,"
@@ -49,10 +51,10 @@ async def open_destination(
             raise StartRefused(f"the backup location {location!r} {problem}: mount it")
         yield DirectoryDestination(location)
         return
-    prefix = (url[2] or "").strip("/")
+    prefix = path.strip("/")
     if not prefix.isprintable() or len(prefix.encode()) > _PREFIX_BYTES_MAX:
         raise StartRefused(
             f"the prefix of an S3 location must be text of at most {_PREFIX_BYTES_MAX} bytes"
         )
     async with S3Client(settings_from_environment(endpoint, environ)) as client:
-        yield S3Destination(client, url[1], f"{prefix}/" if prefix else "")
+        yield S3Destination(client, bucket, f"{prefix}/" if prefix else "")

@@ -381,7 +381,7 @@ def test_bad_input_gets_a_clear_error(node, minio, run):
         (minio.endpoint, {}, (), 2, "set AWS_ACCESS_KEY_ID"),
         ("minio:9000", minio.variables, (), 2, "is not an S3 endpoint"),
         (minio.endpoint, minio.variables, ("--account", "nobody"), 2, "no account"),
-        (minio.endpoint, minio.variables, ("--bucket", "a/b"), 2, "not a valid bucket name"),
+        (minio.endpoint, minio.variables, ("--bucket", "a/b"), 2, "no bucket can have the name"),
         (minio.endpoint, minio.variables, ("--verify", "--delete"), 2, "only compares"),
         (minio.endpoint, minio.variables, ("--deep", "--dry-run"), 2, "use --verify --deep"),
     ):

@@ -111,8 +111,8 @@ def test_silent_gateway_is_reported_once(answering, reason):
     [
         ("--status", "4x4"),
         ("--slower-than", "100"),
-        ("--bucket", "s3://photos"),
-        ("--bucket", "one", "--bucket", "two"),
+        ("--bucket", "s3://photos/2026/"),
+        ("--access-key", ""),
         ("--key", ""),
         ("--prefix", "\udcff"),
         ("--key", "a", "--prefix", "b"),

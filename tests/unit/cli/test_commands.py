@@ -125,7 +125,7 @@ def test_running_thread_does_not_crash_the_exit() -> None:
         (["status", "--admin", "nonsense"], "expected HOST:PORT"),
         (["status", "--admin", "a..b:1"], "expected HOST:PORT"),
         (["key", "list", "--data", "/nonexistent"], "cannot be read"),
-        (["key", "create", "--bucket", "My_Bucket"], "no bucket can have this name"),
+        (["key", "create", "--bucket", "My_Bucket"], "no bucket can have the name"),
         (["key", "list"], "root secret key is needed"),
         (["demo", "--nodes", "0"], "not in the range"),
     ],
