@@ -1,4 +1,7 @@
-"""The audit log says who changed or deleted what, for every declared operation of both ports."""
+"""The audit log says who changed or deleted what, for every declared S3 operation.
+
+``test_audit_operations.py`` does the same for every declared admin operation.
+"""
 
 import asyncio
 import base64
@@ -7,38 +10,27 @@ import itertools
 import json
 import re
 from string import Template
-from types import SimpleNamespace
 from urllib.parse import parse_qsl
 
 import pytest
 
-from sos.admin.audit import AuditLog
-from sos.admin.authentication import Caller, Credential
-from sos.admin.routes import ROUTES
-from sos.admin.routing import Route
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.routing.registry import DECLARATIONS
 from sos.service.ingest.messages import NewVersion, Revision
 from sos.tools.transfer.ingest_client import receive_outcomes
 from tests.integration.admin.test_administrators import send as send_admin
 from tests.integration.transfer.test_ingest import Bucket
-from tests.support.cluster.audit_cases import ADMIN_CASES, UNLOGGED_FIELDS
+from tests.support.cluster.audited import ADMIN_OPERATIONS, ROOT, LogTail
 from tests.support.cluster.bulk import client_of
 from tests.support.cluster.identity import allow
-from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.console_client import ConsoleClient
 from tests.support.s3 import minio, transactions
 from tests.support.s3.audit_cases import CASES, HIDDEN, xml
 from tests.support.s3.raw_client import Credentials, RawClient
 
-ROOT = {"access_key": ROOT_ACCESS_KEY, "secret_key": ROOT_SECRET_KEY}
 BUCKETS = (f"audited-{number}" for number in itertools.count())
-ADMIN_OPERATIONS = {
-    route.operation.audit.action: route.operation
-    for method, _, route in ROUTES.declared()
-    if isinstance(route, Route) and method != "GET"
-}
 
 
 @pytest.fixture(scope="module")
@@ -76,20 +68,7 @@ def bucket(node):
 @pytest.fixture
 def logged(node):
     """Waits for this test's lines that have the given fields. No line may hold a secret."""
-    start = node.log_path.read_bytes().rfind(b"\n") + 1
-
-    def matching(fields, count):
-        text = node.log_path.read_bytes()[start:].decode()
-        assert HIDDEN not in text
-        assert ROOT_SECRET_KEY not in text
-        lines = [json.loads(line) for line in text.split("\n")[:-1] if line.startswith("{")]
-        found = [line for line in lines if fields.items() <= line.items()]
-        return found if len(found) >= count else None
-
-    def wait(event, count=1, **fields):
-        return until(lambda: matching({"event": event, **fields}, count), f"{event} {fields}", 20)
-
-    return wait
+    return LogTail(node).wait
 
 
 def send(node, key, method, target, headers=None, body=""):
@@ -265,69 +244,6 @@ def test_delete_outside_a_keys_limits_names_its_file(node, root, bucket, logged,
 
 
 # --- the admin port -------------------------------------------------------------------------------
-def test_every_changing_admin_operation_has_a_case_and_logs_its_fields():
-    assert ADMIN_CASES.keys() == ADMIN_OPERATIONS.keys()
-    for action, operation in ADMIN_OPERATIONS.items():
-        fields = set(getattr(operation.body, "__struct_fields__", ()))
-        unlogged = fields - set(operation.audit.arguments)
-        assert unlogged == set(UNLOGGED_FIELDS.get(action, "").split()), action
-
-
-def prepare_admin(root, bucket, case):
-    values = {"bucket": bucket}
-    if "$hold" in str(case.body):
-        values |= root.admin("POST", "/backup/begin").json
-    if "$access_key" in str(case.body):
-        values |= root.new_key()
-    return values
-
-
-def line_after_success(operation, body, monkeypatch):
-    """Return what the audit log writes if the operation succeeds, without running it."""
-    lines = []
-    recorder = SimpleNamespace(info=lambda _, **line: lines.append(line))
-    monkeypatch.setattr("sos.admin.audit.log", recorder)
-    request = SimpleNamespace(body=json.dumps(body).encode(), client="127.0.0.1")
-    caller = Caller(
-        credential=Credential("root-key"), proof=None, secret=HIDDEN, access_key=ROOT_ACCESS_KEY
-    )
-    response = SimpleNamespace(status=200, body=json.dumps({"secret_key": HIDDEN}))
-    audit_log = AuditLog(SimpleNamespace(monotonic=lambda: 0.0))
-    audit_log.action(operation.audit, request, caller, response, operation.resource)
-    assert HIDDEN not in str(lines)
-    return lines[0]
-
-
-@pytest.mark.parametrize("action", ADMIN_OPERATIONS)
-def test_admin_change_is_logged_when_refused_and_when_allowed(
-    root, nobody, bucket, logged, monkeypatch, action
-):
-    operation = ADMIN_OPERATIONS[action]
-    case = ADMIN_CASES[action]
-    values = prepare_admin(root, bucket, case)
-    body = filled(case.body, values)
-    if "index" in body:
-        body["index"] = values["index"]
-    operation.decode(json.dumps(body).encode())
-
-    send_admin(root, nobody, operation.method, operation.path, body)
-    (refused,) = logged("admin.action", action=action, user="nobody", status=403)
-    if case.runs:
-        reply = root.admin(operation.method, operation.path, body)
-        assert reply.status == 200, reply.body
-        (allowed,) = logged("admin.action", action=action, status=200)
-        assert allowed["result"] == {name: reply.json[name] for name in operation.audit.result}
-    else:
-        allowed = line_after_success(operation, body, monkeypatch)
-
-    named = next((body[name] for name in body if "$bucket" in str(case.body[name])), None)
-    unlogged = UNLOGGED_FIELDS.get(action, "").split()
-    assert columns([refused, allowed], "bucket", "client") == [(named, "127.0.0.1")] * 2
-    assert "arguments" not in refused
-    assert allowed["access_key"] == ROOT_ACCESS_KEY
-    assert allowed["arguments"] == {name: body[name] for name in body if name not in unlogged}
-
-
 def test_rejected_credential_is_logged_with_its_bucket(root, nobody, logged):
     send_admin(
         root, nobody | {"secret_key": HIDDEN}, "POST", "/buckets/delete", {"name": "payroll"}

@@ -317,5 +317,6 @@ FULL: Final = QUICK + _names(
     _RELEASES_FULL,
     _PERMISSIONS,
     "unit mutants/test_definitions.py",
-    "integration/admin/test_audit_log.py integration/admin/test_operations.py",
+    "integration/admin/test_audit_log.py integration/admin/test_audit_operations.py",
+    "integration/admin/test_operations.py",
 )

@@ -1,80 +1,47 @@
-"""A request for each admin operation that is not a GET, by its name in the audit log."""
-
-from typing import NamedTuple
-
-from tests.support.s3.audit_cases import HIDDEN
-
-
-class Case(NamedTuple):
-    body: dict  # ``$bucket``, ``$hold`` and ``$access_key`` name something that exists.
-    runs: bool = True  # False if success needs more than one plain node, or would disturb it.
-
+"""Requests for the admin operations that are not a GET, by their names in the audit log."""
 
 _BUCKET = {"bucket": "$bucket"}
 _NAME = {"name": "$bucket"}
 _HOLD = {"hold": "$hold"}
 _KEY = {"access_key": "$access_key"}
-_DISK = Case({"path": "/nonexistent/disk"}, runs=False)
-_MIRROR = Case(_BUCKET, runs=False)
-_SOURCE = _BUCKET | {"url": "http://127.0.0.1:1", "access_key": "far", "secret_key": HIDDEN}
 
+# Operations that succeed on one plain node. ``$bucket``, ``$hold`` and ``$access_key`` name
+# something that exists. Every other operation has a story in ``test_audit_operations.py``.
 ADMIN_CASES = {
-    "account.create": Case({"name": "team"}),
-    "backup.abort": Case(_HOLD),
-    "backup.begin": Case({}),
-    "backup.end": Case(_HOLD | {"index": 0, "size_bytes": 5}),
-    "backup.narrow": Case(_HOLD | {"index": 0}),
-    "backup.renew": Case(_HOLD),
-    "bucket.allow_namesakes": Case(_NAME, runs=False),
-    "bucket.changes.disable": Case(_NAME),
-    "bucket.changes.enable": Case(_NAME | {"keep_s": 86400}),
-    "bucket.create": Case({"name": "$bucket-new"}),
-    "bucket.delete": Case(_NAME | {"force": True}),
-    "bucket.erasure": Case(_NAME | {"enabled": False}),
-    "bucket.private": Case(_NAME),
-    "bucket.public": Case(_NAME | {"prefix": "site/"}),
-    "bucket.quota": Case(_NAME | {"objects": 5}),
-    "bulk.session": Case({}),
-    "cluster.raise_level": Case({}),
-    "cluster.accept_clock": Case({}),
-    "cluster.rotate-key": Case({"sealed_key": HIDDEN}, runs=False),
-    "cluster.set_erasure": Case({"erasure": "off", "dry_run": True}),
-    "cluster.set_erasure_after": Case({"erasure_after_s": 3600}),
-    "cluster.set_repair_after": Case({"repair_after_s": 3600}),
-    "cluster.set_replicas": Case({"replicas": "all", "dry_run": True}),
-    "compaction.start": Case({"name": "n1", "request": "ab"}, runs=False),
-    "disk.add": _DISK,
-    "disk.drain": _DISK,
-    "disk.remove": _DISK,
-    "disk.retiring": Case({"name": "n1", "is_retiring": True}, runs=False),
-    "encryption.set": Case({"is_enabled": False}),
-    "iam.own": Case({"actions": [{"action": "IssueAccessKey"}]}, runs=False),
-    "iam.rights": Case({"kind": "user", "names": ["nobody"]}),
-    "iam.run": Case({"actions": [{"action": "CreateUser", "arguments": {"UserName": "eve"}}]}),
-    "issuer.check": Case({"url": "https://127.0.0.1:1", "sealed_token": HIDDEN}, runs=False),
-    "key.create": Case({"name": "ci", "access": "read"}),
-    "key.limit": Case(_KEY | {"access": "read"}),
-    "key.revoke": Case(_KEY),
-    "key.rotate": Case(_KEY),
-    "key.rotate-root": Case({}, runs=False),
-    "lifecycle.pause": Case(_BUCKET),
-    "lifecycle.resume": Case(_BUCKET),
-    "master_key.rotate": Case({}),
-    "member.change": Case({"action": "remove", "name": "n2"}, runs=False),
-    "mirror.add": Case(_SOURCE | {"adopt": True, "force": True}, runs=False),
-    "mirror.pause": _MIRROR,
-    "mirror.promote": _MIRROR,
-    "mirror.remove": _MIRROR,
-    "mirror.resume": _MIRROR,
-    "mirror.set": Case(_SOURCE | {"bandwidth_bytes_per_s": 1}, runs=False),
-    "mirror.sync": _MIRROR,
-    "policy.explain": Case({"name": "nobody", "action": "s3:ListAllMyBuckets"}),
-    "scrub.start": Case({"request": "ab"}),
-    "task.cancel": Case({"id": "7"}, runs=False),
-    "trace": Case(_BUCKET | {"trace": "ab", "stop": True}),
-    "webhook.add": Case({"name": "hook", "url": f"http://127.0.0.1:1/{HIDDEN}"}, runs=False),
-    "webhook.remove": Case({"name": "hook", "force": True}, runs=False),
-    "webhook.test": Case({"name": "hook"}, runs=False),
+    "account.create": {"name": "team"},
+    "backup.abort": _HOLD,
+    "backup.begin": {},
+    "backup.end": _HOLD | {"index": 0, "size_bytes": 5},
+    "backup.narrow": _HOLD | {"index": 0},
+    "backup.renew": _HOLD,
+    "bucket.changes.disable": _NAME,
+    "bucket.changes.enable": _NAME | {"keep_s": 86400},
+    "bucket.create": {"name": "$bucket-new"},
+    "bucket.delete": _NAME | {"force": True},
+    "bucket.erasure": _NAME | {"enabled": False},
+    "bucket.private": _NAME,
+    "bucket.public": _NAME | {"prefix": "site/"},
+    "bucket.quota": _NAME | {"objects": 5},
+    "bulk.session": {},
+    "cluster.raise_level": {},
+    "cluster.accept_clock": {},
+    "cluster.set_erasure": {"erasure": "off", "dry_run": True},
+    "cluster.set_erasure_after": {"erasure_after_s": 3600},
+    "cluster.set_repair_after": {"repair_after_s": 3600},
+    "cluster.set_replicas": {"replicas": "all", "dry_run": True},
+    "encryption.set": {"is_enabled": False},
+    "iam.rights": {"kind": "user", "names": ["outsider"]},
+    "iam.run": {"actions": [{"action": "CreateUser", "arguments": {"UserName": "eve"}}]},
+    "key.create": {"name": "ci", "access": "read"},
+    "key.limit": _KEY | {"access": "read"},
+    "key.revoke": _KEY,
+    "key.rotate": _KEY,
+    "lifecycle.pause": _BUCKET,
+    "lifecycle.resume": _BUCKET,
+    "master_key.rotate": {},
+    "policy.explain": {"name": "outsider", "action": "s3:ListAllMyBuckets"},
+    "scrub.start": {"request": "ab"},
+    "trace": _BUCKET | {"trace": "ab", "stop": True},
 }
 
 # These can hold secrets, or say nothing about a change. Every other field must be logged.
