@@ -1,4 +1,4 @@
-"""Words the results of `set-access`, `add-access` and `remove-access`."""
+"""Words the results of `set-access`, `add-access`, `remove-access` and `create --access`."""
 
 from __future__ import annotations
 
@@ -30,6 +30,10 @@ def _facts(change: AccessChange, rights: JsonObject | None) -> Iterator[tuple[st
     yield "may now", rights_text(rights)
     if rights is not None:
         yield "policies", names(decode(rights, Rights).policies)
+
+
+def added_text(change: AccessChange) -> str:
+    return ", ".join(map(_grant_text, change.added))
 
 
 def remaining_text(rights: JsonObject) -> str:

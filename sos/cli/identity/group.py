@@ -10,6 +10,7 @@ from sos.cli.identity.shared_commands import (
     GROUP,
     access_options,
     add_shared_commands,
+    note_first_grants,
     policy_options,
 )
 from sos.cli.options import TRIMMED
@@ -44,7 +45,9 @@ def create(
         action("CreateGroup", GroupName=name),
         *GROUP.grants(name, policies, policy_file, access),
     ]
-    client.report(client.run_all(actions)[0], f"created group {name}")
+    results = client.run_all(actions)
+    client.report(results[0], f"created group {name}")
+    note_first_grants(client, name, results)
 
 
 @group.command()

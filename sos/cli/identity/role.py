@@ -21,6 +21,7 @@ from sos.cli.identity.shared_commands import (
     ROLE,
     access_options,
     add_shared_commands,
+    note_first_grants,
     policy_options,
 )
 from sos.cli.options import TRIMMED
@@ -91,9 +92,11 @@ def create(
         AssumeRolePolicyDocument=read_policy(trust),
         MaxSessionDuration=max_session_s,
     )
-    created = client.run_all([new_role, *ROLE.grants(name, policies, policy_file, access)])[0]
+    results = client.run_all([new_role, *ROLE.grants(name, policies, policy_file, access)])
+    created = results[0]
     arn = decode(created.get("Role"), named(Identity, "Role")).arn
     client.report(created, f"created role {name}", f"arn {arn}")
+    note_first_grants(client, name, results)
 
 
 @role.command("set")

@@ -10,7 +10,7 @@ from typing import Final, cast
 
 import click
 
-from sos.admin.client import AdminRefused, decode
+from sos.admin.client import AdminRefused, decode, for_terminal
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
@@ -19,7 +19,7 @@ from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
 from sos.cli.buckets.arguments import KEY_TEXT_OR_EMPTY, UNCHECKED_BUCKET
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.identity.access_text import change_lines, remaining_text
+from sos.cli.identity.access_text import added_text, change_lines, remaining_text
 from sos.cli.identity.client import (
     Client,
     action,
@@ -152,6 +152,17 @@ def access_options(function: Callable[..., None], advice: str = _ONE_LEVEL) -> C
         warn_of_likely_mistakes(client.admin, client.data, buckets, prefixes)
 
     return command
+
+
+def note_first_grants(client: Client, name: str, results: list[JsonObject]) -> None:
+    """Say what --access has granted a new identity. A node of an older release does not report it.
+
+    The note goes to standard error, because scripts read a new user's key from standard output.
+    """
+    for result in results:
+        if "Grants" in result and not client.as_json:
+            grants = added_text(decode(result, AccessChange))
+            click.echo(for_terminal(f"sos: granted {name} {grants}"), err=True)
 
 
 def _state(identity: Identity) -> str:

@@ -26,6 +26,7 @@ from sos.cli.identity.shared_commands import (
     USER,
     access_options,
     add_shared_commands,
+    note_first_grants,
     policy_options,
 )
 from sos.cli.options import TRIMMED
@@ -78,10 +79,12 @@ def create(
     ]
     actions += [action("AddUserToGroup", UserName=name, GroupName=group) for group in groups]
     if no_key:
-        client.report(client.run_all(actions)[0], f"created user {name}")
+        results = client.run_all(actions)
+        client.report(results[0], f"created user {name}")
     else:
         results = client.run_all([*actions, action("IssueAccessKey", UserName=name)])
         print_pair(_pair(results[-1]), client.as_json)
+    note_first_grants(client, name, results)
     if not (access or policies or policy_file or groups):
         click.echo(f"sos: {name} has no policy yet: `sos user attach` grants access", err=True)
 
