@@ -1,10 +1,12 @@
-"""The types of options that take a size, a count, a duration or a time."""
+"""The types of all arguments that take a size, a count, a duration or a time."""
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Final, cast
 
@@ -40,10 +42,60 @@ def _parse_size(text: str) -> int:
     return 0 if text == "0" else cast("int", SIZE.parse(text))
 
 
-def _parse_count(text: str) -> int:
-    if not re.fullmatch("[0-9]{1,30}", text):
-        raise ValueError("expected a whole number, without separators")
-    return int(text)
+def parse_count(text: str) -> int:
+    """Parse a whole number that is not negative. Raises: ValueError."""
+    with suppress(ValueError):
+        if (count := int(trim(text))) >= 0:
+            return count
+    raise ValueError("expected a whole number, without separators")
+
+
+class Count(click.IntRange):
+    """A count whose range the help shows."""
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> int:
+        try:
+            count = parse_count(str(value))
+        except ValueError as error:
+            self.fail(f"{value!r}: {error}", param, ctx)
+        return super().convert(count, param, ctx)
+
+
+class Timespan(click.FloatRange):
+    """A duration such as 10m, in a flag that also takes a bare number in units of ``unit_s``."""
+
+    def __init__(self, shortest: float, longest: float | None = None, *, unit_s: int = 1) -> None:
+        super().__init__(shortest, longest)
+        self._unit_s = unit_s
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        try:
+            units = self._parse(trim(str(value)))
+        except ValueError as error:
+            self.fail(f"{value!r}: {error}", param, ctx)
+        return super().convert(units, param, ctx)
+
+    def _parse(self, text: str) -> float:
+        with suppress(ValueError):
+            if not math.isnan(units := float(text)):  # NaN would pass the check of the range.
+                return units
+        return parse_duration_s(text) / self._unit_s
+
+
+class _Milliseconds(click.ParamType[float]):
+    name = "duration"
+
+    def convert(
+        self, value: str, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        try:
+            return round(parse_duration_s(trim(value)) * 1000, 6)
+        except ValueError:
+            self.fail(f"{value!r}: expected a duration such as 250ms, 1.5s or 2m", param, ctx)
 
 
 def _parse_duration_s(text: str, years_max: int = 100) -> int:
@@ -94,8 +146,9 @@ def _parse_past_time_s(text: str) -> int:
 
 
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)
-COUNT_LIMIT: Final = _Quantity("n", _parse_count)
+COUNT_LIMIT: Final = _Quantity("n", parse_count)
 DURATION_S: Final = _Quantity("duration", _parse_duration_s)
+DURATION_MS: Final = _Milliseconds()
 DAYS: Final = _Quantity("duration", _parse_days)
 UP_TO_A_YEAR_S: Final = _Quantity("duration", partial(_parse_duration_s, years_max=1))
 PAST_TIME_S: Final = _Quantity("time", _parse_past_time_s)

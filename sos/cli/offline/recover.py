@@ -18,6 +18,7 @@ from sos.base.timing.clock import SystemClock
 from sos.cli.confirmation import confirm
 from sos.cli.offline.drives import choose_survivors, data_paths, survey_drives
 from sos.cli.options import DIRECTORY, UserPath, fail
+from sos.cli.quantities import Count
 from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
@@ -48,7 +49,7 @@ class _Probe(Enum):
 )
 @click.option(
     "--epoch",
-    type=click.IntRange(0, 2**31 - 1),  # Half the range of the epoch field in the handshake.
+    type=Count(0, 2**31 - 1),  # Half the range of the epoch field in the handshake.
     default=0,
     help="The epoch that `sos recover` printed on the first survivor.",
 )

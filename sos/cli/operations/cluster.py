@@ -21,6 +21,7 @@ from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.cluster_settings import set_setting, show
 from sos.cli.options import UserPath, fail
+from sos.cli.quantities import Timespan
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
@@ -106,7 +107,7 @@ def accept_clock(admin: AdminEndpoint, data: str | None, yes: bool, as_json: boo
     help="The file with the new key. If it does not exist, it is created with a random key.",
 )  # fmt: skip
 @click.option(
-    "--timeout", "timeout_s", metavar="SECONDS", type=click.FloatRange(min=0), default=60,
+    "--timeout", "timeout_s", metavar="SECONDS", type=Timespan(0), default=60,
     show_default=True, help="How long to wait for the rotation to end.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")

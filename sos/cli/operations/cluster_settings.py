@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final, Literal
 
 import click
@@ -30,7 +30,7 @@ from sos.base.text.units import format_bytes
 from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option
-from sos.cli.quantities import UP_TO_A_YEAR_S
+from sos.cli.quantities import UP_TO_A_YEAR_S, parse_count
 from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
@@ -184,9 +184,10 @@ def _parse_replicas(text: str) -> int | Literal["all"]:
     text = trim(text).lower()
     if text == "all":
         return "all"
-    if not re.fullmatch("[0-9]{1,9}", text) or not int(text):
-        raise click.BadParameter("expected a whole number from 1, or all", param_hint="N|all")
-    return int(text)
+    with suppress(ValueError):
+        if 0 < (count := parse_count(text)) < 10**9:
+            return count
+    raise click.BadParameter("expected a whole number from 1, or all", param_hint="N|all")
 
 
 def _ask(statement: list[str], risk: str, question: str) -> None:

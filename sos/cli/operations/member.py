@@ -44,6 +44,7 @@ from sos.cli.credentials import data_option, root_secret
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
+from sos.cli.quantities import Count, Timespan
 from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
@@ -77,7 +78,7 @@ def _describe(change: MemberProgress) -> str:
 
 lost_option = one_value_option(
     "--lost",
-    type=click.IntRange(min=0),
+    type=Count(0),
     default=0,
     metavar="COUNT",
     help="Accept the loss of up to COUNT blobs that only this member stored.",
@@ -85,7 +86,7 @@ lost_option = one_value_option(
 wait_option = click.option(
     "--wait",
     "wait_s",
-    type=click.IntRange(min=1),
+    type=Timespan(1),
     default=_WAIT_S,
     show_default=True,
     metavar="SECONDS",
@@ -202,7 +203,7 @@ def _reasons_after_test_writes(admin: Address, name: str) -> list[str]:
 @json_option
 @click.argument("node", metavar="NAME=HOST:PORT", type=TRIMMED)
 def add(
-    admin: Address, data: str | None, wait_s: int, role: str | None, as_json: bool, node: str
+    admin: Address, data: str | None, wait_s: float, role: str | None, as_json: bool, node: str
 ) -> None:
     """Add a node that was started with --join, or cancel its removal."""
     name, address = _named_address(node)
@@ -235,7 +236,9 @@ def remove(admin: Address, data: str | None, lost: int, name: str) -> None:
 @click.argument("old", metavar="OLD", type=TRIMMED)
 @click.argument("node", metavar="NEW=HOST:PORT", type=TRIMMED)
 @yes_option
-def replace(admin: Address, data: str | None, lost: int, wait_s: int, old: str, node: str) -> None:
+def replace(
+    admin: Address, data: str | None, lost: int, wait_s: float, old: str, node: str
+) -> None:
     """Add NEW with the role of OLD, then remove OLD."""
     new, address = _named_address(node)
     if lost:
@@ -260,7 +263,7 @@ def move(admin: Address, data: str | None, name: str, address: str) -> None:
 @wait_option
 @json_option
 @click.argument("name", metavar="NAME", type=TRIMMED)
-def promote(admin: Address, data: str | None, wait_s: int, as_json: bool, name: str) -> None:
+def promote(admin: Address, data: str | None, wait_s: float, as_json: bool, name: str) -> None:
     """Make a storage node a voter, once it has caught up with the log."""
     _change(admin, data, {"action": "promote", "name": name}, wait_s, as_json=as_json)
 
@@ -293,7 +296,7 @@ def _change(
     admin: Address,
     data: str | None,
     change: JsonObject,
-    wait_s: int = _WAIT_S,
+    wait_s: float = _WAIT_S,
     *,
     as_json: bool = False,
 ) -> None:
@@ -312,7 +315,7 @@ def poll_change(
     secret: str,
     data: str | None,
     change: JsonObject,
-    wait_s: int,
+    wait_s: float,
     line: LiveLine,
     *,
     reword: Callable[[str], str] = str,
@@ -349,8 +352,8 @@ def poll_change(
         elif now - unblocked_at > wait_s:
             has_wait = change["action"] in _ACTIONS_WITH_WAIT
             fail(
-                f"{reword(_describe(progress))}; given up after {wait_s} s: check that node's log "
-                "and make sure that it runs, then repeat the command"
+                f"{reword(_describe(progress))}; given up after {wait_s:g} s: check that node's "
+                "log and make sure that it runs, then repeat the command"
                 + (", or give it more time with --wait" if has_wait else "")
             )
         line.show(reword(_describe(progress)))

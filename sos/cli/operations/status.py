@@ -23,6 +23,7 @@ from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option
 from sos.cli.operations.drive_table import drive_table, last_check
 from sos.cli.progress import keep_cursor
+from sos.cli.quantities import Timespan
 from sos.cli.target.directories import is_admin_port
 from sos.cli.target.flags import admin_option
 from sos.cli.target.resolver import current_target
@@ -57,7 +58,7 @@ _WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
 @click.option("--verbose", is_flag=True, help="Add Raft's state, incarnations and blob counters.")
 @click.option("--watch", is_flag=True, help="Refresh the status until Ctrl-C.")
 @click.option(
-    "--every", metavar="SECONDS", type=click.FloatRange(min=0.1), default=1.0, show_default=True,
+    "--every", metavar="SECONDS", type=Timespan(0.1), default=1.0, show_default=True,
     help="The refresh interval of --watch.",
 )  # fmt: skip
 def status(

@@ -20,13 +20,13 @@ from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.trace import StrictPoll, TracePage
 from sos.base.reporting.log_text import printable
-from sos.base.text.durations import parse_duration_s
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT
 from sos.cli.credentials import data_option, signing_secret
 from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED
+from sos.cli.quantities import DURATION_MS
 from sos.cli.target.flags import admins_option
 from sos.cli.trace.coverage import Coverage
 from sos.cli.trace.poller import Poller
@@ -52,16 +52,6 @@ def _statuses(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> 
             raise click.BadParameter(f"{word!r}: expected a status such as 404 or 5xx")
         statuses.update(range(int(word.replace("x", "0")), int(word.replace("x", "9")) + 1))
     return tuple(sorted(statuses))
-
-
-def _milliseconds(_: click.Context, __: click.Parameter, text: str | None) -> float:
-    if text is None:
-        return 0.0
-    try:
-        return round(parse_duration_s(text) * 1000, 6)
-    except ValueError:
-        message = f"{text!r}: expected a duration such as 250ms, 1.5s or 2m"
-        raise click.BadParameter(message) from None
 
 
 @click.command()
@@ -91,8 +81,7 @@ def _milliseconds(_: click.Context, __: click.Parameter, text: str | None) -> fl
     "--slower-than",
     "slower_than_ms",
     metavar="DURATION",
-    type=TRIMMED,
-    callback=_milliseconds,
+    type=DURATION_MS,
     help="Only requests that took this long, such as 250ms. Waiting for events does not count.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print each request as one line of JSON.")
@@ -105,7 +94,7 @@ def trace(
     prefix: str | None,
     access_key: str | None,
     statuses: tuple[int, ...],
-    slower_than_ms: float,
+    slower_than_ms: float | None,
     as_json: bool,
 ) -> None:
     """Print the S3 requests of all nodes as they finish.
@@ -123,7 +112,7 @@ def trace(
         prefix or "",
         access_key or "",
         statuses,
-        slower_than_ms,
+        slower_than_ms or 0.0,
     )
     for stop_signal in (signal.SIGINT, signal.SIGTERM):
         signal.signal(stop_signal, lambda number, _: sys.exit(128 + number))

@@ -18,6 +18,7 @@ from sos.base.text.units import format_bytes
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress
+from sos.cli.quantities import Count, Timespan
 from sos.cli.repetition import one_value_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
@@ -227,13 +228,11 @@ def _advice(result: Verification) -> str:
 
 @backup.command()
 @click.argument("location", metavar="DEST", type=TRIMMED)
-@one_value_option(
-    "--keep-last", metavar="N", type=click.IntRange(0), help="Keep the N newest backups."
-)
+@one_value_option("--keep-last", metavar="N", type=Count(0), help="Keep the N newest backups.")
 @one_value_option(
     "--keep-daily",
     metavar="N",
-    type=click.IntRange(0),
+    type=Count(0),
     help="Keep the last backup of each of the N latest days (UTC) that have one.",
 )
 @click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
@@ -241,7 +240,7 @@ def _advice(result: Verification) -> str:
     "--wait",
     "wait_s",
     metavar="SECONDS",
-    type=click.IntRange(0, 10**9),
+    type=Timespan(0, 10**9),
     default=int(WAIT_S_DEFAULT),
     show_default=True,
     help="How long to wait for a backup, restore or verification that uses DEST.",
@@ -254,7 +253,7 @@ def prune(
     keep_last: int | None,
     keep_daily: int | None,
     dry_run: bool,
-    wait_s: int,
+    wait_s: float,
     endpoint: str | None,
     passphrase_file: str | None,
     as_json: bool,

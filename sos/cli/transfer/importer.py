@@ -20,6 +20,7 @@ from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option
+from sos.cli.quantities import Count
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import list_all
 from sos.cli.target.flags import admin_option
@@ -97,7 +98,7 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
 @click.option(
     "--parallel",
     metavar="N",
-    type=click.IntRange(1, 256),
+    type=Count(1, 256),
     default=32,
     show_default=True,
     help="The number of objects that are read from the source at once.",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import math
 import ssl
 import tomllib
 from collections.abc import Sequence
@@ -20,7 +19,7 @@ from rich.text import Text
 
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.progress import LiveLine
-from sos.cli.quantities import SIZE_LIMIT
+from sos.cli.quantities import SIZE_LIMIT, Count, Timespan
 from sos.cli.signing_options import signing_options
 from sos.cli.tool_runner import run_tool
 from sos.cli.trials.prove import client_tls_context
@@ -74,21 +73,21 @@ _KEY_OPTIONS: Final = ("access_key", "secret_key", "session_token", "region")
 @click.option(
     "--connections",
     metavar="N",
-    type=click.IntRange(1, CONNECTIONS_MAX),
+    type=Count(1, CONNECTIONS_MAX),
     multiple=True,
     help="Use this many connections. May be repeated. [default: 16]",
 )
 @click.option(
     "--seconds",
     metavar="N",
-    type=click.FloatRange(0.05, 3600),
+    type=Timespan(0.05, 3600),
     default=3.0,
     help="The duration of one load on one store in one round. [default: 3]",
 )
 @click.option(
     "--rounds",
     metavar="N",
-    type=click.IntRange(1, 100),
+    type=Count(1, 100),
     default=3,
     help="The number of rounds. The report has their medians. [default: 3]",
 )
@@ -128,8 +127,6 @@ def bench(
     """
     if not endpoints and stores_file is None:
         raise click.UsageError("give the endpoints of a store, or --stores")
-    if math.isnan(seconds):
-        raise click.UsageError("--seconds takes a number")
     if any(size_bytes > SIZE_BYTES_MAX for size_bytes in sizes_bytes):
         raise click.UsageError("--size takes at most 1GiB")
     if sweep and sizes_bytes:

@@ -11,6 +11,7 @@ import click
 from rich.console import Console
 
 from sos.cli.options import DIRECTORY
+from sos.cli.quantities import Count
 from sos.cli.trials.demo_node import run_node
 from sos.cli.trials.demo_running import Walk
 from sos.host.imports import preload
@@ -24,7 +25,7 @@ _DEFAULT_NODES: Final = 3 if can_supervise() else 1
     "--nodes",
     metavar="N",
     default=_DEFAULT_NODES,
-    type=click.IntRange(1, 9),
+    type=Count(1, 9),
     help="The number of nodes, 1 to 9. [default: 3, or 1 outside Linux]",
 )
 @click.option(
@@ -37,14 +38,14 @@ _DEFAULT_NODES: Final = 3 if can_supervise() else 1
     "--s3-port",
     metavar="PORT",
     default=9000,
-    type=click.IntRange(1, 65000),
+    type=Count(1, 65000),
     help="The first node's S3 port. Further nodes use the next ports. [default: 9000]",
 )
 @click.option(
     "--admin-port",
     metavar="PORT",
     default=9400,
-    type=click.IntRange(1, 65000),
+    type=Count(1, 65000),
     help="The first node's admin port. Further nodes use the next ports. [default: 9400]",
 )
 def demo(nodes: int, data: str | None, s3_port: int, admin_port: int) -> None:

@@ -18,6 +18,7 @@ from rich.console import Console
 
 from sos.cli.buckets.arguments import UNCHECKED_BUCKET
 from sos.cli.options import TRIMMED, UserPath
+from sos.cli.quantities import Count, Timespan
 from sos.cli.signing_options import signing_options
 from sos.cli.trials.prove_output import PipeSafeOutput, print_report, show_progress
 from sos.host.platform import require_linux
@@ -51,14 +52,14 @@ _PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
 @click.option(
     "--minutes",
     metavar="N",
-    type=click.FloatRange(min=0.05),
+    type=Timespan(0.05, unit_s=60),
     default=5.0,
     help="The duration of the workload. [default: 5]",
 )
 @click.option(
     "--clients",
     metavar="N",
-    type=click.IntRange(2, 64),
+    type=Count(2, 64),
     default=9,
     help="The number of concurrent clients, at least one per endpoint. [default: 9]",
 )

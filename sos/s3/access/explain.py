@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import EXPLICIT_ACTIONS
+from sos.base.names.bucket_names import split_bucket_path
 from sos.base.names.snapshot_names import is_alias
 from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.identity_reader import IdentityReader
@@ -74,7 +75,7 @@ def explain(
     principal = _principal(view, record).with_context(context_of_time(now_ms) | _checked(context))
     question = _Question(view, principal, name)
     if name in IDENTITY_ACTIONS or name in DECIDED_ACTIONS:
-        decision = question.about_s3(resource.removeprefix(ARN_PREFIX).removeprefix("s3://"))
+        decision = question.about_s3(resource.removeprefix(ARN_PREFIX))
     else:
         decision = question.about_arn(resource or "*")
     if not record.enabled:
@@ -120,7 +121,7 @@ class _Question:
         action = self._action
         if action not in DECIDED_ACTIONS and action != "s3:createbucket":
             return decide(self._principal, action, "*", {})
-        name, _, key = path.partition("/")
+        name, key = split_bucket_path(path)
         needs_key = DECIDED_ACTIONS.get(action, BUCKET) is OBJECT
         if not _BUCKET_NAME.fullmatch(name) or needs_key != bool(key):
             form = "BUCKET/KEY" if needs_key else "BUCKET, with any s3:prefix as context"
