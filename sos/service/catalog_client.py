@@ -75,10 +75,7 @@ class _SharedView:
         return self._view is None
 
     def close(self) -> None:
-        """Close the view. It pins old pages, so it must not outlive one event loop iteration.
-
-        LMDB frees the reader slot only when the last reference to the view is gone.
-        """
+        """Close the view. It pins old pages, so it must not outlive one event loop iteration."""
         if self._view is not None:
             self._view.close()
             self._view = None
@@ -293,7 +290,6 @@ class CatalogClient:
         return bad.row_key
 
     def _query_after(self, barrier: Barrier, query: Callable[[View], T]) -> T:
-        """This is a separate function so that no reference to the view survives an await."""
         with self._view_after(barrier) as view:
             hit("read.in_view")
             return query(view)

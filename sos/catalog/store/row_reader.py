@@ -70,7 +70,7 @@ class RowReader:
     """Point lookups in one transaction. A record with an invalid checksum raises Corruption."""
 
     def __init__(self, transaction: Transaction) -> None:
-        self.transaction = self._transaction = transaction
+        self.transaction = transaction
         self._get = transaction.get
 
     def read_value(self, row_key: bytes) -> bytes | None:

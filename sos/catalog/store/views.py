@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
 from types import TracebackType
-from typing import Final
+from typing import Final, NoReturn, cast
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records
@@ -55,6 +55,21 @@ from sos.catalog.store.row_reader import RowReader
 _ID_BYTES: Final = 16
 
 
+class _EndedTransaction:
+    """Takes the place of the transaction in a closed view."""
+
+    def get(self, *_: object) -> NoReturn:
+        raise LmdbError("the view is closed")
+
+    cursor = get
+
+    def abort(self) -> None:
+        """Do nothing: the transaction has already ended."""
+
+
+_ENDED: Final = cast(Transaction, _EndedTransaction())
+
+
 class View(RowReader):
     """A consistent read view with lookups, listings and counters. Use it as a context manager."""
 
@@ -80,8 +95,12 @@ class View(RowReader):
             raise meaning from error
 
     def close(self) -> None:
-        """End the transaction. Repeated calls are harmless."""
+        """End the transaction, and free its reader slot. Repeated calls are harmless."""
         self.transaction.abort()
+        # LMDB frees the slot only with the last reference to the transaction. The view itself can
+        # live on in a traceback until a garbage collection, so it must give up its references.
+        self.transaction = _ENDED
+        self._get = _ENDED.get
 
     @property
     def applied_term(self) -> int:

@@ -85,7 +85,7 @@ def check_at_rest(cluster: Cluster) -> None:
 def _disagreements(view: View) -> list[tuple[str, str]]:
     """Return the inconsistencies between counters and rows that `sos verify` would find."""
     problems: list[tuple[str, str]] = []
-    audit(view._transaction, lambda *found: problems.append(found), lambda _: None)
+    audit(view.transaction, lambda *found: problems.append(found), lambda _: None)
     return problems
 
 

@@ -20,7 +20,7 @@ from sos.catalog.schema.commands import CreateAccount, CreateUpload
 from sos.catalog.schema.model import AccountId, StoredHeaders, account_number
 from sos.catalog.schema.results import Done, KeyPage, Rejection, Result
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.environment import READERS_MAX
+from sos.catalog.store.environment import READERS_MAX, LmdbError
 from sos.catalog.store.views import View
 from sos.link.protocol import Barrier
 from sos.service.buckets import BucketService
@@ -191,6 +191,17 @@ def test_reads_waiting_for_a_repair_hold_no_reader_slot(tmp_path: Path) -> None:
         )
 
     assert set(asyncio.run(scenario())) == {body}
+
+
+def test_closed_view_holds_no_reader_slot(tmp_path: Path) -> None:
+    """The traceback of a refused request can refer to its view until a garbage collection."""
+    store = CatalogStore.create(tmp_path / "catalog", formation())
+    views = []
+    for _ in range(READERS_MAX + 1):
+        with store.view() as view:
+            views.append(view)
+    with pytest.raises(LmdbError):
+        views[0].bucket("any")
 
 
 class LateLink(RestoringLink):
