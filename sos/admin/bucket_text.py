@@ -34,6 +34,18 @@ def settings_in(row: BucketRow) -> list[SettingRow]:
     return [SettingRow(name, label, (text,)) for name, label, text in facts]
 
 
+def describe_exposure(row: BucketRow) -> tuple[str, str]:
+    """Return a word for who can use the bucket without a grant, and its explanation."""
+    if row.exposure:
+        return row.exposure, row.exposure_text
+    # A node of an older release has examined only the policy and the bucket's ACL.
+    if row.is_public:
+        return "public", f"public through {', '.join(row.public_grants)}"
+    if row.allows_public_acls:
+        return "unchecked", "possibly public through the ACLs of single objects"
+    return "private", "private"
+
+
 def describe_erasure(row: BucketRow) -> str:
     if row.allows_erasure:
         return "follows the cluster's setting (`sos cluster show`)"

@@ -60,7 +60,8 @@ LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not
 LIMITS_BELOW: Final = {
     LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
     "snapshots and misdate history for `--at`. A rollback is refused if it would restore lost "
-    "data, instead of skipping it.",
+    "data, instead of skipping it. `sos bucket show` cannot name the groups whose people are still "
+    "signed in after an unmapping.",
     LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
     "failover carried. A website records no releases, and a key no creator.",
     LEVEL_LARGE_STORES: "A backup also holds the space of objects that are written while it runs.",

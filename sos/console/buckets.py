@@ -43,11 +43,13 @@ _USAGE_FIELDS: Final = (
 _LISTED_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "versioning": ("versioning",),
     "is_public": ("policyStatus",),
+    "exposure": ("policyStatus",),
 }
 _ALL_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     **_LISTED_SETTINGS,
     "public_prefixes": ("policy",),
     "public_grants": ("policy", "acl"),
+    "exposure_text": ("policy", "acl"),
     "lifecycle_paused": ("lifecycle",),
     "default_encryption": ("encryption",),
     "has_master_key": ("encryption",),

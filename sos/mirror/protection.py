@@ -14,7 +14,6 @@ from sos.catalog.schema.buckets.differences import (
     AspectDifference,
     Consequence,
     ProtectionDifference,
-    describe_access,
     in_bucket,
 )
 from sos.catalog.schema.buckets.protection import BucketProtection
@@ -23,6 +22,7 @@ from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.row_reader import RowReader
 from sos.mirror.rights import rights_differences
+from sos.s3.access.exposure import exposure_of_settings
 from sos.s3.access.public_read import public_access
 from sos.s3.protection.comparison import compare, missing_statements
 from sos.s3.protection.merging import with_denies
@@ -154,9 +154,10 @@ def _ended_denies(sides: MirrorProtection, result: BucketProtection) -> Iterator
 
 def _public_changes(own: BucketProtection, result: BucketProtection) -> Iterator[str]:
     before, after = (public_access(one.documents.get, own.bucket) for one in (own, result))
-    if before.grants or after.grants:
-        verb = "keep" if before == after else "make"
-        yield f"{verb} the bucket {describe_access(after.grants, after.prefixes)}"
+    was, becomes = map(exposure_of_settings, (own, result))
+    if before.grants or after.grants or {was.kind, becomes.kind} != {"private"}:
+        verb = "keep" if (before, was) == (after, becomes) else "make"
+        yield f"{verb} the bucket {becomes.text}"
     for row in after.other_statements:  # The source may be gone, so quote them.
         if row not in before.other_statements:
             yield f"apply the public statement {json.dumps(row)}"

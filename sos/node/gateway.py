@@ -57,9 +57,9 @@ from sos.node.gateway_bulk import open_bulk
 from sos.node.gateway_jobs import open_jobs, run_in_background
 from sos.node.gateway_services import Gateway, GatewayPlatform, memory_sizes, open_app, open_gateway
 from sos.node.inheritance import Inheritance, receive, until_signal
+from sos.node.s3_settings import s3_settings
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
-from sos.s3.settings import S3Settings
 from sos.s3.tracer import Tracer
 from sos.s3.upload_health import UploadHealth
 from sos.s3.website.port import WebsitePort
@@ -146,22 +146,7 @@ async def serve(
         )
         stack.push_async_callback(link.close)
         link.on_metrics(metrics.samples)
-        settings = S3Settings(
-            region=config.s3.region,
-            domains=config.s3.domains,
-            website_port=config.s3.website.port if config.s3.website else 0,
-            website_domains=config.s3.website_domains,
-            scheme="https" if config.s3.tls_cert else "http",
-            opens_new_buckets=config.s3.new_bucket_acl == "open",
-            superset=config.s3.superset,
-            any_region=config.s3.any_region,
-            minio_compat=config.s3.compat == "minio",
-            sigv2=config.s3.sigv2,
-            iam_api=config.s3.iam_api,
-            console_url=config.s3.console_url,
-            cors_origins=config.s3.cors_origins,
-            holds_early_requests=config.provisioning is not None,
-        )
+        settings = s3_settings(config)
         sizes = memory_sizes(config)
         memory = MemoryMonitor(sizes.short_at, forget_unneeded)
         stack.callback(memory.close)

@@ -23,3 +23,8 @@ class S3Settings:
     console_url: str = ""  # where browsers are sent; "{host}" stands for the requested host
     holds_early_requests: bool = False  # instead of answering 503 until the gateway serves
     cors_origins: tuple[str, ...] = ("*",)  # what MinIO mode allows on a bucket without CORS rules
+
+    @property
+    def default_cors_origins(self) -> tuple[str, ...]:
+        """The patterns of the origins that may use a bucket without CORS rules."""
+        return self.cors_origins if self.minio_compat else ()

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.reporting.telemetry import log
 from sos.base.timing.batch_size import batch_sizes
-from sos.catalog.rules.lifecycle import EXPIRED_MAX, is_paused
+from sos.catalog.rules.lifecycle import EXPIRED_MAX, must_wait
 from sos.catalog.rules.versions import lifecycle
 from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, is_due, pack_rules
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
@@ -116,7 +116,7 @@ class LifecycleScan:
         self, bucket: BucketRecord, rules: Rules, start: LifecycleProgress, now_ms: int
     ) -> int:
         """Scan a bucket from ``start`` to its end, and return the number of proposals."""
-        must_wait = partial(_must_wait, name=bucket.name)
+        is_waiting = partial(must_wait, name=bucket.name)
         count = 0
         unsaved_rows = 0
         walk = self._walk_versions(bucket, rules, scan_prefixes(rules), now_ms, start.after_key)
@@ -124,7 +124,7 @@ class LifecycleScan:
             async for page in pages:
                 count += len(page.due)
                 unsaved_rows += page.row_count
-                if self._access.peek(must_wait):  # Apply ignores the proposals during a pause.
+                if self._access.peek(is_waiting):  # Apply ignores the proposals during a pause.
                     await self._record(bucket.name, None)
                     return count
                 if unsaved_rows >= _SAVE_ROWS and page.done_key:
@@ -132,7 +132,7 @@ class LifecycleScan:
                     await self._record(bucket.name, progress, is_large=True)
                     unsaved_rows = 0
         count += await self._walk_uploads(bucket, rules, now_ms)
-        end = None if self._access.peek(must_wait) else replace(start, after_key=None)
+        end = None if self._access.peek(is_waiting) else replace(start, after_key=None)
         await self._record(bucket.name, end, is_large=unsaved_rows > PAGE_ROWS_MAX)
         return count
 
@@ -220,12 +220,6 @@ class LifecycleScan:
         await asyncio.sleep((self._clock.monotonic() - started_s) * _SLEEP_FACTOR)
 
 
-def _must_wait(view: View, name: str) -> bool:
-    """Return whether the bucket's rules are paused, by the operator, a switch or a mirror."""
-    bucket = view.bucket(name)
-    return is_paused(view, name) or (bucket is not None and bool(bucket.switch or bucket.is_mirror))
-
-
 def _stored_progress(view: View) -> dict[str, LifecycleProgress]:
     return {
         bucket.name: progress
@@ -255,7 +249,7 @@ def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
     return [
         (bucket, lifecycle(view, bucket))
         for bucket in view.buckets()
-        if bucket.has(BucketSetting.LIFECYCLE) and not _must_wait(view, bucket.name)
+        if bucket.has(BucketSetting.LIFECYCLE) and not must_wait(view, bucket.name)
     ]
 
 

@@ -77,7 +77,7 @@ def test_root_creates_and_publishes_a_bucket_in_another_account(page, admin):
     press(page, "Make public")
     press(page.get_by_role("dialog"), "Make public")
     expect(page.get_by_role("dialog")).to_have_count(0)
-    expect(card(page, "Public access")).to_contain_text("Anyone can read every object")
+    expect(card(page, "Public access")).to_contain_text("everyone can read all objects")
 
 
 def test_list_shows_usage_against_the_quota_and_filters(page, s3, admin, bucket):

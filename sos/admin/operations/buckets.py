@@ -144,6 +144,9 @@ class BucketRow:
     drops_leading_slash: bool = False
     is_mirror: bool = False
     mirrored_by: tuple[JsonObject, ...] = ()
+    # An ``ExposureKind`` and its explanation. A node of an older release reports neither.
+    exposure: str = ""
+    exposure_text: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,11 +186,11 @@ class AccessQuestion(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AccessRow(Struct, frozen=True):
-    kind: str  # "everyone", "user", "group", "role", "key" or "sign-on group"
+    kind: str  # "everyone", "user", "group", "role", "key", "sign-on group" or "earlier sign-in"
     may: str
     name: str = ""
     account: str = ""
-    label: str = ""  # a key's name, or the issuer of a sign-on group
+    label: str = ""  # a key's name, or the issuer of a sign-on group or a sign-in
 
 
 class AccessPage(Struct, frozen=True):

@@ -8,6 +8,7 @@ from sos.admin.operations import buckets as ops
 from sos.admin.operations.declaration import Page
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
+from sos.admin.stores.object_acls import THOROUGH_ROWS
 from sos.base.errors import Conflict
 
 
@@ -21,7 +22,7 @@ async def list_buckets(call: Call, page: Page) -> ops.BucketPage:
 @ROUTES.serves(ops.DESCRIBE_BUCKET)
 async def describe_bucket(call: Call, bucket: ops.ExistingBucket) -> ops.BucketRow:
     """Return a bucket as `sos bucket list --json` shows it. An unknown bucket gives 404."""
-    return await call.stores.buckets.describe(bucket.name)
+    return await call.stores.buckets.inspect(bucket.name)
 
 
 @ROUTES.serves(ops.DESCRIBE_SETTINGS)
@@ -71,7 +72,7 @@ async def make_public(call: Call, public: ops.PublicPrefix) -> ops.BucketRow:
 async def make_private(call: Call, bucket: ops.ExistingBucket) -> ops.BucketRow:
     """Undo `/buckets/public`. The returned bucket's `public_grants` name what is still public."""
     await call.stores.buckets.make_private(bucket.name)
-    return await call.stores.buckets.describe(bucket.name)
+    return await call.stores.buckets.describe(bucket.name, rows_max=THOROUGH_ROWS)
 
 
 @ROUTES.serves(ops.ALLOW_NAMESAKES)

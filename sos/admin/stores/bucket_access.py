@@ -3,51 +3,79 @@
 from __future__ import annotations
 
 import asyncio
+from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
-from itertools import chain, islice
-from typing import Final
+from typing import Final, assert_never
 
+from sos.admin.console_messages import SESSION_S_MAX
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.buckets import AccessPage, AccessRow
 from sos.admin.stores.keys import account_name
-from sos.admin.stores.rights import listed_principal, suspension
+from sos.admin.stores.object_acls import THOROUGH_ROWS, search_object_acls
+from sos.admin.stores.rights import listed_principal
+from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.text.times import format_time
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.model import NOBODY, AccessKeyRecord, AccountId
-from sos.catalog.schema.security.identities import IdentityRecord
-from sos.catalog.schema.security.identity_tables import IDENTITIES
+from sos.catalog.schema.model import NOBODY, AccessKeyRecord, AccountId, ObjectRecord
+from sos.catalog.schema.security.identities import (
+    AnyRecord,
+    FormerGrant,
+    IdentityKind,
+    IdentityRecord,
+    ProviderRecord,
+)
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
+from sos.s3.access.holders import (
+    Holder,
+    IdentityHolder,
+    KeyHolder,
+    SignOnHolder,
+    holders_in,
+    record_page,
+)
 from sos.s3.access.permissions import BucketRules
-from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.policy.model import Policy
 from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.rights import RightsSummary
+from sos.s3.access.rights import RightsSummary, can_grant_rights
 from sos.s3.access.rules_index import without_public_reads
-from sos.s3.access.sign_on_groups import EVERYONE, policies_for
-from sos.s3.access.stored_principals import as_person, managed_policies, narrowed_by_key
+from sos.s3.access.sign_on_groups import EVERYONE
+from sos.s3.access.stored_principals import as_person, managed_policies
 from sos.s3.auth.caller import unlimited_key
 
 _PAGE_RECORDS: Final = 200
 _STEPS_PER_PAUSE: Final = 8
-_KEYS: Final = "key:"  # A position is the id of an identity, or this text and the id of a key.
+_EARLIER_SIGN_IN: Final = "earlier sign-in"
+_UNKNOWN_RIGHTS: Final = "whatever the policies of that sign-in allow"
 
 
 class _Evaluator:
     """Evaluates principals in one bucket, and those that nothing tells apart only once."""
 
-    def __init__(self, rules: BucketRules, now_ms: int) -> None:
+    def __init__(
+        self,
+        store: CatalogStore,
+        rules: BucketRules,
+        with_acls: Sequence[ObjectRecord],
+        now_ms: int,
+    ) -> None:
+        self._store = store
         self._rules = rules
+        self._with_acls = with_acls
         self._context = context_of_time(now_ms)
         self._known: dict[Hashable, str] = {}
+        self._open_accounts = {rules.owner: True}
 
-    async def words(self, principal: Principal, key: AccessKeyRecord) -> str:
+    async def words(self, principal: Principal, key: AccessKeyRecord | None = None) -> str:
         bucket = self._rules.name
+        key = key or unlimited_key(NO_KEY, principal.account)
         if key.buckets and bucket not in key.buckets:
             return ""
-        if principal.policies and not any(policy.administers for policy in principal.policies):
+        can_grant = any(map(can_grant_rights, principal.policies or ()))
+        if principal.policies and not can_grant:
             relevant = tuple(
                 statement
                 for policy in principal.policies
@@ -55,14 +83,27 @@ class _Evaluator:
                 if statement.may_concern(bucket)
             )
             principal = replace(principal, policies=(Policy(name="", statements=relevant),))
-        likeness = self._likeness(principal, key)
+        # Whether a grant to manage keys reaches beyond one's own depends on the holder.
+        likeness = self._likeness(principal, key), can_grant and principal.arn
         if likeness not in self._known:
+            is_open = await self._is_open_to(principal.account) if can_grant else True
             summary = RightsSummary(principal, key, self._context)
-            for step, _ in enumerate(summary.evaluate_bucket(self._rules)):
+            for step, _ in enumerate(summary.evaluate_bucket(self._rules, self._with_acls)):
                 if step % _STEPS_PER_PAUSE == 0:
                     await asyncio.sleep(0)
-            self._known[likeness] = summary.words_in(bucket)
+            self._known[likeness] = summary.words_in(bucket, is_open_to_account=is_open)
         return self._known[likeness]
+
+    async def _is_open_to(self, account: AccountId) -> bool:
+        """Whether whoever manages the identities of ``account`` can obtain access."""
+        if account not in self._open_accounts:
+            named = self._rules.policy.principals if self._rules.policy else ()
+            with self._store.view() as view:
+                identities = filter(None, map(IdentityReader(view).identity, named))
+                is_named = any(identity.account == account for identity in identities)
+                principal = principal_of(account, view.formation().owner_id)
+            self._open_accounts[account] = is_named or bool(await self.words(principal))
+        return self._open_accounts[account]
 
     def _likeness(self, principal: Principal, key: AccessKeyRecord) -> Hashable:
         """Return everything about the principal and the key that a decision can depend on."""
@@ -89,82 +130,114 @@ class _Evaluator:
 async def access_page(
     store: CatalogStore, rules: BucketRules, after: str, now_ms: int
 ) -> AccessPage:
-    """Examine the next identities, or the next keys without a user."""
-    evaluator = _Evaluator(without_public_reads(rules) or rules, now_ms)
+    """Examine the holders in the next records. Raises: ValueError, for an invalid position."""
+    start = _decode_position(after)
+    objects = await search_object_acls(store, rules, context_of_time(now_ms), THOROUGH_ROWS)
+    anonymous = principal_of(NOBODY, "")
+    # What everyone may read is not repeated for each holder.
+    private_rules = without_public_reads(rules) or rules
+    evaluator = _Evaluator(store, private_rules, objects.not_anonymous(), now_ms)
     rows = []
     if not after:
-        anonymous = (principal_of(NOBODY, ""), unlimited_key(NO_KEY, NOBODY))
-        rows.append(AccessRow("everyone", await _Evaluator(rules, now_ms).words(*anonymous)))
-        rows += await _sign_on_groups(store, evaluator)
+        with_acls = list(objects.samples.values()) if objects.public_key else []
+        may = await _Evaluator(store, rules, with_acls, now_ms).words(anonymous)
+        rows.append(AccessRow("everyone", may))
+        rows += await _earlier_sign_ins(store, evaluator, now_ms)
     with store.view() as view:
-        records, position = _records(view, after)
+        records, position = record_page(view, start, _PAGE_RECORDS)
     for record in records:
-        if isinstance(record, IdentityRecord):
-            identity = record
-            key = unlimited_key(NO_KEY, record.account)
-        else:
-            identity = None
-            key = record
-        if key.user or suspension(key, identity, now_ms):
-            continue
         with store.view() as view:
-            principal = narrowed_by_key(listed_principal(view, key, identity), key)
-            account = account_name(view, key.account)
-        may = await evaluator.words(principal, key)
-        if identity is None:
-            rows.append(
-                AccessRow("key", may, key.access_key, account, "root" if key.root else key.name)
-            )
-        else:
-            rows.append(AccessRow(identity.kind.name.lower(), may, identity.name, account))
-        await asyncio.sleep(0)
-    return AccessPage([row for row in rows if row.may], position)
-
-
-async def _sign_on_groups(store: CatalogStore, evaluator: _Evaluator) -> list[AccessRow]:
-    """Evaluate the groups that get policies at a sign-in, by a mapping or by their names."""
-    with store.view() as view:
-        providers = IdentityReader(view).providers()
-        root = principal_of(AccountId(""), view.formation().owner_id)
-    rows = []
-    for provider in providers:
-        mapped = dict(provider.grants)
-        matches_names = provider.sign_in and provider.matches_policy_names
-        rights: dict[str, str] = {}
-        for group in chain(mapped, _policy_names(store) if matches_names else ()):
-            with store.view() as view:
-                reader = IdentityReader(view)
-                policy_ids = tuple(policies_for(reader, provider, [group]))
-                policies = list(managed_policies(reader, policy_ids))
-            if policies:  # Nobody signs in without a policy.
-                person = as_person(root, provider.unique_id, "PERSON", policies)
-                rights[group] = await evaluator.words(person, unlimited_key(NO_KEY, root.account))
+            holders = list(_listed_holders(view, record, now_ms))
+        for holder in holders:
+            rows.append(await _row(store, evaluator, holder))
             await asyncio.sleep(0)
-        for group, may in rights.items():
-            if group in mapped or may != rights.get(EVERYONE):
-                label = provider.name if group in mapped else f"{provider.name}, by its name"
-                rows.append(AccessRow("sign-on group", may, group, ROOT_ACCOUNT, label))
-    return rows
+    return AccessPage([row for row in rows if row.may], urlsafe_b64encode(position).decode())
 
 
-def _policy_names(store: CatalogStore) -> Iterator[str]:
-    """Yield the names of the root account's policies. No view stays open in between."""
-    yield from BUILTIN_POLICIES
-    after = ""
-    while True:
-        with store.view() as view:
-            page = IdentityReader(view).policies(AccountId(""), after=after, limit=_PAGE_RECORDS)
-        if not page:
-            return
-        yield from (policy.name for policy in page)
-        after = page[-1].name
+def _decode_position(after: str) -> bytes:
+    try:
+        position = urlsafe_b64decode(after)
+    except ValueError:
+        position = b""
+    if urlsafe_b64encode(position).decode() != after:
+        raise ValueError("`after` is not the `next` of a page from this release: start again")
+    return position
 
 
-def _records(view: View, after: str) -> tuple[Sequence[IdentityRecord | AccessKeyRecord], str]:
-    """Return the records behind a position, and the next position or ""."""
-    if after.startswith(_KEYS):
-        keys = view.access_keys(after=after.removeprefix(_KEYS), limit=_PAGE_RECORDS)
-        return keys, _KEYS + keys[-1].access_key if len(keys) == _PAGE_RECORDS else ""
-    stored = view.scan_rows(IDENTITIES.row_key(""), IDENTITIES.row_key(after) + b"\0")
-    identities = [IDENTITIES.decode(*row) for row in islice(stored, _PAGE_RECORDS)]
-    return identities, identities[-1].unique_id if len(identities) == _PAGE_RECORDS else _KEYS
+def _listed_holders(view: View, record: AnyRecord, now_ms: int) -> Iterator[Holder]:
+    """Yield the holders that can sign a request now. A user's row stands for the user's keys."""
+    if isinstance(record, IdentityRecord) and record.kind is IdentityKind.GROUP and record.enabled:
+        yield IdentityHolder(record)  # A group signs nothing, but explains its members' rights.
+    for holder in holders_in(IdentityReader(view), record):
+        if isinstance(holder, KeyHolder) and (holder.key.user or holder.key.is_expired(now_ms)):
+            continue
+        if holder.is_enabled:
+            yield holder
+
+
+async def _row(store: CatalogStore, evaluator: _Evaluator, holder: Holder) -> AccessRow:
+    with store.view() as view:
+        account = account_name(view, holder.account)
+        if isinstance(holder, IdentityHolder):
+            no_key = unlimited_key(NO_KEY, holder.account)
+            principal = listed_principal(view, no_key, holder.identity)
+        else:
+            principal = holder.principal(view, "PERSON")
+    match holder:
+        case IdentityHolder(identity):
+            may = await evaluator.words(principal)
+            return AccessRow(identity.kind.name.lower(), may, identity.name, account)
+        case KeyHolder(key):
+            may = await evaluator.words(principal, key)
+            return AccessRow("key", may, key.access_key, account, "root" if key.root else key.name)
+        case SignOnHolder(provider, group):
+            may = await _sign_on_words(store, evaluator, provider, group)
+            label = provider.name
+            if not holder.is_mapped:
+                label += ", by its name"
+                if may == await _sign_on_words(store, evaluator, provider, EVERYONE):
+                    may = ""
+            return AccessRow("sign-on group", may, group, account, label)
+        case _:
+            assert_never(holder)
+
+
+async def _sign_on_words(
+    store: CatalogStore, evaluator: _Evaluator, provider: ProviderRecord, group: str
+) -> str:
+    with store.view() as view:
+        person = SignOnHolder(provider, group).principal(view, "PERSON")
+    return await evaluator.words(person) if person.policies else ""  # Nobody signs in without one.
+
+
+async def _earlier_sign_ins(
+    store: CatalogStore, evaluator: _Evaluator, now_ms: int
+) -> list[AccessRow]:
+    """Evaluate the sign-ins that may still run with policies that their group no longer gets."""
+    with store.view() as view:
+        reader = IdentityReader(view)
+        providers = {row.unique_id: row for row in reader.providers() if row.sign_in}
+        seals = reader.seals()
+        grants = list(seals[-1].former_grants) if seals else []
+        if seals and view.level() < LEVEL_TRUSTED_TIME:  # No change was recorded.
+            grants = [FormerGrant(provider_id, "", (), now_ms) for provider_id in providers]
+        root = principal_of(AccountId(""), view.formation().owner_id)
+    rows = {}
+    for grant in grants:
+        ends_ms = grant.changed_ms + SESSION_S_MAX * 1000
+        if ends_ms <= now_ms or (provider := providers.get(grant.provider_id)) is None:
+            continue
+        may = _UNKNOWN_RIGHTS
+        if grant.policy_ids:
+            with store.view() as view:
+                policies = list(managed_policies(IdentityReader(view), grant.policy_ids))
+            if len(policies) < len(grant.policy_ids):  # The deletion has ended all their rights.
+                continue
+            may = await evaluator.words(as_person(root, provider.unique_id, "PERSON", policies))
+            if may == await _sign_on_words(store, evaluator, provider, grant.group):
+                continue
+        label = f"{provider.name}, until {format_time(ends_ms)}"
+        row = AccessRow(_EARLIER_SIGN_IN, may, grant.group, ROOT_ACCOUNT, label)
+        rows[provider.unique_id, grant.group, may] = row  # The latest end wins.
+        await asyncio.sleep(0)
+    return list(rows.values())

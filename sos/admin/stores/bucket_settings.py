@@ -11,7 +11,10 @@ from msgspec.structs import replace
 from sos.admin.bucket_text import describe_actions, describe_scope, settings_in
 from sos.admin.operations.buckets import BucketRow, SettingRow
 from sos.base.text.durations import format_duration
+from sos.catalog.rules.encryption_default import blocks_customer_keys
+from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.history.website_pin import pinned_snapshot
+from sos.catalog.rules.lifecycle import must_wait
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS, Aspect
 from sos.catalog.schema.buckets.lifecycle import unpack_rules
 from sos.catalog.schema.buckets.object_lock import unpack_retention
@@ -20,6 +23,7 @@ from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
+from sos.s3.access.acl import grants_of
 from sos.s3.access.administration import Login, bucket_denial
 from sos.s3.access.bucket_settings import BLOCK_FLAGS
 from sos.s3.access.permissions import BucketRules
@@ -27,8 +31,11 @@ from sos.s3.access.policy.model import Effect
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.documents.cors import unpack_cors
 from sos.s3.documents.tagging import unpack_tags
+from sos.s3.protection.comparison import unconfirmed_names
+from sos.s3.protection.description import describe
 from sos.s3.routing.declaration import KeyScope
 from sos.s3.routing.registry import DECLARATIONS
+from sos.s3.settings import S3Settings
 
 _LINES_MAX: Final = 50  # of one setting
 
@@ -38,15 +45,20 @@ class _Source(NamedTuple):
     bucket: BucketRecord
     rules: BucketRules
     stored: bytes
+    s3: S3Settings
 
 
 def _expiry(source: _Source) -> Iterator[str]:
+    if must_wait(source.view, source.bucket.name):
+        yield "paused: these rules delete nothing at present"
     for rule in unpack_rules(source.stored):
         yield f"{rule.name}: for {describe_scope(rule)}, deletes {describe_actions(rule)}"
 
 
 def _website(source: _Source) -> Iterator[str]:
     site = unpack_website(source.stored)
+    if not source.s3.website_port:
+        yield "not served: this node runs without --website HOST:PORT"
     if site.pin and not pinned_snapshot(source.view, source.bucket, site.pin):
         yield f"off, because the pinned snapshot {site.pin.name} is missing"
     elif site.redirect_all:
@@ -71,14 +83,19 @@ def _object_lock(source: _Source) -> Iterator[str]:
 
 
 def _cors(source: _Source) -> Iterator[str]:
-    for rule in unpack_cors(source.stored):
-        yield f"{', '.join(rule.methods)} from {', '.join(rule.origins)}"
+    if source.stored:
+        for rule in unpack_cors(source.stored):
+            yield f"{', '.join(rule.methods)} from {', '.join(rule.origins)}"
+    elif origins := source.s3.default_cors_origins:
+        allowed = "every origin" if "*" in origins else ", ".join(origins)
+        yield f"every method from {allowed}, as MinIO mode allows in a bucket without rules"
 
 
 def _events(source: _Source) -> Iterator[str]:
     for rule in unpack_notifications(source.stored):
         keys = f" of {rule.prefix}*{rule.suffix}" if rule.prefix or rule.suffix else ""
-        yield f"{', '.join(rule.event_types)}{keys} to the webhook {rule.webhook}"
+        state = "" if rule.webhook in webhook_names(source.view) else ", which does not exist"
+        yield f"{', '.join(rule.event_types)}{keys} to the webhook {rule.webhook}{state}"
 
 
 def _tags(source: _Source) -> Iterator[str]:
@@ -89,6 +106,10 @@ def _policy(source: _Source) -> Iterator[str]:
     if policy := source.rules.policy:
         denies = sum(statement.effect is Effect.DENY for statement in policy.statements)
         yield f"statements: {len(policy.statements) - denies} Allow, {denies} Deny"
+        if source.rules.is_policy_restricted:
+            yield "RestrictPublicBuckets suspends its Allows outside the bucket's account"
+        if names := unconfirmed_names(describe(source.view, source.bucket)):
+            yield f"its grants to these names match nobody: {', '.join(names)}"
 
 
 def _block(source: _Source) -> Iterator[str]:
@@ -101,7 +122,15 @@ def _ownership(source: _Source) -> Iterator[str]:
 
 
 def _acl(source: _Source) -> Iterator[str]:
-    yield (source.rules.acl or "private") if source.rules.has_acls else "disabled"
+    rules = source.rules
+    if not rules.has_acls:
+        yield "disabled"
+        return
+    yield rules.acl if grants_of(rules.acl) else "no grants on the bucket itself"
+    if rules.block.ignore_acls:
+        yield "IgnorePublicAcls voids the public grants of the bucket and of its objects"
+    else:
+        yield "an object's own ACL can make it public"
 
 
 # The label and the description of each document. The bucket's row has the other settings.
@@ -120,7 +149,7 @@ _DOCUMENTS: Final[dict[BucketSetting, tuple[str, Callable[[_Source], Iterator[st
 
 
 def describe_settings(
-    view: View, bucket: BucketRecord, row: BucketRow, login: Login | None
+    view: View, bucket: BucketRecord, row: BucketRow, login: Login | None, s3: S3Settings
 ) -> list[SettingRow]:
     """Describe the settings in effect. A mirror keeps some of its source's until its promotion."""
     rules = read_rules(view, bucket)
@@ -128,16 +157,20 @@ def describe_settings(
     if schedule := view.get(SCHEDULES, bucket.name):
         text = f"takes one every {format_duration(schedule.every_s)}, and keeps {schedule.keep}"
         found["history"] = replace(found["history"], lines=(*found["history"].lines, text))
+    if blocks_customer_keys(view, bucket):
+        default = found["encryption"]
+        found["encryption"] = replace(default, lines=(*default.lines, "refuses SSE-C"))
     for setting, aspect in SETTINGS.items():
         stored = view.setting(bucket.bucket_id, setting)
         if aspect.name in found and (stored is None or setting not in _DOCUMENTS):
             continue
-        label, describe = _DOCUMENTS[setting]
+        label, describe_document = _DOCUMENTS[setting]
         lines = []
         if login is not None and _is_denied(login, rules, aspect):
             lines = ["not shown: a policy denies you reading it"]
-        elif stored is not None or aspect.controls_access:  # Those have defaults.
-            lines = list(describe(_Source(view, bucket, rules, stored or b"")))
+        elif stored is not None or aspect.controls_access or setting is BucketSetting.CORS:
+            # The access settings and CORS have defaults.
+            lines = list(describe_document(_Source(view, bucket, rules, stored or b"", s3)))
         if surplus := lines[_LINES_MAX:]:
             lines[_LINES_MAX:] = [f"and {len(surplus):,} more"]
         found[aspect.name] = SettingRow(aspect.name, label, tuple(lines or ["none"]))

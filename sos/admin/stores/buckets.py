@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec import structs
@@ -23,6 +24,7 @@ from sos.admin.stores.bucket_deletion import BucketDeletion
 from sos.admin.stores.bucket_settings import describe_settings
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.admin.stores.keys import AccessKeys, account_name
+from sos.admin.stores.object_acls import QUICK_ROWS, THOROUGH_ROWS, search_object_acls
 from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.names.bucket_names import check_bucket_name
@@ -48,20 +50,34 @@ from sos.catalog.store.changes import event_times_ms
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
-from sos.s3.access import public_read, publishing
+from sos.s3.access import publishing
 from sos.s3.access.administration import Login
 from sos.s3.access.bucket_settings import block_of
+from sos.s3.access.exposure import exposure_of
+from sos.s3.access.permissions import BucketRules
+from sos.s3.access.policy.context import context_of_time
+from sos.s3.access.public_read import PublicAccess, public_access
+from sos.s3.access.rules_cache import read_rules
 from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import has_same_statements, unconfirmed_names
 from sos.s3.protection.description import describe
 from sos.s3.protocol.dates import format_iso_ms
+from sos.s3.settings import S3Settings
 from sos.service.session import conflict_attempts
 
 _PAGE_ROWS: Final = 50  # Each row may need a policy to be parsed.
 # After an upgrade, a byte limit must wait until the uploaded parts are counted.
 _QUOTA_ATTEMPTS: Final = 10
 _QUOTA_RETRY_S: Final = 0.5
+
+
+class _Stored(NamedTuple):
+    """What one view shows of a bucket. The row still lacks its exposure."""
+
+    row: BucketRow
+    rules: BucketRules
+    public: PublicAccess
 
 
 class _CatalogAccess:
@@ -97,32 +113,53 @@ class Buckets:
     """
 
     def __init__(
-        self, member: LocalMember, keys: AccessKeys, *, clock: Clock, opens_new_buckets: bool
+        self, member: LocalMember, keys: AccessKeys, *, clock: Clock, s3: S3Settings
     ) -> None:
         self._catalog = OperatorCatalog(member)
         self._deletion = BucketDeletion(self._catalog, clock, member.consensus.trusted_clock)
+        self._store = member.store
         self._keys = keys
         self._master_keys = member.master_keys
         self._clock = clock
-        self._opens_new_buckets = opens_new_buckets
+        self._s3 = s3
 
     async def list_buckets(self, after: str) -> list[BucketRow]:
         """Return the page of buckets after the name ``after``. An empty page is the end."""
         with await self._catalog.view() as view:
-            return [
-                _row(view, bucket, self._clock)
-                for bucket in view.buckets(after=after, limit=_PAGE_ROWS)
-            ]
+            page = [self._stored(view, row) for row in view.buckets(after=after, limit=_PAGE_ROWS)]
+        return [(await self._with_exposure(stored, QUICK_ROWS))[0] for stored in page]
 
-    async def describe(self, name: str) -> BucketRow:
-        """Return one bucket."""
+    async def describe(self, name: str, *, rows_max: int = QUICK_ROWS) -> BucketRow:
+        """Return one bucket, after a search for public ACLs in ``rows_max`` of its versions."""
         async with self._catalog.bucket(name) as (view, bucket):
-            return _row(view, bucket, self._clock)
+            stored = self._stored(view, bucket)
+        return (await self._with_exposure(stored, rows_max))[0]
+
+    async def inspect(self, name: str) -> BucketRow:
+        """Like a thorough ``describe``, but name a public object. The caller may list the keys."""
+        async with self._catalog.bucket(name) as (view, bucket):
+            stored = self._stored(view, bucket)
+        row, public_key = await self._with_exposure(stored, THOROUGH_ROWS)
+        if not public_key:
+            return row
+        return replace(row, exposure_text=f"{row.exposure_text}, such as {public_key!r}")
+
+    def _stored(self, view: View, bucket: BucketRecord) -> _Stored:
+        public = public_access(partial(view.setting, bucket.bucket_id), bucket.name)
+        return _Stored(_row(view, bucket, public, self._clock), read_rules(view, bucket), public)
+
+    async def _with_exposure(self, stored: _Stored, rows_max: int) -> tuple[BucketRow, str]:
+        """Return the complete row, and the key of an object whose ACL is public or ""."""
+        context = context_of_time(self._clock.wall_ms())
+        objects = await search_object_acls(self._store, stored.rules, context, rows_max)
+        kind, text = exposure_of(stored.rules, stored.public, objects, context)
+        await asyncio.sleep(0)  # Many policies must not delay Raft's heartbeats.
+        return replace(stored.row, exposure=kind, exposure_text=text), objects.public_key
 
     async def settings(self, name: str, login: Login | None) -> list[SettingRow]:
         """Describe every setting, for root or for the administrator ``login``."""
         async with self._catalog.bucket(name) as (view, bucket):
-            return describe_settings(view, bucket, _row(view, bucket, self._clock), login)
+            return describe_settings(view, bucket, self._stored(view, bucket).row, login, self._s3)
 
     async def create(self, name: str, account: str = ROOT_ACCOUNT, *, policy: bytes = b"") -> bool:
         """Create a bucket as CreateBucket does. Returns False if it exists. Raises: ValueError."""
@@ -132,7 +169,7 @@ class Buckets:
             if view.bucket(name) is not None:
                 return False
             signer = signer_for(view, owner)
-        settings = initial_settings("", "", is_open=self._opens_new_buckets)
+        settings = initial_settings("", "", is_open=self._s3.opens_new_buckets)
         if policy:
             settings = ((BucketSetting.POLICY, policy), *settings)
         command = CreateBucket(
@@ -248,9 +285,8 @@ class Buckets:
         await asyncio.sleep(DEFAULT_WAIT_S)
 
 
-def _row(view: View, bucket: BucketRecord, clock: Clock) -> BucketRow:
+def _row(view: View, bucket: BucketRecord, public: PublicAccess, clock: Clock) -> BucketRow:
     usage = view.usage(bucket)
-    public = public_read.public_access(partial(view.setting, bucket.bucket_id), bucket.name)
     return BucketRow(
         name=bucket.name,
         account=account_name(view, bucket.owner),

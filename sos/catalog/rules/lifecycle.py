@@ -53,6 +53,12 @@ def is_paused(view: Rows, bucket: str) -> bool:
     return any(view.get(LIFECYCLE_PAUSES, scope) is not None for scope in (WHOLE_CLUSTER, bucket))
 
 
+def must_wait(view: CatalogView, name: str) -> bool:
+    """Return whether the bucket's rules are paused, by the operator, a switch or a mirror."""
+    bucket = view.bucket(name)
+    return is_paused(view, name) or (bucket is not None and bool(bucket.switch or bucket.is_mirror))
+
+
 def pause_scope(view: Rows, bucket: str) -> Literal["bucket", "cluster"] | None:
     """Return the narrowest pause that applies to this bucket."""
     if view.get(LIFECYCLE_PAUSES, bucket) is not None:

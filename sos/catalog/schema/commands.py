@@ -1139,6 +1139,7 @@ command(
     Version(1, LEVEL_IDENTITIES),
     Version(2, LEVEL_ENCODED_BODIES, when=ChangeIdentities.needs_level_16),
     Version(3, LEVEL_TEAMS, when=ChangeIdentities.needs_level_20),
+    Version(4, LEVEL_TRUSTED_TIME, when=ChangeIdentities.needs_level_21),
     fenced=False,
 )(ChangeIdentities)
 

@@ -284,6 +284,18 @@ def decode_object(row_key: bytes, value: bytes) -> ObjectRecord:
     )
 
 
+def has_acl_and_older(row_key: bytes, value: bytes) -> tuple[bool, bool]:
+    """Return whether a version has an ACL or an owner of its own, and whether older ones exist.
+
+    This costs a fraction of ``decode_object``. Raises: Corruption.
+    """
+    fields = unseal_fields(row_key, value, 33, *_OBJECT_COUNTS)
+    if fields[1] == 1:
+        return False, False
+    _, _, older, _, _, _, _, _, acl, owner = fields[13:23]
+    return bool(acl or owner), older > 0
+
+
 def _details(is_marker: bool, more: Sequence[Any]) -> dict[str, Any]:
     number, is_null, older, null_order, composite, parts, manifest, tags, acl, owner, *rest = more
     lock, origin, encryption = (*rest, None, None, None)[:3]

@@ -8,7 +8,7 @@ import click
 from msgspec.structs import replace
 from rich.console import Console
 
-from sos.admin.bucket_text import describe_erasure, describe_feed, describe_quota
+from sos.admin.bucket_text import describe_erasure, describe_exposure, describe_feed, describe_quota
 from sos.admin.client import decode, for_terminal
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.buckets import (
@@ -37,7 +37,6 @@ from sos.admin.operations.buckets import (
 from sos.base.errors import SosError
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
-from sos.catalog.schema.buckets.differences import describe_access
 from sos.cli.buckets import losses
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT
 from sos.cli.buckets.leading_slash import drop_leading_slash
@@ -104,7 +103,7 @@ def _cells(row: BucketRow) -> tuple[str, ...]:
         format_bytes(row.bytes),
         f"{row.versions:,}",
         f"{row.uploads:,}",
-        "public" if row.is_public else "private",
+        describe_exposure(row)[0],
         describe_quota(row),
     )
 
@@ -200,11 +199,11 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """
     row, document = ask(admin, data, MAKE_PRIVATE, ExistingBucket(name))
     if as_json or not row.is_public:
-        print_reply(document, as_json, f"{name} is private")
-    if row.allows_public_acls:
+        print_reply(document, as_json, f"{name} is {_access(row)}")
+    if describe_exposure(row)[0] in ("public objects", "unchecked") or row.allows_public_acls:
         click.echo(
             f"sos: note: an object in {name} with a public ACL of its own stays readable; "
-            "PutPublicAccessBlock with IgnorePublicAcls ends that",
+            "PutBucketOwnershipControls with BucketOwnerEnforced disables all ACLs",
             err=True,
         )
     if row.is_public:
@@ -348,7 +347,7 @@ def show_changes(admin: Address, data: str | None, as_json: bool, name: str) -> 
 
 
 def _access(row: BucketRow) -> str:
-    return for_terminal(describe_access(row.public_grants, row.public_prefixes))
+    return for_terminal(describe_exposure(row)[1])
 
 
 def _read(admin: Address, data: str | None, name: str) -> tuple[BucketRow, object]:

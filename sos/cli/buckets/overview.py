@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec import to_builtins
 
-from sos.admin.bucket_text import settings_in
+from sos.admin.bucket_text import describe_exposure, settings_in
 from sos.admin.client import UnknownRoute, decode, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import (
@@ -24,7 +24,6 @@ from sos.admin.operations.buckets import (
 from sos.base.errors import SosError
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
-from sos.catalog.schema.buckets.differences import describe_access
 from sos.cli.replies import ask
 from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
@@ -43,7 +42,7 @@ def overview(admin: Address, data: str | None, name: str) -> tuple[JsonObject, l
     facts |= {setting.label: setting.lines for setting in settings or settings_in(row)}
     if settings is None:
         facts["the rest"] = [_OLDER_NODE]
-    facts["access"] = [describe_access(row.public_grants, row.public_prefixes)]
+    facts["access"] = [describe_exposure(row)[1]]
     access = None
     try:
         access = _fetch_access(admin, data, name)
@@ -91,7 +90,7 @@ def _access_lines(rows: list[AccessRow], owner: str) -> Iterator[str]:
     """Yield one line for all of a kind and an account who have the same rights."""
     alike = defaultdict(list)
     for row in rows:
-        title = f"{row.name} ({row.label})" if row.label else row.name
+        title = f"{row.name} ({row.label})".strip() if row.label else row.name
         alike[row.kind, row.account, row.may].append(title)
     for (kind, account, may), names in alike.items():
         who = f"{kind}{'s' if names[1:] else ''} {', '.join(names[:_NAMES_MAX])}".strip()

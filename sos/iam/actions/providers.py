@@ -13,6 +13,7 @@ from sos.base.text.validation import text_form
 from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings, issuer_url
 from sos.iam.declaration import On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
+from sos.iam.former_grants import record_former_grants
 from sos.iam.oidc.issuers import Issuer, check_issuer
 from sos.iam.results import Grant, MappingEffect, NewProvider, Options, Provider, SignIn
 from sos.iam.scope import Scope
@@ -50,6 +51,7 @@ def store_provider(scope: Scope, record: ProviderRecord) -> None:
         check_issuer(Issuer.of(record))
     except ValueError as error:
         raise InvalidInput(message=str(error)) from error
+    record_former_grants(scope, record)
     scope.draft.put(replace(record, audiences=audiences))
 
 

@@ -29,13 +29,14 @@ def rotate_seal(scope: Scope, *, end_sessions: bool = False) -> None:
         secret=scope.draft.wrap(scope.ids.random_bytes(32), scope.master_keys),
         created_ms=scope.now_ms,
         endings=seals[-1].endings if seals else (),
+        former_grants=seals[-1].former_grants if seals and not end_sessions else (),
     )
     scope.draft.put(new)
     for seal, successor in pairwise([*seals, new]):
         if end_sessions or successor.created_ms + _KEPT_MS < scope.now_ms:
             scope.draft.delete(seal)
         else:
-            scope.draft.put(replace(seal, endings=()))
+            scope.draft.put(replace(seal, endings=(), former_grants=()))
     if len(scope.draft.seals()) > SEALS_MAX:
         raise LimitExceeded(
             message=f"Running sessions may still use {SEALS_MAX} seals. End them, or rotate later."

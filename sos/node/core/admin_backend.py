@@ -39,6 +39,7 @@ from sos.link.server import LinkServer
 from sos.net.tls import CertificateWarnings
 from sos.node.core.replica import Replica
 from sos.node.core.state import CoreState
+from sos.node.s3_settings import s3_settings
 from sos.peer.refusals import RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
@@ -100,7 +101,6 @@ class CoreAdminBackend:
         clock = DatingClock(self._clock, lambda: member.consensus.trusted_clock.offset_ms)
         keys = AccessKeys(member, replica.root_key, ids=ids, clock=clock)
         indexer = cache(_new_indexer)
-        is_open = self._config.s3.new_bucket_acl == "open"
         exemptions = Exemptions(member)
         self._stop_checks = StopChecks(member, self.status)
         self._stores = Stores(
@@ -111,7 +111,7 @@ class CoreAdminBackend:
             identities=partial(_open_identities, member, keys, indexer, clock, ids),
             logins=partial(_open_logins, member, indexer, self._config.s3.region, clock, ids),
             mirrors=partial(_open_mirrors, member, self._clock),
-            buckets=Buckets(member, keys, clock=clock, opens_new_buckets=is_open),
+            buckets=Buckets(member, keys, clock=clock, s3=s3_settings(self._config)),
             compactions=Compactions(member),
             exemptions=exemptions,
             holds=GcHolds(member, clock),

@@ -74,8 +74,8 @@ class Provisioner:
         for name, policy in wanted.buckets.items():
             if await self._buckets.create(name, policy=policy.encode()):
                 log.info("core.bucket.created", bucket=name)
-            if (is_public := (await self._buckets.describe(name)).is_public) != bool(policy):
-                access = "public" if is_public else "private"
+            if (row := await self._buckets.describe(name)).is_public != bool(policy):
+                access = "public" if row.exposure == "public" else row.exposure_text
                 text = f"the existing bucket {name} stays {access}: `mc anonymous set` changes that"
                 log.warning("config.warning", text=text)
 

@@ -94,6 +94,7 @@ from sos.node.core.periodic import PeriodicTask, Reporter, periodic_tasks
 from sos.node.core.position_publisher import PositionPublisher
 from sos.node.core.provisioner import Provisioner
 from sos.node.core.replica import Replica
+from sos.node.s3_settings import s3_settings
 from sos.raft.api import RaftListener, RaftSettings
 from sos.raft.log.journal import FileJournal
 from sos.raft.member_list import MemberList
@@ -506,7 +507,7 @@ def _build_drivers(
         member,
         AccessKeys(member, root_key, ids=given.ids, clock=clock),
         clock=clock,
-        opens_new_buckets=config.s3.new_bucket_acl == "open",
+        s3=s3_settings(config),
     )
     epoch_fence = EpochFence(
         member,

@@ -182,15 +182,13 @@ def holders_of(rows: RowReader, account: AccountId) -> Iterator[Holder]:
         yield from (holder for holder in holders_in(reader, record) if holder.account == account)
 
 
-def holder_page(rows: RowReader, after: bytes, limit: int) -> tuple[list[Holder], bytes]:
-    """Return the holders of all accounts in the next ``limit`` records, and the next position.
+def record_page(rows: RowReader, after: bytes, limit: int) -> tuple[list[AnyRecord], bytes]:
+    """Return the next ``limit`` records of all accounts for ``holders_in``, and the next position.
 
     The first position is empty, and so is the one behind the last page.
     """
-    reader = IdentityReader(rows)
     page = list(islice(_records(rows, after), limit))
-    holders = [holder for _, record in page for holder in holders_in(reader, record)]
-    return holders, page[-1][0] if len(page) == limit else b""
+    return [record for _, record in page], page[-1][0] if len(page) == limit else b""
 
 
 def _records(rows: RowReader, after: bytes) -> Iterator[tuple[bytes, AnyRecord]]:

@@ -68,6 +68,11 @@ class BucketRules(NamedTuple):
     def has_acls(self) -> bool:
         return self.ownership is not Ownership.ENFORCED
 
+    @property
+    def is_policy_restricted(self) -> bool:
+        """Whether RestrictPublicBuckets limits the policy's Allows to the owner's account."""
+        return self.block.restrict and self.policy is not None and self.policy.is_public
+
 
 def may(
     principal: Principal,
@@ -143,7 +148,7 @@ def _bucket_statement(
     policy = rules.policy
     if policy is None or (statement := policy.deciding_statement(request)) is None:
         return None
-    is_restricted = principal.account != rules.owner and rules.block.restrict and policy.is_public
+    is_restricted = principal.account != rules.owner and rules.is_policy_restricted
     return None if statement.effect is Effect.ALLOW and is_restricted else statement
 
 

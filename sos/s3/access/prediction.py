@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from sos.catalog.schema.security.condition_keys import ABSENT_KEYS
 from sos.s3.access.actions import DELETE, GET, Permission
 from sos.s3.access.decisions import Decision, decide
 from sos.s3.access.limited_keys import check_target, needs_admin
@@ -26,7 +27,7 @@ from sos.s3.routing.registry import DECLARATIONS
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from sos.catalog.schema.model import AccessKeyRecord
+    from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
     from sos.catalog.store.views import View
     from sos.s3.access.principal import Principal
     from sos.s3.access.rules_cache import RulesCache
@@ -55,6 +56,10 @@ _UNDECLARED_ACTIONS: Final = {
     "DeleteObjects": (DELETE,),
     "RenameObject": (GET, DELETE),
 }
+_ABSENT_IF_ANONYMOUS: Final = ABSENT_KEYS.union(
+    ("aws:principalaccount", "aws:principalarn", "aws:userid", "aws:username"),
+    ("aws:tokenissuetime", "s3:authtype", "s3:signatureage", "s3:signatureversion"),
+)
 _OBJECT_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY)
 # A mirror refuses these operations, and every write of an object.
 _REFUSED_BY_MIRRORS: Final = (
@@ -153,6 +158,7 @@ def predict(
     known: Mapping[str, str],
     *,
     is_best_case: bool = True,
+    record: ObjectRecord | None = None,
 ) -> Decision:
     """Decide ``action``. In the best case a denial is certain, and otherwise a grant is."""
     context = {**known, **principal.context}
@@ -172,10 +178,10 @@ def predict(
         return decide(principal, action, ARN_PREFIX + path, context)
     if rules.policy is not None:
         # Dropping a condition must not make the policy count as public.
-        block = rules.block._replace(restrict=rules.block.restrict and rules.policy.is_public)
+        block = rules.block._replace(restrict=rules.is_policy_restricted)
         policy = _resolved_policy(action, context, below, is_best_case, rules.policy)
         rules = rules._replace(policy=policy, block=block)
-    return decide_s3(principal, rules, Permission(action, target.bucket, key), context)
+    return decide_s3(principal, rules, Permission(action, target.bucket, key), context, record)
 
 
 def resolved_principal(
@@ -227,10 +233,13 @@ def _resolved(
     ``below`` is how the resource starts, or None if the whole resource is known.
     """
     widens = (statement.effect is Effect.ALLOW) is is_best_case
+    is_anonymous = known.get("aws:principaltype") == "Anonymous"
+    absent = _ABSENT_IF_ANONYMOUS if is_anonymous else ABSENT_KEYS
     conditions = tuple(
         condition
         for condition in statement.conditions
-        if {condition.key}.union(*(each.keys for each in condition.templates)) <= known.keys()
+        if {condition.key}.union(*(template.keys for template in condition.templates)) - absent
+        <= known.keys()
     )
     if not widens and len(conditions) < len(statement.conditions):
         return None

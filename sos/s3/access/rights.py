@@ -2,7 +2,7 @@
 
 Buckets that no policy or limit tells apart get the same decisions. A pattern such as ``logs-*`` or
 ``*`` is therefore evaluated once, as if it were a bucket's name. So are buckets that have the
-same rules, such as public ones. The ACLs of objects are not read.
+same rules, such as public ones. The ACLs of objects count only for one bucket.
 """
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ from collections.abc import Generator, Hashable, Iterable, Iterator, Mapping
 from typing import Final
 
 from sos.base.names.admin_actions import Admin
-from sos.catalog.schema.model import AccessKeyRecord
-from sos.s3.access.decisions import decide
+from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
+from sos.s3.access.actions import GET
+from sos.s3.access.decisions import Grant, decide
 from sos.s3.access.limited_keys import allows_key, is_limited
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy
@@ -54,10 +55,11 @@ _DESTRUCTIVE: Final = frozenset({"delete versions", "delete snapshots", "configu
 _GRANTING: Final = (
     *(
         f"iam:{verb}{kind}policy"
-        for verb in ("put", "attach")
+        for verb in ("put", "attach", "delete", "detach")  # A removed policy may have had a Deny.
         for kind in ("user", "group", "role")
     ),
     *("iam:addusertogroup", "iam:createpolicyversion", "iam:updateassumerolepolicy"),
+    *("iam:setdefaultpolicyversion", "iam:removeuserfromgroup", "admin:removeuserfromgroup"),
     *("admin:createuser", "admin:createpolicy", "admin:attachuserorgrouppolicy"),
     *("admin:updatepolicyassociation", "admin:addusertogroup"),
     *("iam:createaccesskey", "admin:createserviceaccount"),
@@ -112,19 +114,54 @@ class RightsSummary:
                 by_class[bucket_class] = yield from self._all_abilities(name, rules)
             self._add(name, rules, by_class[bucket_class])
 
-    def evaluate_bucket(self, rules: BucketRules) -> Iterator[None]:
-        """Find the rights in one bucket only, for ``words_in``."""
-        self._found[rules.name] = yield from self._all_abilities(rules.name, rules)
+    def evaluate_bucket(
+        self, rules: BucketRules, with_acls: Iterable[ObjectRecord] = ()
+    ) -> Iterator[None]:
+        """Find the rights in one bucket, which has the objects ``with_acls``, for ``words_in``."""
+        abilities = yield from self._all_abilities(rules.name, rules)
+        for record in with_acls if abilities.get("read") != _WHOLE_BUCKET else ():
+            yield
+            if self._acl_allows_reading(rules, record):
+                abilities = {name: abilities[name] for name in abilities if name not in _OTHERS}
+                abilities["read"] = None
+                break
+        self._found[rules.name] = abilities
 
-    def words_in(self, bucket: str) -> str:
-        """Return a text such as "list, read; write in uploads/*", or "" without any right."""
+    def _acl_allows_reading(self, rules: BucketRules, record: ObjectRecord) -> bool:
+        """Whether the ACL or the owner of ``record`` lets the principal read it under some key."""
+        declaration = OPERATIONS["GetObject"].declaration
+        if exceeded_limit(self._key, declaration, Target(rules.name)):
+            return False
+        principal, context = self._principal, self._context
+        # In the whole bucket, a policy that grants one folder would be the stronger grant.
+        targets = (Target(rules.name), Target(rules.name, prefix=_OTHER_FOLDER))
+        return any(
+            predict(principal, rules, action, KeyScope.OBJECT, target, context, record=record).grant
+            is Grant.ACL
+            for action in (GET, "s3:getobjectversion")
+            for target in targets
+        )
+
+    def has_any_right(self, rules: BucketRules) -> bool:
+        """Whether some request on the bucket is allowed, apart from the ACLs of objects."""
+        target = Target(rules.name)
+        operations = (*_ABILITIES["read"], *_ABILITIES["list"], *OPERATIONS)  # The likely first.
+        return any(self.allows(name, target, rules, always=False) for name in operations)
+
+    def words_in(self, bucket: str, *, is_open_to_account: bool = True) -> str:
+        """Return a text such as "list, read; write in uploads/*", or "" without any right.
+
+        The right to manage an account's identities counts if the bucket ``is_open_to_account``.
+        """
         abilities = self._found[bucket]
         parts = [
             ", ".join(words) + (f" in {prefix}*" if prefix else "")
             for prefix, words in sorted(_words_by_prefix(abilities).items() if abilities else ())
         ]
-        is_administrator = any(policy.administers for policy in self._principal.policies or ())
-        if (is_administrator or self._key.root) and (areas := self._administered()):
+        policies = self._principal.policies or ()
+        is_administrator = any(policy.administers for policy in policies)
+        can_gain = is_administrator or (is_open_to_account and any(map(can_grant_rights, policies)))
+        if (can_gain or self._key.root) and (areas := self._administered()):
             parts.append(f"administer {', '.join(areas)}")
         return "; ".join(parts)
 
@@ -251,7 +288,7 @@ class RightsSummary:
         """Return where in ``bucket`` one of ``OPERATIONS`` is allowed."""
 
         def allows(prefix: str, *, always: bool) -> bool:
-            return self._allows(operation, Target(bucket, prefix=prefix), rules, always)
+            return self.allows(operation, Target(bucket, prefix=prefix), rules, always=always)
 
         if not allows("", always=False):
             return ()
@@ -264,8 +301,8 @@ class RightsSummary:
         is_exact = possible and all(allows(each, always=True) for each in possible)
         return tuple(possible) if is_exact else None
 
-    def _allows(
-        self, operation: str, target: Target, rules: BucketRules | None, always: bool
+    def allows(
+        self, operation: str, target: Target, rules: BucketRules | None, *, always: bool
     ) -> bool:
         """Whether some request on ``target`` is allowed, or with ``always`` every request."""
         declaration, actions = OPERATIONS[operation]
@@ -304,6 +341,15 @@ class RightsSummary:
     def _text(self, path: Pattern | Template) -> str:
         filled = None if isinstance(path, Pattern) else path.pattern(self._principal.context)
         return (filled or path).text.encode(errors="replace").decode()
+
+
+def can_grant_rights(policy: Policy) -> bool:
+    """Whether a statement allows, under any condition, to administer or to obtain more rights."""
+    return policy.administers or any(
+        statement.effect is Effect.ALLOW
+        for action in _GRANTING
+        for statement in policy.covering(action)
+    )
 
 
 def _split_at_bucket_wildcard(path: str) -> tuple[str, str] | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
-from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.model import AccountId, BucketSetting
 from sos.s3.access.bucket_settings import block_of, ownership_of
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.parser import parse_bucket_policy
@@ -13,6 +13,8 @@ from sos.s3.access.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from sos.catalog.schema.model import BucketRecord
     from sos.catalog.store.views import View
 
@@ -46,15 +48,24 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
     if bucket.is_mirror and (mirror := view.get(MIRRORS, bucket.name)):
         current = MirrorProtection(view, bucket, mirror).current()
         policy = current.documents.get(BucketSetting.POLICY)
-    return BucketRules(
-        name=bucket.name,
+    return rules_in(stored, bucket.name, policy)._replace(
         owner=bucket.owner,
-        policy=None if policy is None else parse_bucket_policy(policy, bucket.name),
-        ownership=ownership_of(stored(BucketSetting.OWNERSHIP)),
-        block=block_of(stored(BucketSetting.PUBLIC_ACCESS_BLOCK)),
-        acl=(stored(BucketSetting.ACL) or b"").decode(),
         drops_leading_slash=bucket.drops_leading_slash,
         access_epoch=bucket.access_epoch,
         has_mirrored_denies=policy != own,
         owner_number=principal_of(bucket.owner, view.formation().owner_id).number,
+    )
+
+
+def rules_in(
+    stored: Callable[[BucketSetting], bytes | None], bucket: str, policy: bytes | None
+) -> BucketRules:
+    """Parse ``policy`` and the other documents, as those of a bucket of the root account."""
+    return BucketRules(
+        name=bucket,
+        owner=AccountId(""),
+        policy=None if policy is None else parse_bucket_policy(policy, bucket),
+        ownership=ownership_of(stored(BucketSetting.OWNERSHIP)),
+        block=block_of(stored(BucketSetting.PUBLIC_ACCESS_BLOCK)),
+        acl=(stored(BucketSetting.ACL) or b"").decode(),
     )

@@ -508,6 +508,7 @@ class SettingHandlers:
         stored = await self._buckets.find_setting_of(session, target.bucket, BucketSetting.CORS)
         if stored is not None:
             return unpack_cors(stored)
-        origin, settings = head.headers["origin"], self._settings
-        is_listed = any(fnmatchcase(origin, pattern) for pattern in settings.cors_origins)
-        return (allow_all_rule(origin),) if settings.minio_compat and is_listed else ()
+        origin = head.headers["origin"]
+        patterns = self._settings.default_cors_origins
+        is_listed = any(fnmatchcase(origin, pattern) for pattern in patterns)
+        return (allow_all_rule(origin),) if is_listed else ()

@@ -78,7 +78,7 @@ def may_only_deploy(exchange: Exchange) -> bool:
 def _admits_visitors(rules: BucketRules) -> bool:
     """Conditions are not evaluated, because the caller may be outside the visitors' network."""
     policy = rules.policy
-    if policy is None or (rules.block.restrict and policy.is_public):
+    if policy is None or rules.is_policy_restricted:
         return False
     return any(
         statement.effect is Effect.ALLOW and statement.principals is None and statement.covers(GET)

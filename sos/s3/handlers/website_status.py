@@ -146,7 +146,7 @@ def _denial(
         return _Problem("denied", f"{start}: {decision.reason}; change it with PutBucketPolicy")
     if rules.has_acls and record and record.owner:
         return _Problem("foreign_object", f"{start}: upload it as the bucket's owner")
-    if rules.block.restrict and rules.policy and rules.policy.is_public:
+    if rules.is_policy_restricted:
         remedy = "turn off RestrictPublicBuckets with PutPublicAccessBlock"
         return _Problem("blocked", f"the public access block suspends the policy: {remedy}")
     lifts = "lift the block on public policies and " if rules.block.block_policy else ""

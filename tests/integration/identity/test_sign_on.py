@@ -184,3 +184,28 @@ def test_user_info_adds_names_for_ending_a_session_but_no_rights(root, issuer, s
     for status, body in ((500, b""), (200, b"not json"), (200, b'{"sub": "7", "email": 1}')):
         issuer.responses["/userinfo"] = (status, {}, body)
         assert sign_in(root, issuer, groups=["staff"], sub="7").s3("GET", BUCKET).status == 200
+
+
+def test_bucket_lists_people_who_are_still_signed_in_after_an_unmapping(root, issuer, sos):
+    def earlier():
+        rows = sos(f"bucket show {BUCKET} --json")["access"]
+        return {row["name"]: row["may"] for row in rows if row["kind"] == "earlier sign-in"}
+
+    person = sign_in(root, issuer, groups=["staff"])
+    sos(f"issuer map {issuer.url} --group guests --policy read-only")
+    assert earlier() == {}
+
+    sos(f"issuer unmap {issuer.url} --group staff")
+    sos("session rotate-seal")
+
+    assert person.s3("PUT", BUCKET, "b").status == 200
+    assert earlier().keys() == {"staff"}
+    assert "write" in earlier()["staff"]
+    assert re.search(r"earlier sign-in staff \(.*, until ", sos(f"bucket show {BUCKET}"))
+    sos(f"issuer set {issuer.url} --no-match-policy-names")
+    assert "whatever the policies" in earlier()[""]
+
+    sos("session rotate-seal --end-sessions --yes")
+
+    assert person.s3("PUT", BUCKET, "b").status != 200
+    assert earlier() == {}

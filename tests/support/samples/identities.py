@@ -14,6 +14,7 @@ from sos.catalog.schema.model import AccessKeyRecord, BucketSetting
 from sos.catalog.schema.security.identities import (
     ChangeIdentities,
     DeletedRow,
+    FormerGrant,
     IdentityKind,
     IdentityRecord,
     PolicyRecord,
@@ -62,6 +63,9 @@ PROVIDER_WITH_OPTIONS = replace(
 )
 NEW_PROVIDER = replace(PROVIDER, matches_policy_names=False, has_level_20_defaults=True)
 SEAL = TokenSeal(number=1, secret=WrappedKey("", b"hidden-seal"), created_ms=1)
+SEAL_AFTER_UNMAPPING = replace(
+    SEAL, former_grants=(FormerGrant("id-provider", "staff", ("read-only",), 3),)
+)
 RECORDS = (POLICY, GROUP, USER, ROLE, KEY, PROVIDER, SEAL)
 
 ELEVENTH_COMMANDS = {
@@ -101,6 +105,7 @@ ELEVENTH_COMMANDS = {
         access_key="ROOTKEY", keys=(replace(KEY, access_key="my app"),)
     ),
     "issuer_options": ChangeIdentities(access_key="ROOTKEY", providers=(PROVIDER_WITH_OPTIONS,)),
+    "unmapped_group": ChangeIdentities(access_key="ROOTKEY", seals=(SEAL_AFTER_UNMAPPING,)),
     "new_issuer": ChangeIdentities(access_key="ROOTKEY", providers=(NEW_PROVIDER,)),
     "change_identities": ChangeIdentities(
         access_key=identity_id("", KEY, [USER, ROLE], 3),

@@ -25,6 +25,7 @@ from tests.support.samples.identities import (
     PROVIDER,
     PROVIDER_WITH_OPTIONS,
     SEAL,
+    SEAL_AFTER_UNMAPPING,
     USER,
 )
 
@@ -200,6 +201,7 @@ TABLE_ROWS = {
         SEAL.unique_id,
         replace(SEAL, endings=(SessionEnding("id-provider", "ann", 3),)),
     ),
+    "token_seal_former_grants": (identity_tables.TOKEN_SEALS, SEAL.unique_id, SEAL_AFTER_UNMAPPING),
     "managed_key": (
         identity_tables.ACCESS_KEYS,
         KEY.access_key,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Final
 
@@ -57,17 +57,6 @@ class ProtectionDifference:
             "consequence": self.consequence.value,
             "message": self.message,
         }
-
-
-def describe_access(grants: Sequence[str], prefixes: Sequence[str]) -> str:
-    """Say which grants make a bucket public, and which prefixes `sos bucket public` has opened."""
-    if not grants:
-        return "private"
-    text = f"public through {', '.join(grants)}"
-    if prefixes:
-        keys = f"keys that start with {' or '.join(map(repr, prefixes))}"
-        text += f": everyone can read {'all objects' if '' in prefixes else keys}"
-    return text
 
 
 def in_bucket(bucket: str, found: Iterable[AspectDifference]) -> list[ProtectionDifference]:

@@ -31,6 +31,21 @@ class LaterKey(NamedTuple):
     level: int  # the first feature level whose nodes can evaluate the key
 
 
+# These keys are always absent, because SOS has no VPCs, organizations, MFA or AWS services.
+_ABSENT: Final = {
+    "aws:multifactorauthage": Kind.NUMBER,
+    "aws:multifactorauthpresent": Kind.FLAG,
+    "aws:principalorgid": Kind.TEXT,
+    "aws:sourceaccount": Kind.TEXT,
+    "aws:sourcearn": Kind.TEXT,
+    "aws:sourceorgid": Kind.TEXT,
+    "aws:sourcevpc": Kind.TEXT,
+    "aws:sourcevpce": Kind.TEXT,
+    "aws:vpcsourceip": Kind.ADDRESS,
+    "s3:dataaccesspointaccount": Kind.TEXT,
+    "s3:dataaccesspointarn": Kind.TEXT,
+}
+ABSENT_KEYS: Final = frozenset(_ABSENT)
 # The keys that every release evaluates. A new key belongs in ``LATER_KEYS``. Names are in lower
 # case, because they are case-insensitive. ``sos.s3.access.policy.context`` computes the values.
 KEYS: Final[dict[str, Kind]] = {
@@ -78,18 +93,7 @@ KEYS: Final[dict[str, Kind]] = {
     "s3:x-amz-server-side-encryption-aws-kms-key-id": Kind.TEXT,
     "s3:x-amz-server-side-encryption-customer-algorithm": Kind.TEXT,
     "s3:x-amz-storage-class": Kind.TEXT,
-    # These keys are always absent, because SOS has no VPCs, organizations, MFA or AWS services.
-    "aws:multifactorauthage": Kind.NUMBER,
-    "aws:multifactorauthpresent": Kind.FLAG,
-    "aws:principalorgid": Kind.TEXT,
-    "aws:sourceaccount": Kind.TEXT,
-    "aws:sourcearn": Kind.TEXT,
-    "aws:sourceorgid": Kind.TEXT,
-    "aws:sourcevpc": Kind.TEXT,
-    "aws:sourcevpce": Kind.TEXT,
-    "aws:vpcsourceip": Kind.ADDRESS,
-    "s3:dataaccesspointaccount": Kind.TEXT,
-    "s3:dataaccesspointarn": Kind.TEXT,
+    **_ABSENT,
 }
 # The two prefixes that end with a slash are followed by a tag key.
 EXISTING_TAG_PREFIX: Final = "s3:existingobjecttag/"

@@ -174,6 +174,15 @@ class SessionEnding(NamedTuple):
     ended_ms: int  # Above that of every earlier ending, whatever the clocks say.
 
 
+class FormerGrant(NamedTuple):
+    """The policies that an issuer's group got at sign-ins before ``changed_ms``."""
+
+    provider_id: str
+    group: str
+    policy_ids: tuple[str, ...]  # Empty if any group may have had any policy.
+    changed_ms: int
+
+
 @value()
 class TokenSeal:
     """A secret that seals session tokens. New tokens use the seal with the highest number."""
@@ -183,6 +192,7 @@ class TokenSeal:
     created_ms: int
     # Only the newest seal has these, oldest first. They apply to the tokens of all seals.
     endings: tuple[SessionEnding, ...] = field(default=(), metadata=SINCE_V2)
+    former_grants: tuple[FormerGrant, ...] = field(default=(), metadata=SINCE_V3)
 
     @property
     def unique_id(self) -> str:
@@ -290,6 +300,9 @@ class ChangeIdentities:
         if any(key.creator for key in self.keys):
             return True
         return self._policy_level() >= LEVEL_TEAMS
+
+    def needs_level_21(self) -> bool:
+        return any(seal.former_grants for seal in self.seals)
 
     def _policy_level(self) -> int:
         documents = [key.policy for key in self.keys]

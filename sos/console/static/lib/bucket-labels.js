@@ -15,6 +15,18 @@ export function mirrorLabels(bucket) {
   ];
 }
 
+const EXPOSURES = {
+  public: "Public",
+  "public objects": "Public objects",
+  conditional: "Partly public",
+  unchecked: "Depends on ACLs",
+};
+
+/** Returns nothing for a private bucket, or if the login may not know. */
+export function exposureBadge({ exposure }) {
+  return exposure in EXPOSURES && h("span", { class: "badge warning" }, EXPOSURES[exposure]);
+}
+
 /** Returns an element that gets the labels later. It stays empty if the login may not know them. */
 export function bucketLabels(name) {
   if (latest.name !== name || performance.now() - latest.at > REUSE_MS) {

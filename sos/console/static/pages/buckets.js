@@ -2,7 +2,7 @@
 
 import { ADMIN, administers } from "../lib/administration.js";
 import { api } from "../lib/api.js";
-import { mirrorLabels } from "../lib/bucket-labels.js";
+import { exposureBadge, mirrorLabels } from "../lib/bucket-labels.js";
 import { fill, h } from "../lib/dom.js";
 import { formatBytes, formatCount, formatTime, plural, visible } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
@@ -107,7 +107,7 @@ function nameCell(bucket) {
     h("a", { class: "bucket-link", href: folderHref(folders[0]) }, icon("bucket"), bucket.name),
     folders.map((prefix) => h("a", { href: folderHref(prefix) }, visible(prefix))),
     mirrorLabels(bucket),
-    bucket.is_public && badge("Public", "warning"),
+    bucket.exposure !== "unchecked" && exposureBadge(bucket),
     bucket.versioning === "enabled" && badge("Versioned"),
     bucket.snapshots > 0 && badge(plural(bucket.snapshots, "snapshot")),
     bucket.is_counting && badge("Counting…", "accent"),

@@ -6,10 +6,11 @@ from typing import get_args
 
 import pytest
 
+from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import AnyRecord, PolicyVersion
 from sos.catalog.schema.security.identity_tables import TABLE_OF
 from sos.s3.access.decisions import decide
-from sos.s3.access.holders import SignOnHolder, holder_page, holders_of
+from sos.s3.access.holders import SignOnHolder, holders_in, holders_of, record_page
 from tests.support.samples import identities as samples
 from tests.support.samples.catalog import ROOT
 from tests.support.samples.policies import allow, document
@@ -63,7 +64,9 @@ def test_pages_have_each_holder_once(catalog, limit):
     position = b""
     with catalog.store.view() as view:
         while True:
-            page, position = holder_page(view, position, limit)
+            records, position = record_page(view, position, limit)
+            reader = IdentityReader(view)
+            page = [holder for record in records for holder in holders_in(reader, record)]
             found += page
             if not position:
                 break

@@ -2,6 +2,7 @@
 
 import { ADMIN, administers } from "../../lib/administration.js";
 import { admin, api } from "../../lib/api.js";
+import { exposureBadge } from "../../lib/bucket-labels.js";
 import { formDialog } from "../../lib/dialog.js";
 import { fill, h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
@@ -24,7 +25,7 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
 
   function show() {
     const isKnown = typeof bucket.is_public === "boolean";
-    fill(state, isKnown && (bucket.is_public ? badge("Public", "warning") : badge("Private")));
+    fill(state, isKnown && (exposureBadge(bucket) || badge("Private")));
     fill(explanation, isKnown ? explain(bucket) : "You may not see who has access.");
     fill(open, icon("globe"), bucket.is_public ? "Publish more" : "Make public");
     close.hidden = bucket.is_public === false;
@@ -77,14 +78,13 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
   return { element, refresh };
 }
 
-function explain({ is_public: isPublic, public_prefixes: prefixes, public_grants: grants }) {
-  if (!isPublic) return "Reading an object needs a key or a presigned link.";
-  if (!grants) return "You may not see the policy or the ACL that makes this bucket public.";
+function explain(bucket) {
+  const { exposure, exposure_text: text, public_grants: grants } = bucket;
+  if (exposure === "private") return "Reading an object needs a key or a presigned link.";
+  if (!grants) return "You may not see the policy or the ACL that can make this bucket public.";
   const items = grants.map((grant) => h("li", {}, visible(grant)));
-  const scope = prefixes.includes("") ? "every object" : `below ${visible(prefixes.join(", "))}`;
   return [
-    prefixes.length > 0 && `Anyone can read ${scope}. `,
-    "Public grants:",
-    h("ul", { class: "grants" }, items),
+    `This bucket is ${visible(text)}. `,
+    items.length > 0 && ["Public grants:", h("ul", { class: "grants" }, items)],
   ];
 }

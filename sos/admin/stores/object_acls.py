@@ -1,0 +1,40 @@
+"""Searches a bucket for objects with ACLs. It pauses often, because Raft shares the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Final
+
+from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.list_acls import AclPosition, list_acls
+from sos.s3.access.exposure import ObjectAcls
+from sos.s3.access.permissions import BucketRules
+
+# The versions that a search examines: in a report on one bucket's access, and in any other.
+THOROUGH_ROWS: Final = 200_000
+QUICK_ROWS: Final = 2_000
+_ROWS_PER_PAUSE: Final = 250
+
+
+async def search_object_acls(
+    store: CatalogStore, rules: BucketRules, context: Mapping[str, str], rows_max: int
+) -> ObjectAcls:
+    """Examine up to ``rows_max`` versions, or none if the bucket has disabled ACLs."""
+    found = ObjectAcls()
+    position = AclPosition() if rules.has_acls else None
+    rows_left = rows_max
+    while position is not None:
+        with store.view() as view:
+            if (bucket := view.bucket(rules.name)) is None:
+                break
+            if rows_left < 0:
+                found.is_complete = False
+                break
+            versions, position = list_acls(view.transaction, bucket, position, _ROWS_PER_PAUSE)
+        rows_left -= _ROWS_PER_PAUSE
+        for key, record in versions:
+            if found.add(rules, key, record, context):
+                await asyncio.sleep(0)
+        await asyncio.sleep(0)
+    return found

@@ -1,0 +1,25 @@
+"""Derives the settings of the S3 port from the configuration, for gateways and for reports."""
+
+from __future__ import annotations
+
+from sos.config.model import Config
+from sos.s3.settings import S3Settings
+
+
+def s3_settings(config: Config) -> S3Settings:
+    return S3Settings(
+        region=config.s3.region,
+        domains=config.s3.domains,
+        website_port=config.s3.website.port if config.s3.website else 0,
+        website_domains=config.s3.website_domains,
+        scheme="https" if config.s3.tls_cert else "http",
+        opens_new_buckets=config.s3.new_bucket_acl == "open",
+        superset=config.s3.superset,
+        any_region=config.s3.any_region,
+        minio_compat=config.s3.compat == "minio",
+        sigv2=config.s3.sigv2,
+        iam_api=config.s3.iam_api,
+        console_url=config.s3.console_url,
+        cors_origins=config.s3.cors_origins,
+        holds_early_requests=config.provisioning is not None,
+    )
