@@ -96,6 +96,7 @@ _ACTIONS = {
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
 _NOT_AFTER_UPGRADES = [
+    (49, 4),
     (9, 5),
     (12, 3),
     *((12, version) for version in range(5, 11)),

@@ -75,7 +75,7 @@ async def _buckets(stores: Stores, after: str) -> JsonObject:
 
 
 async def _granted_buckets(stores: Stores, **login: str) -> JsonObject:
-    return {"buckets": await (await stores.logins()).granted_buckets(**login)}
+    return await (await stores.logins()).granted_buckets(**login)
 
 
 async def _bucket(stores: Stores, name: str) -> JsonObject:

@@ -7,6 +7,7 @@ from typing import Annotated, Final
 
 import msgspec
 
+CONSOLE_HEADERS: Final = {"user-agent": "sos-console"}  # of its requests to S3 and to the core
 SESSION_S_MAX: Final = 12 * 3600
 CLUSTER_ACTION: Final = "admin:ServerInfo"  # the permission to see the cluster's state
 RIGHTS_NAMES_MAX: Final = 20  # in one `POST /iam/rights`

@@ -9,6 +9,7 @@ from dataclasses import replace
 import msgspec
 
 from sos.admin import console_calls
+from sos.admin.console_messages import CONSOLE_HEADERS
 from sos.admin.messages import JsonObject, Request, RequestHandler, Response
 from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature, signer_headers
@@ -64,7 +65,9 @@ class AdminClient:
             body=payload,
         )
         key, browser = caller.credentials, caller.browser
-        headers = proof.headers | signer_headers(key.access_key, key.session_token)
+        headers = (
+            CONSOLE_HEADERS | proof.headers | signer_headers(key.access_key, key.session_token)
+        )
         response = await self._exchange(
             Request(
                 method=method,

@@ -76,17 +76,10 @@ class BucketRoutes:
         name = call.raw.query.get("name", "")
         if await self._logins.has(call, Admin.BUCKETS):
             return respond_json({"buckets": await self._rows_with_usage(name)})
-        notes = {}
-        try:
-            rows = await self._listed_rows(call.caller, name)
-        except ConsoleError as error:
-            if error.status != 403:
-                raise
-            notes = {"may_list": False}
-            if name:
-                return respond_json({"buckets": await self._named_rows(call, name), **notes})
-            granted = await self._admin.ask_core("GET", console_calls.GRANTED_BUCKETS, call.login)
-            rows = granted["buckets"]
+        rows, may_list = await self._visible_rows(call, name)
+        notes = {} if may_list else {"may_list": False}
+        if name and not (rows or may_list):
+            return respond_json({"buckets": await self._named_rows(call, name), **notes})
         with suppress(ConsoleError):  # The names are useful alone.
             # Only the core has the counters. S3 decides which of them the key may see.
             full_rows = {row["name"]: row for row in await self._rows_with_usage(name)}
@@ -132,6 +125,23 @@ class BucketRoutes:
             if not page["buckets"]:
                 return rows
             rows += page["buckets"]
+
+    async def _visible_rows(self, call: Call, name: str) -> tuple[list[JsonObject], bool]:
+        """Return the buckets that the login sees, and whether it may list all of them."""
+        listed = None
+        try:
+            listed = await self._listed_rows(call.caller, name)
+        except ConsoleError as error:
+            if error.status != 403:
+                raise
+        if listed is not None and call.session.is_plain_key:
+            return listed, True
+        # S3 says neither whether its list is complete, nor which folders the login may browse.
+        answer = await self._admin.ask_core("GET", console_calls.GRANTED_BUCKETS, call.login)
+        granted = {row["name"]: row for row in answer["buckets"] if name in ("", row["name"])}
+        if listed is None:  # MinIO's rule for ListBuckets ignores the grants of bucket policies.
+            return list(granted.values()), False
+        return [row | granted.get(row["name"], {}) for row in listed], answer["may_list"]
 
     async def _listed_rows(self, caller: Caller, name: str) -> list[JsonObject]:
         rows: list[JsonObject] = []

@@ -17,6 +17,7 @@ from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
 from sos.admin.client import CONNECT_S_MAX, RESPONSE_S_MAX
+from sos.admin.console_messages import CONSOLE_HEADERS
 from sos.base.timing.clock import Clock
 from sos.console.backend import S3_HOST
 from sos.console.call import Caller
@@ -92,7 +93,7 @@ class S3Client:
             cookie_jar=aiohttp.DummyCookieJar(),
             auto_decompress=False,
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type"),
-            headers={"User-Agent": "sos-console"},
+            headers=CONSOLE_HEADERS,
             timeout=aiohttp.ClientTimeout(connect=CONNECT_S_MAX, sock_read=_SILENCE_S_MAX),
             max_headers=_RESPONSE_HEADERS_MAX,
         )

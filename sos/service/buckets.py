@@ -13,7 +13,7 @@ from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
 from sos.catalog.schema.results import Rejection
 
 if TYPE_CHECKING:
-    from collections.abc import Set
+    from collections.abc import Callable, Set
 
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
@@ -80,14 +80,17 @@ class BucketService:
         return await session.read(query)
 
     async def list_all(
-        self, session: CatalogSession, access_key: AccessKeyId
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        select: Callable[[View], list[BucketRecord]],
     ) -> list[BucketRecord] | Rejection:
-        """Return every bucket, sorted by the bytes of its name."""
+        """Return the buckets that ``select`` finds in a current view, if the key is valid."""
 
         def query(view: View) -> list[BucketRecord] | Rejection:
             if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
-            return view.buckets()
+            return select(view)
 
         return await session.read(query)
 

@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 from functools import partial
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
-from sos.admin.console_messages import CLUSTER_ACTION, SESSION_S_MAX, Person, Profile, Questions
+from sos.admin.console_messages import (
+    CLUSTER_ACTION,
+    CONSOLE_HEADERS,
+    SESSION_S_MAX,
+    Person,
+    Profile,
+    Questions,
+)
 from sos.admin.messages import ROOT_ACCOUNT, JsonObject, Request
 from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
 from sos.admin.stores.bucket_denies import BucketDenies
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.admin.stores.rights import RulesIndexer, granted_buckets
+from sos.admin.stores.rights import granted_buckets
 from sos.base.errors import Conflict, NotFound, Refusal
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import Admin
@@ -29,8 +37,9 @@ from sos.iam.oidc.issuers import Issuer
 from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
 from sos.s3.access.administration import Login, admin_denials
+from sos.s3.access.bucket_listing import BucketListing
 from sos.s3.access.decisions import decide
-from sos.s3.access.policy.context import context_of_connection
+from sos.s3.access.policy.context import Sender, context_of_connection, context_of_stand_in
 from sos.s3.access.prediction import OPERATIONS, Predictor, Target
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.access.sign_on_groups import mapped_policies
@@ -63,7 +72,6 @@ class ConsoleLogins:
     def __init__(
         self,
         member: LocalMember,
-        indexer: RulesIndexer,
         *,
         region: str,
         clock: Clock,
@@ -74,23 +82,20 @@ class ConsoleLogins:
         self._clock = clock
         self._ids = ids
         self._master_keys = member.master_keys.wrapper
-        self._indexer = indexer
         self.bucket_denies = BucketDenies(member)
         self._callers = Callers(self._master_keys, clock)
 
     def named_by(self, request: Request) -> Login | None:
         """Return the valid key or session that an admin request names, whatever its signature."""
         access_key = unquote(request.headers[ACCESS_KEY_HEADER])
-        token, now_ms = unquote(request.headers.get(TOKEN_HEADER, "")), self._clock.wall_ms()
+        token = unquote(request.headers.get(TOKEN_HEADER, ""))
         try:
             with self._member.store.view() as view:
                 caller = self._caller(view, access_key, token)
-            caller.check_expiry(now_ms)
+            caller.check_expiry(self._clock.wall_ms())
         except (_NotSignedIn, S3Error):
             return None
-        context = context_of_connection(
-            request.client, request.scheme, region=self._region, now_ms=now_ms
-        )
+        context = self._context_of(request)
         # A signed request cannot be replayed, carries no object, and gets an encrypted reply. A
         # browser's cookie and replies have only the protection of its connection.
         secure = {} if request.is_from_browser else {"aws:securetransport": "true"}
@@ -100,6 +105,23 @@ class ConsoleLogins:
             bucket_context=context | secure,
             denials=admin_denials(caller, context),
         )
+
+    def _context_of(self, request: Request) -> dict[str, str]:
+        """Return the condition keys of the signed S3 request that an admin request stands for."""
+        return context_of_stand_in(
+            Sender(request.client, request.scheme, ""),
+            request.headers,
+            payload_hash=hashlib.sha256(request.body).hexdigest(),
+            region=self._region,
+            now_ms=self._clock.wall_ms(),
+        )
+
+    def _console_context(self, address: str, scheme: str) -> dict[str, str]:
+        """Return the condition keys of a request that the console sends for a browser."""
+        request = Request(
+            method="GET", path="", headers=CONSOLE_HEADERS, body=b"", client=address, scheme=scheme
+        )
+        return self._context_of(request)
 
     def profile(self, access_key: str, session_token: str, address: str, scheme: str) -> Profile:
         """Describe credentials that a gateway has accepted, for a browser at ``address``."""
@@ -122,9 +144,7 @@ class ConsoleLogins:
                 issuer = _display_name(*_provider(view, caller.session.provider_id))
             ended_ms = last_ended_ms(reader, caller.user.unique_id) if caller.user else None
             account = view.get(ACCOUNTS, caller.principal.number)
-        context = context_of_connection(
-            address, scheme, region=self._region, now_ms=self._clock.wall_ms()
-        )
+        context = self._console_context(address, scheme)
         actions = tuple(name for name, why in admin_denials(caller, context).items() if not why)
         has_server_info = decide(caller.principal, CLUSTER_ACTION, "*", context).is_allowed
         return Profile(
@@ -142,13 +162,15 @@ class ConsoleLogins:
 
     async def granted_buckets(
         self, access_key: str, session_token: str, address: str, scheme: str
-    ) -> list[JsonObject]:
-        context = context_of_connection(
-            address, scheme, region=self._region, now_ms=self._clock.wall_ms()
-        )
+    ) -> JsonObject:
+        """Say whether the login may list all buckets, and if not, which were granted by name."""
         with self._member.store.view() as view:
             caller = self._caller(view, access_key, session_token)
-        return await granted_buckets(self._member.store, self._indexer, caller, context)
+        context = self._console_context(address, scheme)
+        listing = BucketListing(caller.principal, caller.key, context, RulesCache())
+        if listing.decision.is_allowed:
+            return {"may_list": True, "buckets": []}
+        return {"may_list": False, "buckets": await granted_buckets(self._member.store, listing)}
 
     async def denials(
         self, asked: Questions, access_key: str, session_token: str, address: str, scheme: str

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Final
 
 from sos.admin.console_messages import Rights
@@ -16,13 +16,13 @@ from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
 from sos.s3.access import stored_principals
-from sos.s3.access.decisions import decide
+from sos.s3.access.bucket_listing import BucketListing
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rights import RightsSummary
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.access.rules_index import IndexEntry, RulesIndex, index_entry
-from sos.s3.auth.caller import Caller, unlimited_key
+from sos.s3.auth.caller import unlimited_key
 
 _STEPS_PER_PAUSE: Final = 4
 _BUCKETS_PER_PAUSE: Final = 100
@@ -122,27 +122,21 @@ def public_note(buckets: RulesIndex) -> str:
     return f"Everyone may also read what is public in: {listed}"
 
 
-async def granted_buckets(
-    store: CatalogStore, indexer: RulesIndexer, caller: Caller, context: Mapping[str, str]
-) -> list[JsonObject]:
-    """List the account's buckets that were granted to ``caller`` by name, and that it may browse.
-
-    A wildcard reveals no name, because that would replace ``s3:ListAllMyBuckets``.
-    """
-    principal = caller.principal
+async def granted_buckets(store: CatalogStore, listing: BucketListing) -> list[JsonObject]:
+    """List the buckets that were granted by name, each with the folders that may be browsed."""
     rows: list[JsonObject] = []
-    if decide(principal, "s3:ListAllMyBuckets", "*", context).is_explicit_deny:
-        return []
-    summary = RightsSummary(principal, caller.key, context)
-    for name, entry in (await indexer.current(store)).entries.items():
-        rules = entry.rules
-        names_caller = rules.policy is not None and principal.identity_id in rules.policy.principals
-        if rules.owner == caller.account and (name in summary.named or names_caller):
-            extent = summary.extent("ListObjectsV2", name, rules)
-            if extent != ():
-                rows.append({"name": name, "prefixes": [each for each in extent or () if each]})
-            await asyncio.sleep(0)
-    return rows
+    after = ""
+    while True:
+        with store.view() as view:
+            page = view.buckets(after=after, limit=_BUCKETS_PER_PAUSE)
+            for bucket in page:
+                after = bucket.name
+                if listing.is_granted(view, bucket):
+                    rows.append({"name": bucket.name, "prefixes": listing.folders(view, bucket)})
+                    break  # Its policy may have been large, so pause.
+        if not page:
+            return rows
+        await asyncio.sleep(0)
 
 
 def listed_principal(view: View, key: AccessKeyRecord, record: IdentityRecord | None) -> Principal:

@@ -198,15 +198,16 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     The exit code is 1 if another statement or the bucket's ACL still makes the bucket public.
     """
     row, document = ask(admin, data, MAKE_PRIVATE, ExistingBucket(name))
-    if as_json or not row.is_public:
+    exposure, _ = describe_exposure(row)
+    if as_json or exposure != "public":
         print_reply(document, as_json, f"{name} is {_access(row)}")
-    if describe_exposure(row)[0] in ("public objects", "unchecked") or row.allows_public_acls:
+    if row.allows_public_acls or exposure in ("public objects", "unchecked"):
         click.echo(
-            f"sos: note: an object in {name} with a public ACL of its own stays readable; "
+            f"sos: note: a public ACL of its own makes an object in {name} readable; "
             "PutBucketOwnershipControls with BucketOwnerEnforced disables all ACLs",
             err=True,
         )
-    if row.is_public:
+    if exposure == "public":
         grants = for_terminal(", ".join(row.public_grants))
         fail(
             f"{name} is still public through {grants}, which `sos bucket public` did not add: "

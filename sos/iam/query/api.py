@@ -14,7 +14,7 @@ from sos.iam.query.errors import (
     render_error,
     wire_code,
 )
-from sos.s3.access.policy.context import context_of_request
+from sos.s3.access.policy.context import context_of_request, global_keys
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.auth.payload_hash import BUFFERED_BYTES_MAX, read_small_body, with_payload_hash
 from sos.s3.errors import AccessDenied, InvalidURI
@@ -152,7 +152,7 @@ def global_context(
     keys = context_of_request(
         head, record, auth_type="", region=settings.region, now_ms=clock.wall_ms()
     )
-    return {key: value for key, value in keys.items() if key.startswith("aws:")}
+    return global_keys(keys)
 
 
 def _service(version: str) -> str:

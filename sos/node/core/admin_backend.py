@@ -109,7 +109,7 @@ class CoreAdminBackend:
             disks=disks,
             keys=keys,
             identities=partial(_open_identities, member, keys, indexer, clock, ids),
-            logins=partial(_open_logins, member, indexer, self._config.s3.region, clock, ids),
+            logins=partial(_open_logins, member, self._config.s3.region, clock, ids),
             mirrors=partial(_open_mirrors, member, self._clock),
             buckets=Buckets(member, keys, clock=clock, s3=s3_settings(self._config)),
             compactions=Compactions(member),
@@ -266,16 +266,12 @@ async def _open_identities(
 
 
 async def _open_logins(
-    member: LocalMember,
-    indexer: Callable[[], RulesIndexer],
-    region: str,
-    clock: Clock,
-    ids: IdSource,
+    member: LocalMember, region: str, clock: Clock, ids: IdSource
 ) -> ConsoleLogins:
     await asyncio.to_thread(import_module, "sos.admin.stores.logins")
     from sos.admin.stores.logins import ConsoleLogins
 
-    return ConsoleLogins(member, indexer(), region=region, clock=clock, ids=ids)
+    return ConsoleLogins(member, region=region, clock=clock, ids=ids)
 
 
 async def _open_mirrors(member: LocalMember, clock: Clock) -> Mirrors:

@@ -8,7 +8,8 @@ from sos.base.errors import NotAllowed
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.acl import NO_OP_ACLS
 from sos.s3.access.authorize import RequestAuthorization
-from sos.s3.access.decisions import decide
+from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
+from sos.s3.access.decisions import Decision, decide
 from sos.s3.access.fencing import with_signer
 from sos.s3.access.limited_keys import check_limits
 from sos.s3.access.policy.context import context_of_request
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from sos.catalog.schema.commands import Command
+    from sos.catalog.schema.model import BucketRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
     from sos.s3.access.evaluation import SharedState
@@ -62,7 +64,6 @@ class AccountAuthorization:
         self._configuration: BucketConfiguration | None = None
         self.bucket = operation.bucket if isinstance(operation, ops.CreateBucket) else "*"
         self.is_authorized = False
-        self.visible_buckets: frozenset[str] | None = None  # None if ListBuckets shows them all
 
     def add_configuration(self, configuration: BucketConfiguration) -> None:
         """Add the body of a CreateBucket, and require a new ``authorize``."""
@@ -76,18 +77,28 @@ class AccountAuthorization:
             check_limits(self._caller.key, self._operation)
         except S3Error as error:
             raise NotAllowed(error) from error
-        principal, context = self._caller.principal, self._context()
-        resource = _ARN_PREFIX + self.bucket
         for action in self._actions():
-            decision = decide(principal, action.lower(), resource, context)
-            self.visible_buckets = None if decision.is_allowed else self._usable(view, context)
-            if not (decision.is_allowed or self.visible_buckets):
-                message = (
-                    f"Access Denied: {principal.arn} may not perform {action} on {resource}:"
-                    f" {decision.reason}."
-                )
-                raise NotAllowed(AccessDenied(message=message))
+            resource = _ARN_PREFIX + self.bucket
+            decision = decide(self._caller.principal, action.lower(), resource, self._context())
+            if not decision.is_allowed:
+                raise self._refusal(action, decision)
         self.is_authorized = True
+
+    def listable(self, view: View) -> list[BucketRecord]:
+        """Return the buckets that ListBuckets shows to the caller. Raises: NotAllowed."""
+        caller, shared = self._caller, self._shared
+        listing = BucketListing(caller.principal, caller.key, self._context(), shared.rules)
+        buckets = listing.visible(view, minio_compat=shared.minio_compat)
+        if buckets is None:
+            raise self._refusal(LIST_ALL, listing.decision)
+        return buckets
+
+    def _refusal(self, action: str, decision: Decision) -> NotAllowed:
+        message = (
+            f"Access Denied: {self._caller.principal.arn} may not perform {action} on"
+            f" {_ARN_PREFIX}{self.bucket}: {decision.reason}."
+        )
+        return NotAllowed(AccessDenied(message=message))
 
     def mirrorable(self, view: View, lookups: Lookups) -> tuple[tuple[str, ...], dict[str, str]]:
         """Return the buckets of all accounts that the caller may mirror. Raises: NotAllowed.
@@ -100,7 +111,7 @@ class AccountAuthorization:
             return decide(caller.principal, action, resource, context).is_allowed
 
         names, skipped = [], {}
-        may_list = allows("s3:listallmybuckets", _ARN_PREFIX + "*")
+        may_list = allows(LIST_ALL, _ARN_PREFIX + "*")
         is_mirror_key = allows(ops.MIRROR_BUCKET, "*")
         for bucket in view.buckets():
             asked = ops.OpenMirrorRound(bucket=bucket.name)
@@ -134,28 +145,11 @@ class AccountAuthorization:
     def is_stale(self, result: Result) -> bool:
         return result in (Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY)
 
-    def _usable(self, view: View, context: dict[str, str]) -> frozenset[str]:
-        """Return the buckets that MinIO lists for a caller without s3:ListAllMyBuckets."""
-        if not (self._shared.minio_compat and isinstance(self._operation, ops.ListBuckets)):
-            return frozenset()
-        principal = self._caller.principal
-        context = context | {"s3:prefix": "", "s3:delimiter": "/"}
-        return frozenset(
-            bucket.name
-            for bucket in view.buckets()
-            if bucket.owner == principal.account
-            for action in ("s3:listbucket", "s3:getbucketlocation")
-            if decide(principal, action, _ARN_PREFIX + bucket.name, context).is_allowed
-        )
-
     def _actions(self) -> Iterator[str]:
         """Each setting of a new bucket needs its own permission (S3 API: CreateBucket)."""
         operation = self._operation
-        if isinstance(operation, ops.ListMirrorBuckets):
-            return
-        if isinstance(operation, ops.ListBuckets):
-            yield "s3:ListAllMyBuckets"
-            return
+        if not isinstance(operation, ops.CreateBucket):
+            return  # ``listable`` and ``mirrorable`` authorize the lists.
         yield "s3:CreateBucket"
         if operation.acl not in NO_OP_ACLS:
             yield "s3:PutBucketAcl"

@@ -20,8 +20,10 @@ from sos.catalog.schema.security.condition_keys import (
     trust_key_type,
 )
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
+from sos.catalog.schema.security.signers import NO_KEY
 from sos.s3.access import stored_principals
 from sos.s3.access.actions import BUCKET, DECIDED_ACTIONS, IDENTITY_ACTIONS, OBJECT, Permission
+from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
 from sos.s3.access.decisions import Decision, decide, decide_trust
 from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3
@@ -33,6 +35,7 @@ from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import TRUST_ACTIONS
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rules_cache import RulesCache
+from sos.s3.auth.caller import unlimited_key
 from sos.s3.routing.operations import READ_SNAPSHOT
 from sos.s3.routing.parsing import SNAPSHOT_READS
 from sos.s3.routing.registry import DECLARATIONS
@@ -43,6 +46,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
 
 _OTHER_ACTION: Final = re.compile(r"(?:iam|sts|admin):[a-z]{1,100}")
+_NAMES_MAX: Final = 20
 _BUCKET_NAME: Final = re.compile(r"[\w.-]{1,255}", re.ASCII)
 _SNAPSHOT_ACTIONS: Final = {READ_SNAPSHOT}.union(
     *(each.actions for each in DECLARATIONS if each.operation in SNAPSHOT_READS)
@@ -64,6 +68,7 @@ def explain(
     context: Mapping[str, str],
     *,
     now_ms: int,
+    minio_compat: bool = False,
 ) -> Explanation:
     """Decide ``action`` on ``resource``, which is empty, ``BUCKET[/KEY]`` or an ARN.
 
@@ -78,6 +83,8 @@ def explain(
         decision = question.about_s3(resource.removeprefix(ARN_PREFIX))
     else:
         decision = question.about_arn(resource or "*")
+    if name == LIST_ALL.lower() and not decision.is_allowed:
+        question.note_listed_buckets(minio_compat=minio_compat)
     if not record.enabled:
         return Explanation(False, f"the {record.kind.name.lower()} {record.name} is disabled")
     statement = "" if decision.statement is None else decision.statement.text
@@ -138,6 +145,16 @@ class _Question:
         rules = self._rules_of(bucket)
         key = bucket.stored_key(key) or key
         return self._decide(rules, key, self._find(bucket, key))
+
+    def note_listed_buckets(self, *, minio_compat: bool) -> None:
+        """ListBuckets can succeed without its action."""
+        key = unlimited_key(NO_KEY, self._principal.account)
+        listing = BucketListing(self._principal, key, {}, RulesCache())
+        if buckets := listing.visible(self._view, minio_compat=minio_compat):
+            names = ", ".join(bucket.name for bucket in buckets[:_NAMES_MAX])
+            if surplus := buckets[_NAMES_MAX:]:
+                names += f" and {len(surplus):,} more"
+            self._notes.append(f"ListBuckets still succeeds, and shows only {names}")
 
     def _about_snapshot(self, alias: str, key: str) -> Decision:
         past = snapshot_as_bucket(self._view, alias)

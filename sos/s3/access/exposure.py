@@ -1,4 +1,4 @@
-"""Says whether a bucket is private, by the decisions that requests use. Pure.
+"""Says whether a bucket is private, by the decisions that requests use.
 
 Every report that calls a bucket private or public asks ``exposure_of``. A bucket is private only if
 neither an anonymous client nor an arbitrary account can use it or any of its objects.

@@ -56,18 +56,13 @@ class ListingHandlers:
         """ListBuckets (S3 API). Lists the caller's own buckets, sorted by the bytes of their
         names.
         """
-        records = await self._buckets.list_all(exchange.session, exchange.access_key)
+        authorization = exchange.account_authorization
+        assert authorization is not None
+        records = await self._buckets.list_all(
+            exchange.session, exchange.access_key, authorization.listable
+        )
         if isinstance(records, Rejection):
             raise rejected(records, exchange)
-        authorization = exchange.account_authorization
-        if authorization is not None and authorization.visible_buckets is not None:
-            records = [one for one in records if one.name in authorization.visible_buckets]
-        limits = exchange.caller.key.buckets
-        records = [
-            record
-            for record in records
-            if record.owner == exchange.caller.account and (not limits or record.name in limits)
-        ]
         region = self._settings.region
         if self._settings.any_region:  # every region name is an alias of this cluster
             region = operation.bucket_region or region

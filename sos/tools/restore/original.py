@@ -92,7 +92,8 @@ class Original:
             yield "uploads", Consequence.OTHER, f"Unfinished uploads ({count:,}) were not restored."
         lacking = lacking_restriction(self.protection, copy)
         if lacking and any(one.acl not in OWNER_ONLY_ACLS for one in versions()):
-            yield "object_acls", Consequence.STRICTER, f"Objects are private, because {lacking}."
+            text = f"Objects lose their ACLs, because {lacking}."
+            yield "object_acls", Consequence.STRICTER, text
         elif copy.root_id != self.protection.root_id and any(map(_names_account, versions())):
             text = "The owners or ACLs of objects name another cluster's accounts, and no namesake."
             yield "object_acls", Consequence.STRICTER, text
@@ -105,7 +106,7 @@ class Original:
         if bucket.version_count:
             yield "versions", Consequence.MORE_DELETABLE, "A snapshot has no older versions."
         if may_have_object_acls(self._rows, bucket, self.protection):
-            yield "object_acls", Consequence.STRICTER, "The objects of a snapshot are private."
+            yield "object_acls", Consequence.STRICTER, "The objects of a snapshot have no ACLs."
         if policy and parse_bucket_policy(policy, bucket.name).uses_object_tags:
             text = "Objects have the snapshot's tags, so a Deny on later tags does not apply."
             yield "policy", Consequence.MORE_OPEN, text

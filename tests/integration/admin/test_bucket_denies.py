@@ -4,10 +4,12 @@ import itertools
 import json
 
 import pytest
+from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
 from sos.admin.operations.resources import Lookup
 from sos.base.names.admin_actions import Admin
+from sos.catalog.schema.security.condition_keys import KEYS, LATER_KEYS
 from sos.cli.commands import sos
 from sos.s3.access.actions import IDENTITY_ACTIONS
 from tests.integration.admin.test_administrators import SIGNED, send
@@ -193,3 +195,54 @@ def test_command_reports_a_new_mirror_whose_policy_it_may_not_read(root, source)
     )
     assert result.exit_code == 1, result.output
     assert "added the mirror, but cannot compare" in result.output
+
+
+@pytest.fixture(scope="module")
+def guarded(root):
+    """Return a function that denies the listing of a bucket under a condition.
+
+    It returns whether S3 and the admin API allow it, each directly and through the console.
+    """
+    assert root.s3("PUT", "guarded").status == 200
+    key = administrator(root, allow("s3:*"))
+    pair = {"AccessKeyId": key["access_key"], "SecretAccessKey": key["secret_key"]}
+    s3, owner = aws_client(root.node, "s3", pair), s3_client(root.node)
+    console = ConsoleClient(root.node).sign_in(**key)
+    request = ("GET", "/buckets/info", {"name": "guarded"})
+
+    def outcomes(condition):
+        statement = deny("s3:ListBucket", "guarded", Principal="*", Condition=condition)
+        owner.put_bucket_policy(Bucket="guarded", Policy=policy(statement))
+        try:
+            is_listed = bool(s3.list_objects(Bucket="guarded"))
+        except ClientError:
+            is_listed = False
+        replies = (send(root, key, *request), console.s3("GET", "guarded"), console.admin(*request))
+        assert {reply.status for reply in replies} <= {200, 403}
+        return [is_listed, *(reply.status == 200 for reply in replies)]
+
+    yield outcomes
+    owner.delete_bucket(Bucket="guarded")
+
+
+def test_admin_request_has_every_condition_key_of_a_signed_request(guarded):
+    present = set()
+    for name in (*KEYS, *LATER_KEYS):
+        s3, admin, console_s3, console_admin = guarded({"Null": {name: "true"}})
+        assert (admin, console_admin) == (s3, console_s3), name
+        present |= {name} if admin else set()
+    assert present >= {"s3:authtype", "s3:signatureage", "aws:useragent", "aws:username"}
+    assert "s3:x-amz-acl" not in present
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_allowed"),
+    [
+        ({"StringNotEquals": {"s3:signatureversion": "AWS4-HMAC-SHA256"}}, True),
+        ({"StringNotEquals": {"s3:authType": "REST-HEADER"}}, True),
+        ({"NumericGreaterThanIfExists": {"s3:signatureAge": "600000"}}, True),
+        ({"StringEquals": {"s3:authType": "REST-HEADER"}}, False),
+    ],
+)
+def test_deny_on_signatures_binds_administrators_as_in_s3(guarded, condition, is_allowed):
+    assert guarded(condition) == [is_allowed] * 4

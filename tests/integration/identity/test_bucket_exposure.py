@@ -152,6 +152,7 @@ def test_minio_mode_shows_its_default_cors(tmp_path):
         assert anonymous(minio, "photos/a", "OPTIONS", **preflight) == 200
         assert "CORS         every method from every origin" in shown
         assert "access       private\n" in shown
+        assert run(minio, "bucket", "private", "photos").stdout == "photos is private\n"
 
 
 def test_holders_who_can_give_themselves_access_are_listed(sos, s3, connect, name):

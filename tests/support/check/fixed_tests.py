@@ -248,7 +248,11 @@ FEATURES: Final = {
         fault="integration/tools/test_testing_cluster.py::test_killed_leader_is_replaced_*",
     ),
     "bucket overview": Feature(
-        quick="integration/identity/test_bucket_overview.py::test_every_declared_*",
+        quick="""
+            integration/identity/test_bucket_overview.py::test_every_declared_*
+            integration/identity/test_bucket_exposure.py::test_object_with_a_public_acl_*
+            integration/identity/test_granted_buckets.py::test_user_sees_*
+        """,
         fault="integration/identity/test_bucket_overview.py::test_administrator_sees_*",
     ),
     "leading slashes": Feature(

@@ -6,7 +6,7 @@ keys for Amazon S3".
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.model import EncryptionMode
@@ -28,8 +28,8 @@ from sos.catalog.schema.security.condition_keys import (
 from sos.s3.access.policy.trust import CLIENT_CLAIM
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query
-from sos.s3.http.head import with_query_headers
-from sos.s3.protocol.dates import parse_request_date
+from sos.s3.http.head import RequestHead, with_query_headers
+from sos.s3.protocol.dates import format_amz_date, parse_request_date
 from sos.s3.protocol.encryption import AES256, ALGORITHM_HEADER, SSE_HEADER
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import declaration_of
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from sos.s3.access.actions import Permission
     from sos.s3.client import Client
     from sos.s3.documents.tagging import Tags
-    from sos.s3.http.head import RequestHead
 
 SIGNED, PRESIGNED, FORM = "REST-HEADER", "REST-QUERY-STRING", "POST"  # s3:authType
 
@@ -57,9 +56,9 @@ CONNECTION_KEYS: Final = frozenset(
     }
 )
 
+_CLIENT_HEADERS: Final = {"referer": "aws:referer", "user-agent": "aws:useragent"}
 _HEADERS: Final = {
-    "referer": "aws:referer",
-    "user-agent": "aws:useragent",
+    **_CLIENT_HEADERS,
     "if-match": "s3:if-match",
     "if-none-match": "s3:if-none-match",
 }
@@ -79,8 +78,16 @@ _ENCRYPTION_KEYS: Final = {
 _ACTIONS_WITH_TAG_KEYS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectversionacl")
 
 
+class Sender(NamedTuple):
+    """What the condition keys say about a connection. The fields are those of ``Client``."""
+
+    address: str
+    scheme: str
+    tls_version: str
+
+
 def context_of_request(
-    head: RequestHead, client: Client, *, auth_type: str, region: str, now_ms: int
+    head: RequestHead, client: Client | Sender, *, auth_type: str, region: str, now_ms: int
 ) -> dict[str, str]:
     """Return the keys from the head and the connection. ``auth_type`` is empty if anonymous."""
     if auth_type == PRESIGNED:
@@ -98,6 +105,28 @@ def context_of_request(
     return found | {
         f"s3:{name}": value for name, value in head.headers.items() if name.startswith("x-amz-")
     }
+
+
+def context_of_stand_in(
+    sender: Sender, headers: Mapping[str, str], *, payload_hash: str, region: str, now_ms: int
+) -> dict[str, str]:
+    """Return the keys for a request that SOS has authenticated in another way than S3 does.
+
+    It counts as a request that was just signed in a header with Version 4. Of its own ``headers``,
+    only those that describe the client count, because no other has the meaning that it has in S3.
+    """
+    signed = {name: headers[name] for name in _CLIENT_HEADERS if name in headers} | {
+        "authorization": ALGORITHM,
+        "x-amz-date": format_amz_date(now_ms // 1000),
+        "x-amz-content-sha256": payload_hash,
+    }
+    head = RequestHead("GET", "/", "", (), {}, signed, [])
+    return context_of_request(head, sender, auth_type=SIGNED, region=region, now_ms=now_ms)
+
+
+def global_keys(context: Mapping[str, str]) -> dict[str, str]:
+    """Return the keys that a request also has if it is for another service than S3."""
+    return {key: value for key, value in context.items() if key.startswith("aws:")}
 
 
 def context_of_connection(address: str, scheme: str, *, region: str, now_ms: int) -> dict[str, str]:

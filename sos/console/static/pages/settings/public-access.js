@@ -49,7 +49,7 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
 
   async function makePrivate() {
     await change(false);
-    if (bucket.is_public) throw new Error(STILL_PUBLIC);
+    if (bucket.exposure === "public") throw new Error(STILL_PUBLIC);
     open.focus();
   }
 
