@@ -5,14 +5,14 @@ from __future__ import annotations
 from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, WrappedKey
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.views import ViewSource
 from sos.config.master_key import MasterKeys
 
 
 class LocalMasterKeys:
     """The answers follow this node's catalog, which may be stale."""
 
-    def __init__(self, wrapper: MasterKeys, store: CatalogStore) -> None:
+    def __init__(self, wrapper: MasterKeys, store: ViewSource) -> None:
         self.wrapper = wrapper
         self._store = store
 

@@ -80,7 +80,10 @@ class Draft:
 
 
 def build_config(draft: Draft, *, cores: int) -> Config | None:
-    """Build the configuration. Returns None if ``draft.problems`` is not empty afterwards."""
+    """Build the configuration, which is usable only if ``draft.problems`` is empty afterwards.
+
+    Returns None if the problems leave the node's name or addresses open.
+    """
     requested_memory_bytes = _limit_memory(draft)
     node = _assemble_node(draft, cores=cores)
     # A cluster of one needs no cluster key until another node joins it.
@@ -91,11 +94,10 @@ def build_config(draft: Draft, *, cores: int) -> Config | None:
     admin = _assemble_admin(draft)
     _check_data(draft)
     test = _assemble_test(draft)
-    if node is not None:
-        _check_ports(node, s3, admin.listen, draft.problems)
-        _check_node_tls(node, draft.problems)
-    if draft.problems or node is None or secrets is None:
+    if node is None:
         return None
+    _check_ports(node, s3, admin.listen, draft.problems)
+    _check_node_tls(node, draft.problems)
     return Config(
         node=node,
         s3=s3,
@@ -361,15 +363,13 @@ def _check_certificate(port: str, certificate: str, key: str, draft: Draft) -> N
         problems.append(str(error))
 
 
-def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
+def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets:
     problems = draft.problems
     before = len(problems)
     _read_root_files(draft)
-    if len(problems) > before:
-        return None
     given = Secrets(**draft.given["secrets"])
     access, secret = given.root_access_key, given.root_secret_key
-    if bool(access) != bool(secret):
+    if bool(access) != bool(secret) and len(problems) == before:
         problems.append("SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY: give both or none")
     if access and not ACCESS_KEY_PATTERN.match(access):
         problems.append(
@@ -404,10 +404,7 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets | None:
             "the cluster key is missing: set SOS_CLUSTER_KEY or --cluster-key-file "
             "to the same secret on every node (for example: openssl rand -hex 32)"
         )
-    given = _with_admin_token(_with_master_keys(given, draft), draft)
-    if len(problems) > before:
-        return None
-    return replace(given, cluster_key=key)
+    return replace(_with_admin_token(_with_master_keys(given, draft), draft), cluster_key=key)
 
 
 def _read_root_files(draft: Draft) -> None:
@@ -452,7 +449,7 @@ def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:
             return replace(given, master_key=",".join(keys), master_key_file=path)
     elif "master_key" in draft.given["secrets"]:
         draft.warnings.append("SOS_MASTER_KEY is empty, so this node has no master key")
-    return given
+    return replace(given, master_key="", master_key_file="")
 
 
 def read_cluster_key(path: str) -> str:

@@ -70,18 +70,35 @@ def load(
 
     Raises: ConfigProblems with every problem found.
     """
+    config, draft = load_draft(flags, file=file, environment=environment, cores=cores)
+    if draft.problems or config is None:
+        raise ConfigProblems(draft.problems)
+    return config
+
+
+def load_draft(
+    flags: Mapping[str, str | Sequence[str]],
+    *,
+    file: str | None = None,
+    environment: Mapping[str, str] | None = None,
+    cores: int | None = None,
+) -> tuple[Config | None, Draft]:
+    """Like ``load``, but return the problems in the draft, beside the settings that are valid.
+
+    No node may run with that configuration if there is a problem.
+    """
     environment = os.environ if environment is None else environment
     draft = Draft()
     if file is None:
         file = environment.get("SOS_CONFIG")
-    if file:
-        _read_file(file, draft)
+    try:
+        if file:
+            _read_file(file, draft)
+    except ConfigProblems as error:
+        return None, Draft(problems=list(error.problems))
     _read_environment(environment, draft)
     _read_flags(flags, draft)
-    config = build_config(draft, cores=cores or usable_cpus())
-    if draft.problems or config is None:
-        raise ConfigProblems(draft.problems)
-    return config
+    return build_config(draft, cores=cores or usable_cpus()), draft
 
 
 def is_service_variable(name: str, text: str) -> bool:

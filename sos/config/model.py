@@ -730,6 +730,10 @@ class DeclaredWebhook:
     token: str | None = field(repr=False)
 
 
+# The tag of a provider that a ``DeclaredIssuer`` has made.
+ISSUER_TAG: Final = "MINIO_IDENTITY_OPENID_CONFIG_URL"
+
+
 @value()
 class DeclaredIssuer:
     """An OpenID Connect issuer that a node registers at its start."""

@@ -7,29 +7,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings, issuer_url
 from sos.catalog.schema.security.master_keys import plain_secret
+from sos.config.model import ISSUER_TAG, DeclaredIssuer
 from sos.iam.actions import minio, providers
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import Scope
 from sos.s3.access.sign_on_groups import EVERYONE
 
-if TYPE_CHECKING:
-    from sos.config.model import DeclaredIssuer
-
-_TAG: Final = "MINIO_IDENTITY_OPENID_CONFIG_URL"
 _NO_CLAIM: Final = "(none)"
 _URL_BYTES_MAX: Final = 255
 
 
-def withdraw_others(scope: Scope, wanted: Sequence[DeclaredIssuer]) -> bool:
-    """Refuse the tokens of issuers that are no longer declared. Return whether any ever was."""
+def withdraw_others(scope: Scope, wanted: Sequence[DeclaredIssuer]) -> None:
+    """Refuse the tokens of issuers that are no longer declared."""
     declared = _declared(scope)
     for address in declared.keys() - {issuer_url(each.config_url) for each in wanted}:
         scope.draft.put(replace(declared[address], sign_in=None, audiences=()))
-    return bool(declared)
 
 
 def declare(scope: Scope, wanted: DeclaredIssuer, public_url: str = "") -> ProviderRecord:
@@ -49,7 +45,7 @@ def declare(scope: Scope, wanted: DeclaredIssuer, public_url: str = "") -> Provi
         record,
         audiences=(wanted.client_id, *(one for one in record.audiences if one != former_client)),
         sign_in=_sign_in(scope, wanted, record.sign_in),
-        tags=tuple((dict(record.tags) | {_TAG: address}).items()),
+        tags=tuple((dict(record.tags) | {ISSUER_TAG: address}).items()),
         internal_url="" if address == record.url else address,
         allows_http=address.startswith("http://"),
         accepts_azp=True,
@@ -60,7 +56,9 @@ def declare(scope: Scope, wanted: DeclaredIssuer, public_url: str = "") -> Provi
 
 
 def _declared(scope: Scope) -> dict[str, ProviderRecord]:
-    return {url: each for each in scope.draft.providers() if (url := dict(each.tags).get(_TAG))}
+    return {
+        url: each for each in scope.draft.providers() if (url := dict(each.tags).get(ISSUER_TAG))
+    }
 
 
 def _provider(scope: Scope, address: str, public_url: str) -> ProviderRecord:
@@ -70,7 +68,7 @@ def _provider(scope: Scope, address: str, public_url: str) -> ProviderRecord:
     if len(url) > _URL_BYTES_MAX:
         raise InvalidInput(message=f"An issuer's URL has at most {_URL_BYTES_MAX} characters.")
     named = scope.draft.provider_named(url)
-    if named and _TAG not in dict(named.tags):
+    if named and ISSUER_TAG not in dict(named.tags):
         raise EntityAlreadyExists(message=f"{url} keeps the settings that `sos issuer` gave it.")
     if own and named and own != named:
         scope.draft.delete(own)

@@ -79,9 +79,13 @@ def wait_for_own_name(address: Address) -> None:
 
     Raises: SystemExit(0) on SIGTERM or SIGINT.
     """
-    if not _is_ip(address.host):
-        setting = "--seeds or --listen"
-        wait_for_dns(lambda: why_not_local(address), host=address.host, setting=setting)
+    setting = "--seeds or --listen"
+    wait_for_dns(lambda: why_name_is_not_own(address), host=address.host, setting=setting)
+
+
+def why_name_is_not_own(address: Address) -> str | None:
+    """Return why a node would wait for the name in ``address``. It never waits for an IP."""
+    return None if _is_ip(address.host) else why_not_local(address)
 
 
 def wait_for_dns(obstacle: Callable[[], str | None], *, host: str, setting: str) -> None:
@@ -129,11 +133,13 @@ def open_listener(
     flag: str,
     patience_s: float = 0.0,
     dual_stack_ports: tuple[int, ...] = (),
+    only_binds: bool = False,
 ) -> socket.socket:
     """Open an exclusive listening socket. Raises: StartRefused that names ``flag``.
 
     ``patience_s`` is how long to wait for a port that is in use. SO_REUSEPORT is not set, because
     two programs could then share the port unnoticed, each receiving half of the clients.
+    ``only_binds`` tries the address without accepting clients or keeping another program off it.
     """
     try:
         resolved = resolve(address)
@@ -157,14 +163,15 @@ def open_listener(
             if is_dual_stack:
                 listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
             _bind(listener, local, patience_s)
-            listener.listen(LISTEN_BACKLOG)
+            if not only_binds:
+                listener.listen(LISTEN_BACKLOG)
             on_failure.pop_all()
     except OSError as error:
         raise StartRefused(
             f"cannot listen on {address} for {purpose}: {error.strerror}; "
             f"stop what uses it or choose another with {flag}"
         ) from error
-    if len(resolved) > 1:
+    if len(resolved) > 1 and not only_binds:
         unused = [other[0] for _, other in resolved[1:]]
         log.info("listener.bound", flag=flag, host=address.host, ip=local[0], unused=unused)
     return listener

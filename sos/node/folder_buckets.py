@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from collections.abc import Set
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -25,7 +26,7 @@ from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.results import Rejection
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.blob_dirs import home_directory
-from sos.config.drive_paths import has_store, store_of
+from sos.config.drive_paths import STORE_NAME, has_store, store_of
 from sos.config.model import Config
 from sos.host.filesystem import files
 from sos.host.filesystem.path_events import folder_events
@@ -76,9 +77,7 @@ class _Volume:
         assert config.provisioning is not None
         self.path = path
         self._kept = frozenset(config.provisioning.kept_folders)
-        # A further drive of one node has no store, so its markers are in the data directory.
-        has_blobs = home_directory(str(path)) in config.node.blob_dirs
-        self._other_store = config.node.data if has_blobs and str(path) != config.node.data else ""
+        self._other_store = _other_store(path, config)
         self._is_open = config.s3.new_bucket_acl == "open"
         self._catalog = catalog
         self._clock = clock
@@ -109,9 +108,7 @@ class _Volume:
     def _prepare_markers(self) -> Path | None:
         """Return the directory of the markers, or None if there is nothing to do."""
         store = self._other_store or store_of(str(self.path))
-        markers = Path(store, _MARKERS, self._catalog.link.state.cluster_id.hex())
-        if self._other_store:
-            markers = markers.with_name(markers.name + quote(str(self.path), safe=""))
+        markers = _markers(self.path, self._other_store, self._catalog.link.state.cluster_id)
         if not has_store(store) or not (markers.exists() or self._folders()):
             return None
         files.make_directories(markers)
@@ -119,14 +116,7 @@ class _Volume:
 
     def _folders(self) -> set[str]:
         has_own_folders = self._other_store or has_store(str(self.path))
-        skipped = self._kept.union(OWN_FOLDERS if has_own_folders else ())
-        names = set()
-        for name in set(os.listdir(self.path)) - skipped:
-            if is_ordinary_bucket(name):  # A bucket named minio would hide the health paths.
-                is_minios = os.path.exists(self.path / ".minio.sys/buckets" / name)
-                if os.path.isdir(self.path / name) and not is_minios:
-                    names.add(name)
-        return names
+        return _bucket_folders(self.path, self._kept.union(OWN_FOLDERS if has_own_folders else ()))
 
     async def _reconcile(self, markers: Path) -> None:
         folders = await asyncio.to_thread(self._folders)
@@ -154,8 +144,7 @@ class _Volume:
         marker.touch(mode=0o600)
         for directory in marker.parents[:3]:
             SystemDisk().fsync_directory(str(directory))
-        if any((folder := self.path / marker.name).glob("*")):
-            text = f"the files in {folder} are not served: upload them, or see `sos import --help`"
+        if text := _unserved_files(self.path / marker.name):
             log.warning("config.warning", text=text)
 
     def _remove(self, marker: Path) -> None:
@@ -165,3 +154,45 @@ class _Volume:
                 (self.path / marker.name).rmdir()
             SystemDisk().fsync_directory(str(self.path))
             marker.unlink()
+
+
+def first_scan_warnings(config: Config, cluster_id: bytes) -> list[str]:
+    """Return what the scans after a start would log. The store need not exist yet."""
+    assert config.provisioning is not None
+    warnings: list[str] = []
+    is_converted = os.path.basename(config.node.data) == STORE_NAME
+    skipped = {*config.provisioning.kept_folders, *(() if is_converted else OWN_FOLDERS)}
+    for volume in map(Path, config.provisioning.volumes):
+        markers = _markers(volume, _other_store(volume, config), cluster_id)
+        with suppress(OSError):
+            names = sorted(_bucket_folders(volume, skipped))
+            new_folders = [volume / name for name in names if not (markers / name).exists()]
+            warnings += filter(None, map(_unserved_files, new_folders))
+    return warnings
+
+
+def _other_store(volume: Path, config: Config) -> str:
+    """A further drive of one node has no store, so its markers are in the data directory."""
+    has_blobs = home_directory(str(volume)) in config.node.blob_dirs
+    return config.node.data if has_blobs and str(volume) != config.node.data else ""
+
+
+def _markers(volume: Path, other_store: str, cluster_id: bytes) -> Path:
+    suffix = quote(str(volume), safe="") if other_store else ""
+    return Path(other_store or store_of(str(volume)), _MARKERS, cluster_id.hex() + suffix)
+
+
+def _bucket_folders(volume: Path, skipped: Set[str]) -> set[str]:
+    names = set()
+    for name in set(os.listdir(volume)) - skipped:
+        if is_ordinary_bucket(name):  # A bucket named minio would hide the health paths.
+            is_minios = os.path.exists(volume / ".minio.sys/buckets" / name)
+            if os.path.isdir(volume / name) and not is_minios:
+                names.add(name)
+    return names
+
+
+def _unserved_files(folder: Path) -> str:
+    if not any(folder.glob("*")):
+        return ""
+    return f"the files in {folder} are not served: upload them, or see `sos import --help`"

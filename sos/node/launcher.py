@@ -12,6 +12,7 @@ about a third of those pages.
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 import socket
@@ -136,22 +137,19 @@ class SystemLauncher:
         """Check the directory, and return the public listeners by role. Raises: StartRefused."""
         config = self._config
         node = config.node
-        if is_drive(node.data) != bool(config.drive):
-            alone = "is one of several drives: give all their paths, also that of a lost drive"
-            raise StartRefused(f"{node.data} {'is gone' if config.drive else alone}")
+        check_drive_record(config)
         if self._shared is not None:
             self._sockets = {role: each.dup() for role, each in self._shared.listeners.items()}
             self._open_local_ports(self._shared.local)
         for warning in config.warnings:
             log.warning("config.warning", text=warning)
-        for address in (node.listen, node.blob_listen, config.s3.listen, config.admin.listen):
-            if address.host in (node.listen.host, node.address.host):
-                wait_for_own_name(address)
+        for address in own_addresses(config):
+            wait_for_own_name(address)
         # After a kill, an old gateway holds its ports until its last disk call returns. A service
         # manager may restart the node sooner than that.
         patience_s = _PORT_RELEASE_S if os.path.exists(config.node.data) else 0.0
         try:
-            for role, address, purpose in _public_ports(config):
+            for role, address, purpose in public_ports(config):
                 self._sockets[role] = self._sockets.get(role) or open_listener(
                     address,
                     purpose=purpose,
@@ -160,7 +158,7 @@ class SystemLauncher:
                     dual_stack_ports=config.dual_stack_ports,
                 )
             if "node" in self._sockets:
-                _check_reachable(config, self._sockets["node"])
+                check_reachable(config, self._sockets["node"])
             check_new_flags(node)
             self._is_new = prepare_directory(config.node.data)
         except StartRefused:
@@ -251,7 +249,22 @@ class SystemLauncher:
             return start(module, memory, descriptors, output)
 
 
-def _public_ports(config: Config) -> Iterator[tuple[str, Address, str]]:
+def check_drive_record(config: Config) -> None:
+    """Raise StartRefused if a single node has a drive's directory, or the reverse."""
+    if is_drive(config.node.data) != bool(config.drive):
+        alone = "is one of several drives: give all their paths, also that of a lost drive"
+        raise StartRefused(f"{config.node.data} {'is gone' if config.drive else alone}")
+
+
+def own_addresses(config: Config) -> list[Address]:
+    """Return the addresses with the node's own name, which DNS may publish only later."""
+    node = config.node
+    addresses = (node.listen, node.blob_listen, config.s3.listen, config.admin.listen)
+    own_hosts = (node.listen.host, node.address.host)
+    return [address for address in addresses if address.host in own_hosts]
+
+
+def public_ports(config: Config) -> Iterator[tuple[str, Address, str]]:
     """Yield the role, address and purpose of each TCP port."""
     node = config.node
     yield "s3", config.s3.listen, "S3"
@@ -263,7 +276,7 @@ def _public_ports(config: Config) -> Iterator[tuple[str, Address, str]]:
         yield "blob", reachable_wildcard(node.blob_listen, node.address), "blobs"
 
 
-def _check_reachable(config: Config, listener: socket.socket) -> None:
+def check_reachable(config: Config, listener: socket.socket) -> None:
     """Raise StartRefused if a node with peers is bound to loopback only through /etc/hosts."""
     node = config.node
     is_by_name = listener.getsockname()[0] == _OWN_NAME_IP != node.listen.host
@@ -311,11 +324,21 @@ def prepare_directory(path: str) -> bool:
     try:
         files.make_directories(path)
     except OSError as error:
-        advice = (
-            f"; create it and {_access_advice(path)}" if isinstance(error, PermissionError) else ""
-        )
-        unusable = StartRefused(f"--data {path}: cannot be made: {error.strerror}{advice}")
-        raise start_refusal(path, error) or unusable from error
+        raise _not_made(path, error) from error
+    check_directory(path)
+    try:
+        files.protect_directory(path)
+    except OSError as error:
+        raise StartRefused(f"--data {path}: cannot be made private: {error.strerror}") from error
+    return is_new
+
+
+def check_directory(path: str) -> None:
+    """Raise StartRefused if ``prepare_directory`` would. This writes nothing."""
+    if not os.path.isdir(path):
+        if number := _creation_errno(path):
+            raise _not_made(path, OSError(number, os.strerror(number)))
+        return
     space = files.space(path)
     if space.is_read_only:
         raise StartRefused(
@@ -336,11 +359,24 @@ def prepare_directory(path: str) -> bool:
                 f"{part} is a link or a mount point: a data directory must be on one file "
                 "system; move the content into the directory itself"
             )
-    try:
-        files.protect_directory(path)
-    except OSError as error:
-        raise StartRefused(f"--data {path}: cannot be made private: {error.strerror}") from error
-    return is_new
+
+
+def _creation_errno(path: str) -> int:
+    """Return the error with which the system would refuse a new directory, or 0."""
+    if os.path.lexists(path):
+        return errno.EEXIST
+    parent = existing_parent(os.path.abspath(path))
+    if not os.path.isdir(parent):
+        return errno.ENOTDIR
+    if files.space(parent).is_read_only:
+        return errno.EROFS
+    return 0 if os.access(parent, os.W_OK | os.X_OK) else errno.EACCES
+
+
+def _not_made(path: str, error: OSError) -> StartRefused:
+    advice = f"; create it and {_access_advice(path)}" if isinstance(error, PermissionError) else ""
+    unusable = StartRefused(f"--data {path}: cannot be made: {error.strerror}{advice}")
+    return start_refusal(path, error) or unusable
 
 
 def _access_advice(path: str) -> str:

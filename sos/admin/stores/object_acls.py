@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import Final
 
-from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.list_acls import AclPosition, list_acls
+from sos.catalog.store.views import ViewSource
 from sos.s3.access.exposure import ObjectAcls
 from sos.s3.access.permissions import BucketRules
 
@@ -18,7 +18,7 @@ _ROWS_PER_PAUSE: Final = 250
 
 
 async def search_object_acls(
-    store: CatalogStore, rules: BucketRules, context: Mapping[str, str], rows_max: int
+    store: ViewSource, rules: BucketRules, context: Mapping[str, str], rows_max: int
 ) -> ObjectAcls:
     """Examine up to ``rows_max`` versions, or none if the bucket has disabled ACLs."""
     found = ObjectAcls()

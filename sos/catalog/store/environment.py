@@ -247,6 +247,15 @@ def open_for_inspection(directory: Path) -> Environment:
     return open_copy(path / DATA_FILE) if has_crashed else open_reader(path)
 
 
+def open_untouched(directory: Path) -> Environment:
+    """Open a catalog without registering in its lock file, so that no byte changes.
+
+    A running node may reuse the pages that this reader sees, so use a child process, and expect
+    Corruption.
+    """
+    return open_copy(generation_directory(directory, read_pointer(directory)) / DATA_FILE)
+
+
 def open_copy(file: Path) -> Environment:
     """Open a file that no process writes. After a crash, this shows its last checkpoint.
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import islice
 from types import TracebackType
-from typing import Final, NoReturn, cast
+from typing import Final, NoReturn, Protocol, cast
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records
@@ -421,3 +421,9 @@ def _read_state(row_key: bytes, value: bytes) -> CatalogState:
 def _past(after: bytes) -> bytes:
     """Return the first position after ``after``, or the start if ``after`` is empty."""
     return after + b"\x00" if after else b""
+
+
+class ViewSource(Protocol):
+    """A node's own catalog, or one that another process only reads."""
+
+    def view(self) -> View: ...

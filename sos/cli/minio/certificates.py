@@ -42,14 +42,14 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
             "or link the files. For HTTP, move them away, or give an empty directory as --certs-dir"
         )
     if given:
-        variables.warnings.append(f"--certs-dir {given} has no public.crt, and is unused")
+        variables.drop(f"--certs-dir {given} has no public.crt, and is unused")
     return [], ""
 
 
 def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
     """Raises: OSError."""
     if any(directory.glob("CAs/*")):
-        variables.warnings.append(f"{directory}/CAs is ignored: set SSL_CERT_FILE instead")
+        variables.drop(f"{directory}/CAs is ignored: set SSL_CERT_FILE instead")
     if set(_NAMES).isdisjoint(os.listdir(directory)):
         return []
     folders = [directory]
@@ -57,7 +57,7 @@ def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
         if all(os.path.exists(folder / name) for name in _NAMES):
             folders.append(folder)
         else:
-            variables.warnings.append(f"{folder} is ignored: it needs public.crt and private.key")
+            variables.drop(f"{folder} is ignored: it needs public.crt and private.key")
     return [(str(folder / _NAMES[0]), str(folder / _NAMES[1])) for folder in folders]
 
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.errors import ConfigProblems
-from sos.cli.minio.host_urls import drives_by_host
+from sos.cli.minio.host_urls import S3_PORT_DEFAULT, drives_by_host
 from sos.cli.minio.translation import ServerFlags, translate
 from sos.cli.minio.variables import Variables
 from sos.config.assembly import NODE_PORT_DEFAULT
@@ -22,7 +22,6 @@ from sos.config.parsers import NAME_PATTERN, Seed
 from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_http_listener, split_scheme
 from sos.net.binding import resolve, wait_for_dns, why_not_local
 
-_S3_PORT_DEFAULT: Final = 9000
 _VOTERS_MAX: Final = 5
 _PORTS_PER_HOST: Final = 3  # node, blob and key delivery
 _SET_BY_URLS: Final = ("NAME", "SEEDS", "JOIN", "ROLE", "BLOB_DIR")
@@ -35,14 +34,17 @@ _PASSWORD_WARNING: Final = (
 class HostList:
     """The hosts that the URLs name, and this host's place among them."""
 
-    def __init__(self, urls: Sequence[str], flags: ServerFlags, variables: Variables) -> None:
-        """Wait until one of the names leads to this machine. Raises: ConfigProblems."""
+    def __init__(
+        self, urls: Sequence[str], flags: ServerFlags, variables: Variables, *, may_wait: bool
+    ) -> None:
+        """If it ``may_wait``, wait until a name leads to this machine. Raises: ConfigProblems."""
         address = (flags.address or variables.take("ADDRESS")).strip("\"'")
         self._s3 = _listener("--address", address) if address else None
-        drives = drives_by_host(urls, self._s3.port if self._s3 else _S3_PORT_DEFAULT)
+        drives = drives_by_host(urls, self._s3.port if self._s3 else S3_PORT_DEFAULT)
         self.hosts = list(drives)
-        self._own = _find_own(self.hosts, self._s3)
         self._variables = variables
+        self.awaited = ""  # Why no name leads to this machine, if none does.
+        self._own = self._find_own(may_wait=may_wait)
         self.local_flags = replace(
             flags,
             directories=tuple(drives[self._own]),
@@ -50,11 +52,44 @@ class HostList:
             url_scheme=split_scheme(urls[0])[0],
         )
 
+    def _find_own(self, *, may_wait: bool) -> Address:
+        """Return the host that has an address of this machine and matches --address.
+
+        Without one, the first host stands in, so that the other settings can be checked.
+        """
+        s3 = self._s3
+        candidates = [host for host in self.hosts if s3 is None or host.port == s3.port]
+        if not candidates:
+            self._variables.fail(f"--address {s3}: no URL has this port")
+            return self.hosts[0]
+        found: list[Address] = []
+
+        def look_up() -> str | None:
+            reasons = {host: why_not_local(host) for host in candidates}
+            found.extend(host for host in candidates if reasons[host] is None)
+            described = (f"{host.host}: {why}" for host, why in reasons.items())
+            return None if found else "; ".join(described)
+
+        if may_wait:
+            setting = "the URLs, which must list this host"
+            wait_for_dns(look_up, host=socket.gethostname(), setting=setting)
+        elif reason := look_up():
+            self.awaited = f"no URL leads to this machine ({reason})"
+            return candidates[0]
+        matching = [host for host in found if host.port == S3_PORT_DEFAULT] or found
+        if len(matching) > 1 and s3 is not None:
+            matching = [host for host in matching if _ips(host) & _ips(s3)]
+        if len(matching) != 1:
+            names = ", ".join(map(str, found))
+            self._variables.fail(f"{names} all lead to this machine: give one of them as --address")
+        return (matching or found)[0]
+
     def member_config(self) -> Config:
-        """Return the configuration of this host as one of several. Raises: ConfigProblems."""
-        settings, drives = self._variables.others, self.local_flags.directories
+        """Return the configuration of this host as one of several, as ``translate`` does."""
+        settings = self._variables.others
+        drives = self.local_flags.directories
         self._check_drives_and_settings()
-        first = _listener("SOS_LISTEN", settings.get("SOS_LISTEN") or f":{NODE_PORT_DEFAULT}")
+        first = self._first_node_address()
         nodes = _nodes(self.hosts, first.port)
         own, voters = nodes[self.hosts.index(self._own)], nodes[:_VOTERS_MAX]
         settings["SOS_NAME"] = own.name
@@ -62,11 +97,11 @@ class HostList:
         if len(drives) > 1:
             settings["SOS_BLOB_DIR"] = ",".join(map(home_directory, drives))
         if self._variables.take("STORAGE_CLASS_STANDARD", "STORAGE_CLASS_RRS"):
-            self._variables.warnings.append(
+            self._variables.drop(
                 "MINIO_STORAGE_CLASS_* is ignored, because SOS counts parity in hosts, not in "
                 "drives: `sos cluster set erasure K+M` changes the scheme"
             )
-        config = translate(self.local_flags, self._variables)
+        config = translate(self.local_flags, drives[0], self._variables)
         node = replace(config.node, address=own.address, seeds=voters)
         if own not in voters:
             join = tuple(voter.address for voter in voters)
@@ -74,11 +109,19 @@ class HostList:
         warnings = list(config.warnings)
         if not config.secrets.cluster_key:
             if node.tls == "off":
-                raise ConfigProblems(["SOS_NODE_TLS=off needs SOS_CLUSTER_KEY"])
+                self._variables.fail("SOS_NODE_TLS=off needs SOS_CLUSTER_KEY")
             warnings.append(_PASSWORD_WARNING)
         if len(nodes) == 2:
             warnings.append("with two hosts, reads and writes stop if either fails: list a third")
         return replace(config, node=node, hosts=nodes, warnings=tuple(warnings))
+
+    def _first_node_address(self) -> Address:
+        default = f":{NODE_PORT_DEFAULT}"
+        try:
+            return _listener("SOS_LISTEN", self._variables.others.get("SOS_LISTEN") or default)
+        except ConfigProblems as error:
+            self._variables.problems += error.problems
+            return parse_http_listener(default)
 
     def _bound_host(self, given: str) -> str:
         """The node ports listen on every address, unless S3 or the URL is limited to one."""
@@ -88,21 +131,20 @@ class HostList:
         return self._own.host if is_limited or is_loopback(str(self._own)) else given
 
     def _check_drives_and_settings(self) -> None:
-        problems = [
-            f"SOS_{name} cannot be combined with URLs, which list the hosts and drives: unset it"
-            for name in _SET_BY_URLS
-            if self._variables.others.get(f"SOS_{name}")
-        ]
+        for name in _SET_BY_URLS:
+            if self._variables.others.pop(f"SOS_{name}", ""):
+                self._variables.fail(
+                    f"SOS_{name} cannot be combined with URLs, which list the hosts and drives: "
+                    "unset it"
+                )
         drives = self.local_flags.directories
         if used := [path for path in drives if os.path.isdir(os.path.join(path, ".minio.sys"))]:
-            problems.append(
+            self._variables.fail(
                 f"MinIO's data in {', '.join(used)} cannot be converted on several hosts, and is "
                 "unchanged. Start SOS on empty volumes. Then run `sos import --from DIR... "
                 "--identities` with all drives of all hosts on one machine, or `sos import --from "
                 "URL --identities` while MinIO runs (see `sos help import`)"
             )
-        if problems:
-            raise ConfigProblems(problems)
 
 
 def _listener(source: str, text: str) -> Address:
@@ -110,28 +152,6 @@ def _listener(source: str, text: str) -> Address:
         return parse_http_listener(text)
     except ValueError as error:
         raise ConfigProblems([f"{source} {text!r}: {error}"]) from error
-
-
-def _find_own(hosts: Sequence[Address], s3: Address | None) -> Address:
-    """Return the host that has an address of this machine and matches --address."""
-    candidates = [host for host in hosts if s3 is None or host.port == s3.port]
-    if not candidates:
-        raise ConfigProblems([f"--address {s3}: no URL has this port"])
-    found: list[Address] = []
-
-    def look_up() -> str | None:
-        reasons = {host: why_not_local(host) for host in candidates}
-        found.extend(host for host in candidates if reasons[host] is None)
-        return None if found else "; ".join(f"{one.host}: {why}" for one, why in reasons.items())
-
-    wait_for_dns(look_up, host=socket.gethostname(), setting="the URLs, which must list this host")
-    matching = [host for host in found if host.port == _S3_PORT_DEFAULT] or found
-    if len(matching) > 1 and s3 is not None:
-        matching = [host for host in matching if _ips(host) & _ips(s3)]
-    if len(matching) != 1:
-        names = ", ".join(map(str, found))
-        raise ConfigProblems([f"{names} all lead to this machine: give one of them as --address"])
-    return matching[0]
 
 
 def _ips(address: Address) -> set[str]:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Sequence
+from typing import Final
 
 from sos.base.errors import ConfigProblems
 from sos.config.drive_paths import DRIVES_MAX, expand_paths
 from sos.net.address import ANY_HOSTS, Address, parse_address, split_scheme
 from sos.raft.messages import MEMBERS_MAX
+
+S3_PORT_DEFAULT: Final = 9000
 
 
 def drives_by_host(urls: Sequence[str], default_port: int) -> dict[Address, list[str]]:

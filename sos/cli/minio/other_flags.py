@@ -53,13 +53,14 @@ def options() -> list[click.Parameter]:
 
 
 def report(given: dict[str, Any], variables: Variables) -> None:
-    """Remove these flags from ``given``, and add a warning for each. Raises: UsageError."""
+    """Remove these flags from ``given``, and add a warning or a problem for each."""
     for name in _ALL:
         if not given.pop(name.replace("-", "_")):
             continue
         if name in _REFUSED:
-            raise click.UsageError(f"--{name} has no equivalent in SOS: {_REFUSED[name]}")
-        variables.warnings.append(f"--{name} has no equivalent in SOS, and is ignored")
+            variables.fail(f"--{name} has no equivalent in SOS: {_REFUSED[name]}")
+        else:
+            variables.drop(f"--{name} has no equivalent in SOS, and is ignored")
     for name, advice in _REFUSED.items():
         if variables.take(name.upper()):
             variables.doubts.append(f"MINIO_{name.upper()} has no equivalent in SOS: {advice}")

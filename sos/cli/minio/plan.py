@@ -1,71 +1,135 @@
-"""`sos minio plan`, which shows what the conversion of a volume would do."""
+"""`sos minio plan`, which is the start of `sos minio server` without its writes.
+
+``read_start`` finds what the start decides before it writes. A start then reads MinIO's volume, and
+the plan does so with the same survey or review. This module has no rule of its own, except that
+MinIO and any running SOS will have stopped.
+"""
 
 from __future__ import annotations
 
-import json
-import os
 import secrets
 import sys
 import tempfile
-from contextlib import closing
-from copy import deepcopy
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import click
 
-from sos.base.errors import StartRefused
+from sos.base.errors import EXIT_USAGE, SosError, StartRefused
 from sos.base.reporting.log_text import printable
-from sos.base.text.units import format_bytes, format_count
-from sos.cli.minio.translation import ServerFlags, translate
-from sos.cli.minio.variables import Variables, root_login
+from sos.base.reporting.priorities import write_error
+from sos.cli.minio.plan_output import Plan, print_json, print_text
+from sos.cli.minio.start import Start, read_start
+from sos.cli.target.directories import is_listening
+from sos.config.assembly import ACCESS_KEY_PATTERN
 from sos.config.model import Config
+from sos.host.process.running import running_programs
+from sos.node.objections import Objections
+from sos.node.preflight import check_like
 from sos.tools.conversion import state
-from sos.tools.conversion.findings import Fate, temporary_files
-from sos.tools.conversion.obstacles import lack_of_space, unaccepted_losses
+from sos.tools.conversion.findings import Fate, Finding, Findings, Subject, temporary_files
+from sos.tools.conversion.obstacles import conversion_obstacles
 from sos.tools.conversion.request import Request
+from sos.tools.conversion.review import compare_volume, judge_writes
 from sos.tools.conversion.source import MinioWatch, Source
-from sos.tools.conversion.start import check_drives, needs_conversion
+from sos.tools.conversion.start import Action, Route, keeping_folders
 from sos.tools.conversion.survey import Survey
+from sos.tools.importer.local_store import refuse_running_minio
+from sos.tools.transfer.runner import Interrupted
 
 assert sys.platform == "linux"
 
 
-def show_plan(request: Request, *, as_json: bool) -> bool:
-    """Print the survey, and return whether nothing would stop a start."""
-    states = {volume: state.read_state(volume) for volume in request.volumes}
-    is_converted = not needs_conversion(states)
-    if not is_converted:
-        check_drives(request)
-    elif not any(map(state.last_activity_ns, request.sources)):
-        raise StartRefused("the volume is already converted, and has no .minio.sys to survey")
-    source = Source(request, is_converted=is_converted)
-    config = _server_config(request)
-    with (
-        temporary_files(),
-        tempfile.TemporaryDirectory(prefix="sos-plan-") as scratch,
-        closing(Survey(request, source, state.Record())) as survey,
-    ):
+def show_plan(server: click.Command, given: Mapping[str, Any]) -> int:
+    """Print what ``server`` would do with the parameters ``given``, and return the exit code."""
+    start = read_start(server, given, _released_ports)
+    with temporary_files(), ExitStack() as stack:
+        plan = _make_plan(start, stack)
+        (print_json if given["json"] else print_text)(plan)
+    if stops := plan.refusals_and_waits:
+        more = f" (and {len(stops) - 1} more)" if stops[1:] else ""
+        write_error(f"sos: {printable(stops[0])}{more}\n")
+        return EXIT_USAGE
+    return 1 if plan.conversion_obstacles else 0
+
+
+def _make_plan(start: Start, stack: ExitStack) -> Plan:
+    request, route, objections = start.request, start.route, start.objections
+    survey = None
+    obstacles = []
+    is_estimate = False
+    if route is not None and route.is_inner:
         is_estimate = _may_be_running(request)
-        survey.run(config, Path(scratch, "trial"))
+        activity_ns = tuple(map(state.last_activity_ns, request.sources))
+        if route.action is Action.CONVERT:
+            with objections.noting():
+                survey = _survey(start, route.record, stack, objections)
+                obstacles = conversion_obstacles(request, survey, route.record, activity_ns)
+        elif any(activity_ns):
+            if route.action is Action.REVIEW:
+                _review(request, route.record, activity_ns, objections)
+            # This lists MinIO's files for the operator. No start depends on it.
+            with Objections().noting():
+                survey = _survey(start, state.Record(), stack, Objections())
+                survey.disk_needs.clear()
         is_estimate |= _may_be_running(request)
-        obstacles: list[str] = []
-        if is_converted:
-            survey.disk_needs.clear()
-        else:
-            obstacles += unaccepted_losses(request, survey.findings)
-            obstacles += lack_of_space(request, survey.disk_needs)
-        show = _print_json if as_json else _print_text
-        show(survey, obstacles, is_estimate=is_estimate, is_converted=is_converted)
-    return not obstacles
+    findings = survey.findings if survey else stack.enter_context(closing(Findings()))
+    for warning in objections.ignored:
+        findings.add(Finding(Fate.LOST, Subject.SETTING, "", warning))
+    return Plan(
+        route=route,
+        host_count=len(start.config.hosts),
+        objections=objections,
+        conversion_obstacles=obstacles,
+        findings=findings,
+        survey=survey,
+        is_estimate=is_estimate,
+    )
 
 
-def _server_config(request: Request) -> Config:
-    """Return the settings that a start would have. A plan needs no root password."""
-    variables = Variables(os.environ)
-    if not root_login(deepcopy(variables))[1]:
-        variables.unused["ROOT_USER"] = request.root_user or secrets.token_hex(8)
-        variables.unused["ROOT_PASSWORD"] = secrets.token_hex(16)
-    return translate(ServerFlags(directories=(request.stores[0],)), variables)
+def _survey(start: Start, record: state.Record, stack: ExitStack, objections: Objections) -> Survey:
+    """Survey the volume, and add the warnings of the node that serves it. Raises: StartRefused."""
+    assert start.route is not None
+    request = start.request
+    scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix="sos-plan-"))
+
+    def check_trial(trial: Path) -> None:
+        folders = survey.digests.next_record(()).folders
+        objections.add(check_like(keeping_folders(start.config, folders), trial))
+
+    try:
+        source = Source(request, is_converted=start.route.action is not Action.CONVERT)
+        survey = stack.enter_context(closing(Survey(request, source, record)))
+        survey.run(_with_login(start.config), Path(scratch, "trial"), check_trial)
+    except SosError as error:  # A start ends with any such error of its conversion.
+        if isinstance(error, Interrupted):
+            raise SystemExit(error.exit_code) from None
+        raise StartRefused(str(error)) from error
+    return survey
+
+
+def _with_login(config: Config) -> Config:
+    """The scratch store needs a valid root key, also if the start is refused for its own."""
+    user = config.secrets.root_access_key
+    login = replace(
+        config.secrets,
+        root_access_key=user if ACCESS_KEY_PATTERN.match(user) else secrets.token_hex(8),
+        root_secret_key=secrets.token_hex(16),
+    )
+    return replace(config, secrets=login)
+
+
+def _review(
+    request: Request, record: state.Record, activity_ns: tuple[int, ...], objections: Objections
+) -> None:
+    _, finding = compare_volume(request, record, activity_ns)
+    with objections.noting():
+        may_start_over = not record.has_cleanup_begun
+        if warning := judge_writes(request, record, finding, may_start_over=may_start_over):
+            objections.add(Objections(warnings=[warning]))
 
 
 def _may_be_running(request: Request) -> bool:
@@ -75,61 +139,15 @@ def _may_be_running(request: Request) -> bool:
         return True
 
 
-def _print_text(
-    survey: Survey, obstacles: list[str], *, is_estimate: bool, is_converted: bool
-) -> None:
-    for fate in Fate:
-        for finding in survey.findings.of(fate):
-            click.echo(printable(finding.describe()))
-    counts = survey.findings.counts
-    lines = [
-        "",
-        f"Carried: {format_count(survey.version_count, 'version')} "
-        f"({format_bytes(survey.size_bytes)}) in {format_count(len(survey.buckets), 'bucket')}. "
-        f"Changed: {counts[Fate.CHANGED]:,}. Lost: {counts[Fate.LOST]:,}. "
-        f"Not MinIO's, and left alone: {counts[Fate.IGNORED]:,}.",
-    ]
-    lines.extend(
-        f"Space on the disk of {os.path.dirname(need.path)}: "
-        f"{format_bytes(need.needed_bytes)} needed, {format_bytes(need.free_bytes)} free."
-        for need in survey.disk_needs
+def _released_ports(request: Request, route: Route) -> Callable[[int], bool]:
+    """Return whether a port that is in use will be free once MinIO and this store have stopped."""
+    held = [program.listening_ports() for program in running_programs("minio")]
+    is_hidden = False
+    if route.is_inner:
+        with suppress(StartRefused):  # This finds a MinIO whose process is visible.
+            refuse_running_minio([*map(Path, request.sources)])
+            is_hidden = _may_be_running(request)
+    is_serving = any(map(is_listening, route.stores))
+    return lambda port: (
+        is_hidden or is_serving or any(ports is None or port in ports for ports in held)
     )
-    if is_estimate:
-        lines.append("MinIO is running or has just stopped, so this is an estimate.")
-    if is_converted:
-        lines.append(
-            "The volume is already converted. This list shows what a new conversion would do; "
-            "`sos minio cleanup --dry-run` shows what was not carried."
-        )
-    elif not obstacles:
-        lines.append("A start would convert this volume, unless the copy finds a damaged object.")
-    for line in (*lines, *obstacles):
-        click.echo(printable(line))
-
-
-def _print_json(
-    survey: Survey, obstacles: list[str], *, is_estimate: bool, is_converted: bool
-) -> None:
-    """Print the findings one by one, because there may be millions."""
-    summary = {
-        "estimate": is_estimate,
-        "converted": is_converted,
-        "versions": survey.version_count,
-        "bytes": survey.size_bytes,
-        "space": [
-            {
-                "path": os.path.dirname(need.path),
-                "needed_bytes": need.needed_bytes,
-                "free_bytes": need.free_bytes,
-            }
-            for need in survey.disk_needs
-        ],
-        "obstacles": obstacles,
-    }
-    click.echo(json.dumps(summary, indent=2).removesuffix("\n}") + ',\n  "findings": [', nl=False)
-    findings = (finding for fate in Fate for finding in survey.findings.of(fate))
-    for at, finding in enumerate(findings):
-        row = finding._asdict()
-        row["needs_acceptance"] = row.pop("problem") is not None
-        click.echo(f"{',' if at else ''}\n    {json.dumps(row)}", nl=False)
-    click.echo("\n  ]\n}")

@@ -101,7 +101,7 @@ def _webhook(variables: Variables, name: str, suffix: str) -> DeclaredWebhook | 
     token = variables.take(f"NOTIFY_WEBHOOK_AUTH_TOKEN{suffix}").strip() or None
     is_enabled = parse_switch(variables.take(enable))
     if is_enabled is None:
-        variables.warnings.append(f"MINIO_{endpoint} is ignored without MINIO_{enable}=on")
+        variables.drop(f"MINIO_{endpoint} is ignored without MINIO_{enable}=on")
     if not is_enabled:
         variables.take(*(f"NOTIFY_WEBHOOK_CLIENT_{kind}{suffix}" for kind in ("CERT", "KEY")))
         return None
@@ -124,7 +124,7 @@ def issuers(variables: Variables) -> tuple[DeclaredIssuer, ...]:
         if (issuer := _issuer(variables, name.removeprefix(start))) is None:
             continue
         if not issuer.client_id or issuer.config_url in declared:
-            variables.warnings.append(f"MINIO_{name} is ignored: an issuer needs one CLIENT_ID")
+            variables.drop(f"MINIO_{name} is ignored: an issuer needs one CLIENT_ID")
             continue
         if issuer.config_url.startswith("http://"):
             variables.warnings.append(

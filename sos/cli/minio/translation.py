@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -15,7 +16,7 @@ from sos.cli.minio.addresses import listen_address, moved_defaults
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.config import parsers
 from sos.config.drive_paths import expand_paths, has_store, store_of
-from sos.config.loader import load
+from sos.config.loader import load_draft
 from sos.config.model import Config, Provisioning
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}
@@ -30,6 +31,11 @@ _SOURCES: Final = {
     "SOS_S3_DOMAIN": "MINIO_DOMAIN",
     "SOS_S3_PUBLIC_URL": "MINIO_SERVER_URL",
 }
+_NO_LOGIN: Final = "set both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD: SOS has no default password"
+# A mistake in one of these variables leaves the loader without a result.
+_PLACE: Final = tuple(
+    f"SOS_{name}" for name in ("CONFIG", "SEEDS", "JOIN", "ROLE", "GATEWAYS", "SINGLE_PROCESS")
+)
 _URL: Final = re.compile(r"https?://[\w.:\[\]-]+(?P<path>/[!-~]*)?", re.ASCII | re.IGNORECASE)
 
 
@@ -48,14 +54,17 @@ class ServerFlags:
     url_scheme: str = ""  # "http" or "https" if the drives were given as URLs.
 
 
-def translate(flags: ServerFlags, variables: Variables) -> Config:
-    """MinIO's settings override ``SOS_*`` variables. Raises: ConfigProblems."""
+def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
+    """Return the settings for the directory ``data``. MinIO's override ``SOS_*`` variables.
+
+    If ``variables`` has problems afterwards, the result has what was valid, and must not serve.
+    """
     address = variables.take("ADDRESS")
     serves_metrics = _has_public_metrics(variables)
     console = _console_settings(flags, variables, has_public_metrics=serves_metrics)
     pairs, misnamed = certificates.find_pairs(_certs_dir(flags, variables), variables)
     settings = {
-        "SOS_DATA": data_directories(flags, variables)[0],
+        "SOS_DATA": data,
         "SOS_S3": listen_address(flags.address or address, "s3"),
         "SOS_REGION": _region(variables),
         "SOS_S3_DOMAIN": _domains(variables),
@@ -82,13 +91,14 @@ def translate(flags: ServerFlags, variables: Variables) -> Config:
     settings |= moved_defaults(settings, variables.others)
     config = _load({name: text for name, text in settings.items() if text}, variables)
     if misnamed and (not config.s3.tls_cert or (console and not config.admin.tls_cert)):
-        raise ConfigProblems([misnamed])
+        variables.fail(misnamed)
     if flags.url_scheme == "https" and not config.s3.tls_cert:
-        raise ConfigProblems(["https:// URLs need public.crt and private.key in --certs-dir"])
+        variables.fail("https:// URLs need public.crt and private.key in --certs-dir")
     if flags.url_scheme == "http" and config.s3.tls_cert:
-        raise ConfigProblems([f"{config.s3.tls_cert} turns on HTTPS: give https:// URLs"])
+        variables.fail(f"{config.s3.tls_cert} turns on HTTPS: give https:// URLs")
     if encrypts and not config.secrets.master_key:
-        raise ConfigProblems(["MINIO_KMS_AUTO_ENCRYPTION needs MINIO_KMS_SECRET_KEY"])
+        variables.fail("MINIO_KMS_AUTO_ENCRYPTION needs MINIO_KMS_SECRET_KEY")
+        encrypts = None
     folders = resources.reserved_folders(config.node.data)
     s3_address = settings["SOS_S3"] or (_DEFAULTS | variables.others)["SOS_S3"]
     addresses = (s3_address, console.get("SOS_ADMIN", ""))
@@ -149,34 +159,43 @@ def _load(settings: dict[str, str], variables: Variables) -> Config:
     def source(found: re.Match[str]) -> str:
         return _SOURCES.get(found[1], found[0]) if found[1] in settings else found[0]
 
-    try:
-        config = load({}, environment=_DEFAULTS | variables.others | settings)
-    except ConfigProblems as error:
-        problems = [re.sub(r"(?:environment )?(SOS_\w+)", source, text) for text in error.problems]
-        raise ConfigProblems(problems + variables.problems) from None
-    if not config.secrets.root_access_key:
-        variables.problems.append(
-            "set both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD: SOS has no default password"
+    environment = _DEFAULTS | variables.others | settings
+    config, draft = load_draft({}, environment=environment)
+    variables.invalid_keys = draft.invalid_keys
+    for problem in draft.problems:
+        variables.fail(re.sub(r"(?:environment )?(SOS_\w+)", source, problem))
+    if config is None:  # The other checks go on without what has left the node's place open.
+        plain = {name: text for name, text in environment.items() if name not in _PLACE}
+        config, _ = load_draft(
+            {},
+            environment=plain
+            | {"SOS_NAME": "n1", "SOS_DATA": settings.get("SOS_DATA") or os.devnull},
         )
-    if variables.problems:
-        raise ConfigProblems(variables.absent_files + variables.problems)
+        assert config is not None
+    # The loader reports half a login, and an unreadable file may be what holds the login.
+    secrets = config.secrets
+    files = secrets.root_access_key_file, secrets.root_secret_key_file
+    if not any(
+        (secrets.root_access_key, secrets.root_secret_key, *files, variables.has_unreadable_file)
+    ):
+        variables.fail(_NO_LOGIN)
     return config
 
 
-def data_directories(flags: ServerFlags, variables: Variables) -> list[str]:
-    """Return the directory on each drive. Raises: ConfigProblems."""
-    volumes = variables.take("VOLUMES").split()
-    directories = flags.directories or volumes
-    if not directories:
-        problem = "give the data directory, as in `server /data`, or MINIO_VOLUMES"
-        raise ConfigProblems([*variables.absent_files, *variables.doubts, problem])
-    paths = expand_paths(directories)
-    if not variables.volumes:  # Later calls name only one of the drives.
-        variables.volumes = [os.path.abspath(os.path.expanduser(trim(path))) for path in paths]
-    doubts, variables.doubts = variables.doubts, []
-    if doubts and not any(has_store(store_of(path)) for path in variables.volumes):
-        raise ConfigProblems(doubts)
-    variables.warnings += doubts
+def data_directories(volumes: Sequence[str], variables: Variables) -> list[str]:
+    """Return the directory on each drive. The list is empty only after a problem."""
+    paths = []
+    if not volumes:
+        variables.fail("give the data directory, as in `server /data`, or MINIO_VOLUMES")
+    try:
+        paths = expand_paths(volumes)
+    except ConfigProblems as error:
+        variables.problems += error.problems
+    variables.volumes = [os.path.abspath(os.path.expanduser(trim(path))) for path in paths]
+    if variables.doubts and any(has_store(store_of(path)) for path in variables.volumes):
+        variables.warnings += variables.doubts
+    else:
+        variables.problems += variables.doubts
     return paths
 
 
@@ -185,7 +204,9 @@ def _root_settings(variables: Variables) -> dict[str, str]:
         variables.refuse("API_ROOT_ACCESS", "give the root user a long random password")
     user, password = root_login(variables)
     if bool(user) != bool(password):
-        raise ConfigProblems(["set both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"])
+        if not variables.has_unreadable_file:
+            variables.fail(_NO_LOGIN)
+        return {}
     return {"SOS_ROOT_ACCESS_KEY": user, "SOS_ROOT_SECRET_KEY": password}
 
 
@@ -232,7 +253,7 @@ def _redirect_url(variables: Variables) -> str:
 
 def _certs_dir(flags: ServerFlags, variables: Variables) -> str | None:
     if flags.config_dir:
-        variables.warnings.append("--config-dir is ignored, except for its folder certs")
+        variables.drop("--config-dir is ignored, except for its folder certs")
         if not flags.certs_dir and os.path.lexists(path := f"{flags.config_dir}/certs"):
             return path
     return flags.certs_dir

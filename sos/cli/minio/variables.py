@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from sos.base.errors import ConfigProblems
@@ -43,21 +43,22 @@ _NEEDLESS: Final = ("UPDATE_MINISIGN_PUBKEY",)  # MinIO's image sets this too.
 class Variables:
     """The ``MINIO_*`` variables, named without that prefix. An empty one counts as unset."""
 
-    def __init__(self, environment: Mapping[str, str]) -> None:
-        """Raises: ConfigProblems if MINIO_CONFIG_ENV_FILE is unreadable."""
+    def __init__(self, environment: Mapping[str, str], *, collects: bool = False) -> None:
+        """An unreadable file raises ConfigProblems, unless this object ``collects`` problems."""
+        self._collects = collects
+        self.has_unreadable_file = False
         self.problems: list[str] = []
         self.warnings: list[str] = []
+        self.ignored: list[str] = []  # Those of the warnings that name a setting without effect.
         self.doubts: list[str] = []  # Problems for a new store, and warnings for an existing one.
         self.absent_files: list[str] = []  # Warnings, which also explain a missing setting.
         self.volumes: list[str] = []  # The directories of all drives.
         self.invalid_webhooks: list[str] = []
+        self.invalid_keys: set[str] = set()  # The node's settings that the loader has rejected.
         given = dict(environment)
         path = given.pop("MINIO_CONFIG_ENV_FILE", "")
         if path and not self._is_absent("CONFIG_ENV_FILE", path):
-            try:
-                lines = decode_text(read_file(path))
-            except ValueError as error:
-                raise ConfigProblems([f"MINIO_CONFIG_ENV_FILE {path}: {error}"]) from error
+            lines = self._read("MINIO_CONFIG_ENV_FILE", path, lambda: decode_text(read_file(path)))
             given |= parse_assignments(lines)
             self.doubts = [f"MINIO_CONFIG_ENV_FILE {path}: {one}" for one in doubtful_lines(lines)]
         self.others = {name: text for name, text in given.items() if not name.startswith("MINIO_")}
@@ -100,14 +101,31 @@ class Variables:
         if text and os.path.isfile(path) and not os.path.getsize(path):
             self.ignore(f"{name}_FILE", f"{path} is empty")
             return text
-        return _read_secret(f"MINIO_{name}_FILE", path)
+        return self._read_secret(f"MINIO_{name}_FILE", path)
 
     def default_secret(self, name: str, *, unless: str) -> str:
         """Return a secret that MinIO's image finds, unless a variable starts with ``unless``."""
         if not self._has_default_secrets or any(each.startswith(unless) for each in self.others):
             return ""
         path = os.path.join(_SECRETS_DIRECTORY, name)
-        return _read_secret("the secret", path) if os.path.exists(path) else ""
+        return self._read_secret("the secret", path) if os.path.exists(path) else ""
+
+    def _read_secret(self, source: str, path: str) -> str:
+        return self._read(source, path, lambda: read_secret_file(path).strip())
+
+    def _read(self, source: str, path: str, read: Callable[[], str]) -> str:
+        try:
+            return read()
+        except ValueError as error:
+            self.has_unreadable_file = True
+            self.fail(f"{source} {path}: {error}")
+            return ""
+
+    def fail(self, problem: str) -> None:
+        """Raises: ConfigProblems, unless this object collects them."""
+        if not self._collects:
+            raise ConfigProblems([problem])
+        self.problems.append(problem)
 
     def _is_absent(self, name: str, path: str) -> bool:
         try:
@@ -123,17 +141,23 @@ class Variables:
     def report_unused(self) -> None:
         """Add one warning or problem for each remaining variable, without its value."""
         self.take(*_NEEDLESS)
-        self.warnings += self.absent_files
+        for warning in self.absent_files:
+            self.drop(warning)
         for name, text in self.unused.items():
             advice = _matching(_PROTECTIONS, name)
             if advice and text.strip("\"' ").lower() not in _OFF:
                 self.refuse(name, advice[0])
             else:
                 ignored = f"MINIO_{name} has no equivalent in SOS, and is ignored"
-                self.warnings.append(": ".join([ignored, *_matching(_ALTERNATIVES, name)]))
+                self.drop(": ".join([ignored, *_matching(_ALTERNATIVES, name)]))
 
     def ignore(self, name: str, why: str) -> None:
-        self.warnings.append(f"MINIO_{name} is ignored: {why}")
+        self.drop(f"MINIO_{name} is ignored: {why}")
+
+    def drop(self, warning: str) -> None:
+        """Warn about a flag, variable or file that has no effect."""
+        self.warnings.append(warning)
+        self.ignored.append(warning)
 
     def refuse(self, name: str, advice: str) -> None:
         self.problems.append(
@@ -154,21 +178,12 @@ def _matching(advice: Mapping[str, str], name: str) -> list[str]:
     return [text for start, text in advice.items() if re.match(start, name)]
 
 
-def _read_secret(source: str, path: str) -> str:
-    try:
-        return read_secret_file(path).strip()
-    except ValueError as error:
-        raise ConfigProblems([f"{source} {path}: {error}"]) from error
-
-
 def root_login(variables: Variables) -> tuple[str, str]:
     """Return the root user and the password. Raises: ConfigProblems."""
     pair = variables.secret("ROOT_USER"), variables.secret("ROOT_PASSWORD")
     older = variables.secret("ACCESS_KEY"), variables.secret("SECRET_KEY")
     if any(pair) and any(older) and pair != older:
-        variables.warnings.append(
-            "MINIO_ACCESS_KEY and MINIO_SECRET_KEY are ignored beside MINIO_ROOT_USER"
-        )
+        variables.drop("MINIO_ACCESS_KEY and MINIO_SECRET_KEY are ignored beside MINIO_ROOT_USER")
     user, password = pair if any(pair) else older
     return (
         user or variables.default_secret("access_key", unless="SOS_ROOT_"),

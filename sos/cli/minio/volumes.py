@@ -10,7 +10,9 @@ from typing import Final
 
 import click
 
+from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import trim
+from sos.cli.minio.host_urls import S3_PORT_DEFAULT, drives_by_host
 from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.config.drive_paths import expand_paths
 from sos.tools.conversion.request import Request
@@ -32,32 +34,56 @@ def make_request(
 ) -> Request:
     """A switch is on if its flag or its variable says so. Raises: ConfigProblems."""
     if not all(map(trim, convert_from)):
-        raise click.UsageError("--convert-from is empty: give a drive of MinIO")
+        variables.fail("--convert-from is empty: give a drive of MinIO")
+    try:
+        sources = expand_paths(filter(trim, convert_from))
+    except ConfigProblems as error:
+        variables.fail(str(error))
+        sources = []
+    switches = {
+        name: _is_set(f"SOS_{name.upper()}", variables) or on for name, on in switches.items()
+    }
     minio_variables = dict(variables.unused)
     variables = deepcopy(variables)  # Reading a variable uses it up.
     user, password = map(trim, root_login(variables))
     return Request(
         volumes=_absolute(paths),
-        sources=_absolute(expand_paths(convert_from) or paths),
+        sources=_absolute(sources or paths),
         root_user=user or trim(variables.others.get("SOS_ROOT_ACCESS_KEY", "")),
         root_login=password and f"{user}:{password}",
         kms_key=kms_key(variables),
         progress=_progress,
         minio_variables=minio_variables,
-        **{name: _is_set(f"SOS_{name.upper()}", variables) or on for name, on in switches.items()},
+        **switches,
     )
+
+
+def named_volumes(directories: Sequence[str], variables: Variables) -> tuple[str, ...]:
+    """Return the directories or URLs of the command line, or else those of MINIO_VOLUMES."""
+    listed = variables.take("VOLUMES").split()
+    return tuple(directories or listed)
+
+
+def are_urls(volumes: Iterable[str]) -> bool:
+    return any("://" in volume for volume in volumes)
 
 
 def given_request(directories: Sequence[str], convert_from: Sequence[str]) -> Request:
-    """Return the request of a command beside the server. All its directories must exist."""
+    """Return the request of a cleanup. All its directories must exist."""
     variables = Variables(os.environ)
-    paths = expand_paths(directories or variables.take("VOLUMES").split())
+    volumes = named_volumes(directories, variables)
+    if are_urls(volumes):
+        volumes, *others = map(tuple, drives_by_host(volumes, S3_PORT_DEFAULT).values())
+        if others:
+            raise click.UsageError(
+                "these URLs name several hosts, whose volumes SOS does not convert, so there is "
+                "nothing to clean up: copy the data with `sos import`, and verify it (see "
+                "`sos help import`)"
+            )
+    paths = expand_paths(volumes)
     if not paths or not all(map(trim, paths)):
         raise click.UsageError("give the drives of `sos minio server`, as in /data")
-    # A plan follows the variables that accept losses, as a start does.
-    request = make_request(
-        paths, convert_from, variables, accept_loss=False, accept_lost_settings=False
-    )
+    request = make_request(paths, convert_from, variables)
     for path in (*request.volumes, *request.sources):
         if not os.path.isdir(path) or not os.access(path, os.R_OK | os.X_OK):
             raise click.UsageError(f"{path!r} is no directory that this user may read")
@@ -73,8 +99,9 @@ def _absolute(paths: Iterable[str]) -> tuple[str, ...]:
 def _is_set(name: str, variables: Variables) -> bool:
     try:
         return bool(click.BOOL(variables.others.get(name) or False))
-    except click.BadParameter as error:
-        raise click.UsageError(f"{name}: expected true or false") from error
+    except click.BadParameter:
+        variables.fail(f"{name}: expected true or false")
+        return False
 
 
 def _progress() -> AbstractContextManager[Meter]:

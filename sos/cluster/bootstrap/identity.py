@@ -100,6 +100,14 @@ class DataDirectory:
         Raises: StartRefused for a different name, a corrupt identity, a copied directory or one
         that a `sos recover` left out; FatalStop.
         """
+        directory = cls.read(disk, path, name=name)
+        if directory is not None:
+            directory.finish_creation()
+        return directory
+
+    @classmethod
+    def read(cls, disk: Disk, path: str, *, name: str) -> DataDirectory | None:
+        """Like ``load``, but without completing an interrupted first start. This writes nothing."""
         found = read_identity(disk, path)
         if found is None:
             _refuse_others_files(disk, path)
@@ -122,11 +130,7 @@ class DataDirectory:
             raise StartRefused(left_behind_message(path), exit_code=EXIT_REMOVED)
         if identity.knows_more:
             raise StartRefused(knows_more_message(path), exit_code=EXIT_REMOVED)
-        directory = cls(disk, path, identity)
-        if isinstance(identity.formation, Empty) and directory.wiped_parts():
-            # An earlier start was interrupted before the node promised anything.
-            directory._complete_parts()
-        return directory
+        return cls(disk, path, identity)
 
     @classmethod
     def create(cls, disk: Disk, path: str, *, name: str, ids: IdSource) -> DataDirectory:
@@ -280,6 +284,11 @@ class DataDirectory:
             if _is_corrupt(mark, own):
                 found.append(os.path.join(self.part(name), MARK_NAME))
         return found
+
+    def finish_creation(self) -> None:
+        """Finish a start that was interrupted before the node promised anything, if any."""
+        if isinstance(self._identity.formation, Empty) and self.wiped_parts():
+            self._complete_parts()
 
     def finish_renewal(self) -> None:
         """Finish an interrupted ``renew``, if any. Raises: StartRefused (no space), FatalStop."""

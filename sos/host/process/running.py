@@ -7,7 +7,9 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+_TCP_LISTEN: Final = "0A"
 
 
 class Program(NamedTuple):
@@ -23,6 +25,23 @@ class Program(NamedTuple):
             return Path(its_path) == our_path.resolve()
         except OSError:
             return False
+
+    def listening_ports(self) -> set[int] | None:
+        """Return its TCP ports, or None if it has another user or another network."""
+        process = Path(f"/proc/{self.pid}")
+        try:
+            if os.readlink(process / "ns/net") != os.readlink("/proc/self/ns/net"):
+                return None
+            sockets = {os.path.realpath(link).rpartition("/")[2] for link in process.glob("fd/*")}
+            tables = [path.read_text() for path in process.glob("net/tcp*")]
+        except OSError:
+            return None
+        rows = (line.split() for table in tables for line in table.splitlines()[1:])
+        return {  # proc_net(5): the local address, the state and the inode.
+            int(row[1].rpartition(":")[2], 16)
+            for row in rows
+            if row[3] == _TCP_LISTEN and f"socket:[{row[9]}]" in sockets
+        }
 
 
 def own_context() -> object:

@@ -37,17 +37,9 @@ def take_host_name(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     """
     path = config.node.data
     name = config.node.name
-    identity = _startable_identity(disk, path)
-    if identity is None or identity.name == name:
+    if (identity := identity_to_rename(config, disk)) is None:
         return
-    mismatch = f"{path} belongs to node {identity.name!r}, but the URLs name this host {name!r}"
-    if not _is_restored(identity):
-        raise StartRefused(f"{mismatch}: check the mounts, and give the URLs of its first start")
-    if name != config.hosts[0].name:
-        raise StartRefused(
-            f"{mismatch}: start a restored directory on the first host, and give the other hosts "
-            "new volumes"
-        )
+    mismatch = _mismatch(config, identity)
     survey = survey_directory(disk, path, clock)
     if survey.salvage is not None:
         raise StartRefused(f"{mismatch}, and the directory is damaged: {survey.salvage.damage}")
@@ -66,6 +58,29 @@ def take_host_name(config: Config, *, disk: Disk, ids: IdSource, clock: Clock) -
     members = encode_members(MemberList(members=(member,), epoch=epoch))
     directory.write_recovered(epoch=epoch, members=members)
     log.info("core.renamed", was=identity.name)
+
+
+def identity_to_rename(config: Config, disk: Disk) -> Identity | None:
+    """Return the identity if it must take the host's name. Raises: StartRefused if it may not."""
+    identity = _startable_identity(disk, config.node.data)
+    if identity is None or identity.name == config.node.name:
+        return None
+    mismatch = _mismatch(config, identity)
+    if not _is_restored(identity):
+        raise StartRefused(f"{mismatch}: check the mounts, and give the URLs of its first start")
+    if config.node.name != config.hosts[0].name:
+        raise StartRefused(
+            f"{mismatch}: start a restored directory on the first host, and give the other hosts "
+            "new volumes"
+        )
+    return identity
+
+
+def _mismatch(config: Config, identity: Identity) -> str:
+    node = config.node
+    return (
+        f"{node.data} belongs to node {identity.name!r}, but the URLs name this host {node.name!r}"
+    )
 
 
 def _startable_identity(disk: Disk, path: str) -> Identity | None:

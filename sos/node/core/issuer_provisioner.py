@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
-from sos.base.reporting.telemetry import RateLimitedLog, log
+from sos.base.reporting.telemetry import RateLimitedLog
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId
@@ -38,16 +38,9 @@ class IssuerProvisioner:
         self._pending: list[DeclaredIssuer] = []
         self._seldom = RateLimitedLog(clock)
 
-    async def register(self, wanted: tuple[DeclaredIssuer, ...], *, has_opted_in: bool) -> None:
+    async def register(self, wanted: tuple[DeclaredIssuer, ...]) -> None:
         """Raises: Unavailable, OutcomeUnknown."""
-        has_declared = await self._change(partial(withdraw_others, wanted=wanted))
-        if wanted and not (has_opted_in or has_declared):
-            log.warning(
-                "config.warning",
-                text="MINIO_IDENTITY_OPENID_* is ignored, because it would let the issuer's people"
-                " into an existing store: set MINIO_APPLY_OPENID=on, or use `sos issuer`",
-            )
-            return
+        await self._change(partial(withdraw_others, wanted=wanted))
         await OperatorCatalog(self._member).await_first_level()  # for the defaults of an issuer
         for each in wanted:
             try:

@@ -52,19 +52,19 @@ class LastLogin:
     """
 
     def __init__(self, config: Config) -> None:
-        """Record the pair if this is the first start. This blocks. Raises: OSError, FatalStop."""
+        """This blocks. Raises: OSError."""
         root = RootPair(config.secrets.root_access_key, config.secrets.root_secret_key)
         self._directory = config.node.data
         self._purpose = f"last login {config.node.name}"
         self._given = slow_hash(root, self._purpose).encode()
         self._stored = read_file(SystemDisk(), os.path.join(self._directory, _LOGIN_FILE))
         self.has_changed = self._stored not in (None, self._given)
-        if self._stored is None:
-            self.record()
+        self.is_first = self._stored is None
 
     def was(self, root: RootPair) -> bool:
         """Whether the previous start had this pair. This blocks."""
         return self._stored == slow_hash(root, self._purpose).encode()
 
     def record(self) -> None:
+        """Raises: OSError, FatalStop."""
         write_file(SystemDisk(), self._directory, _LOGIN_FILE, self._given)

@@ -3,39 +3,38 @@
 from __future__ import annotations
 
 import asyncio
-import base64
-import hmac
+from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, assert_never
 
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.webhooks import Webhooks
-from sos.base.errors import StartRefused, Unavailable
+from sos.base.errors import Unavailable
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
-from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command, CreateAccessKey, RevokeAccessKey, RotateRootKey
-from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WebhookTarget
+from sos.catalog.schema.feed.webhooks import WebhookTarget
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.security.signers import operator_id
-from sos.catalog.schema.tables import WEBHOOKS
-from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
-from sos.cluster.node_tls.key_delivery import slow_hash
 from sos.cluster.root_key_sync import RootKeySync
-from sos.config.model import Config, DeclaredWebhook, Provisioning
-from sos.config.root_keys_file import RootPair
+from sos.config.model import Config, Provisioning
 from sos.node.core.listed_hosts import LastLogin
+from sos.node.core.provisioning_rules import (
+    ISSUERS_IGNORED,
+    ProvisioningRules,
+    RootVerdict,
+    ignores_issuers,
+    may_change_root,
+    unchanged_buckets,
+)
 
 if TYPE_CHECKING:
     from sos.node.core.issuer_provisioner import IssuerProvisioner
-
-_KEYS_PER_PAGE: Final = 1000
 
 
 class Provisioner:
@@ -56,28 +55,24 @@ class Provisioner:
         self._buckets = buckets
         self._clock = clock
         self._catalog = OperatorCatalog(member)
+        self._rules = ProvisioningRules(member.store, member.record, member.master_keys.wrapper)
         self._ids = ids
         self._is_new_cluster = is_new_cluster
         self._issuers: IssuerProvisioner | None = None
 
     async def apply(self, wanted: Provisioning, config: Config) -> None:
         """Raises: StartRefused; Unavailable, OutcomeUnknown or Conflict, which need a retry."""
-        if config.hosts:
-            await self._set_root_unless_outdated(config)
-        else:
-            await self._set_root(config)
+        await self._set_root(config)
         encrypts = wanted.encrypts_by_default
         if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
             await self._buckets.set_default_encryption(is_enabled=encrypts)
-        await self._set_webhooks(wanted.webhooks, wanted.kept_webhooks)
+        await self._set_webhooks(wanted)
         await self._set_issuers(wanted)
         for name, policy in wanted.buckets.items():
             if await self._buckets.create(name, policy=policy.encode()):
                 log.info("core.bucket.created", bucket=name)
-            if (row := await self._buckets.describe(name)).is_public != bool(policy):
-                access = "public" if row.exposure == "public" else row.exposure_text
-                text = f"the existing bucket {name} stays {access}: `mc anonymous set` changes that"
-                log.warning("config.warning", text=text)
+        for text in await unchanged_buckets(self._member.store, wanted, self._clock.wall_ms()):
+            log.warning("config.warning", text=text)
 
     async def complete(self) -> None:
         """Finish the steps that wait for other programs, while the node already serves."""
@@ -88,59 +83,43 @@ class Provisioner:
         with await self._catalog.view() as view:
             if not (wanted.issuers or IdentityReader(view).providers()):
                 return
-            # A founding member also starts unformed after its drive was replaced.
-            is_new = self._is_new_cluster and not any(view.buckets())
+            is_ignored = ignores_issuers(view, wanted, is_new_cluster=self._is_new_cluster)
+        if is_ignored:
+            log.warning("config.warning", text=ISSUERS_IGNORED)
+            return
         # The import runs in a thread, so that it does not delay Raft's heartbeats.
         module = await asyncio.to_thread(import_module, "sos.node.core.issuer_provisioner")
         self._issuers = issuers = module.IssuerProvisioner(self._member, self._clock, self._ids)
-        await issuers.register(wanted.issuers, has_opted_in=wanted.applies_issuers or is_new)
-
-    async def _set_root_unless_outdated(self, config: Config) -> None:
-        login = await asyncio.to_thread(LastLogin, config)
-        with await self._catalog.view() as view:
-            key = view.root_key()
-        current = RootPair(key.access_key, self._secret_of(key))
-        # No host was started with a pair that `sos key rotate-root` generated.
-        is_generated = self._is_generated(key)
-        if login.has_changed and (is_generated or await asyncio.to_thread(login.was, current)):
-            await self._set_root(config)
-        elif current != RootPair(config.secrets.root_access_key, config.secrets.root_secret_key):
-            log.warning(
-                "config.warning",
-                text="this host's MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are not the cluster's "
-                "current pair, and do not work. Only a host that has the current pair can change "
-                "it. If that pair is lost, run `sos key rotate-root`, then set another password",
-            )
-        if login.has_changed:
-            await asyncio.to_thread(login.record)
+        await issuers.register(wanted.issuers)
 
     async def _set_root(self, config: Config) -> None:
+        login = await asyncio.to_thread(LastLogin, config) if config.hosts else None
+        if login is not None and login.is_first:
+            await asyncio.to_thread(login.record)
+        (await self._catalog.view()).close()  # After this barrier, the local catalog is current.
+        member_count = len(self._member.raft.members.members)
+        may_change = may_change_root(config, member_count, has_drives=config.drive is not None)
+        judge = partial(self._rules.judge_root, config, login, may_change=may_change)
         access_key = AccessKeyId(config.secrets.root_access_key)
-        secret = config.secrets.root_secret_key
+        match verdict := await asyncio.to_thread(judge):
+            case RootVerdict.NEW:
+                await self._replace_root(access_key, config.secrets.root_secret_key)
+            case RootVerdict.FORMER:
+                log.warning("core.root_keys.former", access_key=access_key, why=verdict.value)
+            case RootVerdict.OUTDATED_HOST:
+                log.warning("config.warning", text=verdict.value)
+            case RootVerdict.CURRENT:
+                pass
+            case _:
+                assert_never(verdict)
+        if login is not None and login.has_changed:
+            await asyncio.to_thread(login.record)
+
+    async def _replace_root(self, access_key: AccessKeyId, secret: str) -> None:
         with await self._catalog.view() as view:
-            root, existing = view.root_key(), view.access_key(access_key)
-        if existing is not None and not existing.root:
-            raise StartRefused(f"MINIO_ROOT_USER: another key has the id {access_key}")
-        is_stored = existing is not None and self._secret_of(existing) == secret
-        former = existing if is_stored else await self._tombstone(RootPair(access_key, secret))
-        if former is not None:
-            if is_stored and former.enabled:
-                return
-            if root.access_key == former.access_key or await self._has_rotated_since(former):
-                log.warning(
-                    "core.root_keys.former",
-                    access_key=access_key,
-                    why="`sos key` has revoked or rotated the pair in MINIO_ROOT_USER and "
-                    "MINIO_ROOT_PASSWORD, and it stays invalid: set a new MINIO_ROOT_PASSWORD",
-                )
-                return
-        # Members that `sos serve` started would refuse the new pair, or keep the old one cached.
-        if len(self._member.raft.members.members) > 1 and not (config.drive or config.hosts):
-            raise StartRefused(
-                "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD can change only on a single node: set "
-                "them to the cluster's pair, which `sos key rotate-root` replaces"
-            )
-        if existing is not None and not is_stored:
+            root = view.root_key()
+            existing = view.access_key(access_key)
+        if existing is not None and self._rules.pair_of(existing).secret_key != secret:
             await self._write_tombstone(existing)
         await self._end_sessions()
         sealed = self._member.master_keys.seal(secret)
@@ -159,12 +138,12 @@ class Provisioner:
             "core.root_keys.replaced",
             access_key=access_key,
             former=root.access_key,
-            why="MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have changed, and are now the root key",
+            why=RootVerdict.NEW.value,
         )
 
     async def _write_tombstone(self, key: AccessKeyRecord) -> None:
         """Record a pair as a revoked key, because the catalog keeps one secret for each id."""
-        access_key = await self._tombstone_id(RootPair(key.access_key, self._secret_of(key)))
+        access_key = await asyncio.to_thread(self._rules.tombstone_id, self._rules.pair_of(key))
         secret = self._ids.random_bytes(20).hex()  # Nobody learns it.
         sealed = self._member.master_keys.seal(secret)
         # An earlier attempt may have created the key. After any other rejection, revoking fails.
@@ -178,36 +157,6 @@ class Provisioner:
             )
         )
         await self._commit(RevokeAccessKey(access_key=access_key))
-
-    async def _tombstone(self, pair: RootPair) -> AccessKeyRecord | None:
-        access_key = await self._tombstone_id(pair)
-        with await self._catalog.view() as view:
-            return view.access_key(access_key)
-
-    async def _tombstone_id(self, pair: RootPair) -> AccessKeyId:
-        """The id is listed, so it must not allow guessing the password."""
-        purpose = f"former root {self._member.record.token_secret.hex()}"
-        digest = await asyncio.to_thread(slow_hash, pair, purpose)
-        return AccessKeyId(f"SOS{digest[:16].upper()}")
-
-    async def _has_rotated_since(self, former: AccessKeyRecord) -> bool:
-        """Whether `sos key rotate-root` has generated a root key after ``former``."""
-        after = ""
-        while True:
-            with await self._catalog.view() as view:
-                page = view.access_keys(after=after, limit=_KEYS_PER_PAGE)
-                if not page:  # The current key is later, even if the clock was set back.
-                    return self._is_generated(view.root_key())
-            later = (key for key in page if key.root and key.created_ms > former.created_ms)
-            if any(map(self._is_generated, later)):
-                return True
-            after = page[-1].access_key
-
-    def _is_generated(self, key: AccessKeyRecord) -> bool:
-        return key.access_key == rotated_access_key(self._member.record, self._secret_of(key))
-
-    def _secret_of(self, key: AccessKeyRecord) -> str:
-        return with_plain_secret(key, self._member.master_keys.wrapper).secret_key
 
     async def _end_sessions(self) -> None:
         """A session names the root key by its id, so it would outlive the old secret."""
@@ -224,34 +173,24 @@ class Provisioner:
         if isinstance(result := await self._member.propose(command), Rejection):
             raise Unavailable(f"the change of the root key was rejected: {result.name}")
 
-    async def _set_webhooks(
-        self, wanted: tuple[DeclaredWebhook, ...], kept: tuple[str, ...]
-    ) -> None:
-        webhooks, wrapper = Webhooks(self._member, self._clock), self._member.master_keys.wrapper
+    async def _set_webhooks(self, wanted: Provisioning) -> None:
+        webhooks = Webhooks(self._member, self._clock)
         with await self._catalog.view() as view:
-            targets = {
-                name: record.open(wrapper)
-                for name in webhook_names(view)
-                if (record := view.get(WEBHOOKS, name)) is not None
-            }
-        for name in sorted(targets.keys() - {webhook.name for webhook in wanted} - set(kept)):
-            if targets[name].secret == self._signing_secret(name):
-                await webhooks.remove(name, even_if_used=True)
-                log.warning("config.warning", text=f"removed the webhook {name}: it is not enabled")
-        for each in wanted:
-            name, secret, token = each.name, self._signing_secret(each.name), each.token
-            if targets.get(name) != WebhookTarget(url=each.url, secret=secret, auth_token=token):
+            targets = self._rules.webhook_targets(view)
+            withdrawn = self._rules.withdrawn_webhooks(view, wanted)
+        for name, warning in withdrawn.items():
+            await webhooks.remove(name, even_if_used=True)
+            log.warning("config.warning", text=warning)
+        for webhook in wanted.webhooks:
+            secret = self._rules.signing_secret(webhook.name)
+            target = WebhookTarget(url=webhook.url, secret=secret, auth_token=webhook.token)
+            if targets.get(webhook.name) != target:
                 await webhooks.add(
-                    name,
-                    each.url,
-                    origin=each.origin,
+                    webhook.name,
+                    webhook.url,
+                    origin=webhook.origin,
                     secret=secret,
-                    auth_token=token,
+                    auth_token=webhook.token,
                     replaces=True,
                     keeps_secret=False,
                 )
-
-    def _signing_secret(self, name: str) -> str:
-        """The derived secret distinguishes a declared webhook from one of `sos webhook create`."""
-        key = hmac.digest(self._member.record.token_secret, f"webhook {name}".encode(), "sha256")
-        return SECRET_PREFIX + base64.b64encode(key).decode()

@@ -169,6 +169,19 @@ def _inspect(path: str) -> Finding:
     )
 
 
+def as_created(path: str, found: Finding) -> Finding:
+    """Return what an inspection would find once a start has created the absent ``path``."""
+    if not found.is_absent:
+        return found
+    volume = volume_of(path)
+    return Finding(
+        real_path=os.path.realpath(path),
+        mount=_mount_of(volume),
+        volume=volume,
+        is_confirmed=bool(_confirmations(path)),
+    )
+
+
 def _mount_of(volume: Volume) -> Mount:
     return Mount(point=volume.mount_point, root=volume.mount_root)
 

@@ -7,7 +7,7 @@ it, the other paths are empty drives of a formed store, which join as any added 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from contextlib import closing
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from sos.base import failpoints
 from sos.base.errors import StartRefused
 from sos.base.text.units import format_bytes
 from sos.base.timing.clock import SystemClock
+from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.identity import DataDirectory, lock_stopped
 from sos.cluster.disks.enrolment import check_new_flags, load_record
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme
@@ -24,7 +25,7 @@ from sos.config.master_key import MasterKeys
 from sos.config.model import Config
 from sos.host.filesystem.files import allocated_bytes
 from sos.host.storage.disk import SystemDisk
-from sos.host.storage.volumes import volume_of
+from sos.host.storage.volumes import existing_parent, volume_of
 from sos.net.binding import open_listener
 from sos.node.core.startup import check_formed_settings
 from sos.node.drives.files import write_record
@@ -40,7 +41,7 @@ def grow(config: Config, layout: Layout) -> None:
     with closing(lock_stopped(SystemDisk(), first)):
         directory = _load_only_member(first, layout.first_name)
         check_formed_settings(config, directory)
-        _check_blob_dirs(config, others)
+        check_blob_dirs(config, others)
         _check_catalog(config, directory, others)
         for address in drive_addresses(config, len(layout.drives)):
             open_listener(address, purpose="a drive", flag="--listen (SOS_LISTEN)").close()
@@ -58,15 +59,21 @@ def _load_only_member(path: str, name: str) -> DataDirectory:
     members = listed_members(disk, path, SystemClock())
     if directory is None or members is None:
         raise StartRefused(f"{path} holds no working node: start it alone first, to see why")
-    if members != {directory.identity.node}:
-        raise StartRefused(
-            f"{path} cannot become a drive, because its cluster has other members: give it a "
-            "--blob-dir for each new drive instead, or remove the others with `sos member remove`"
-        )
+    check_only_member(directory, members)
     return directory
 
 
-def _check_blob_dirs(config: Config, others: Sequence[str]) -> None:
+def check_only_member(directory: DataDirectory, members: Set[NodeId]) -> None:
+    """Raises: StartRefused."""
+    if members != {directory.identity.node}:
+        raise StartRefused(
+            f"{directory.path} cannot become a drive, because its cluster has other members: give "
+            "it a --blob-dir for each new drive instead, or remove the others with "
+            "`sos member remove`"
+        )
+
+
+def check_blob_dirs(config: Config, others: Sequence[str]) -> None:
     """The first drive keeps the node's blob directories, which it remembers without a flag."""
     check_new_flags(config.node)
     record = load_record(config.node.data)
@@ -85,11 +92,16 @@ def _check_catalog(config: Config, directory: DataDirectory, others: Sequence[st
             raise StartRefused(keys.describe_missing())
         with store.view() as view:
             blob_bytes = view.counters().blob_bytes
+    check_space(directory, blob_bytes, others)
+
+
+def check_space(directory: DataDirectory, blob_bytes: int, others: Sequence[str]) -> None:
+    """Raise StartRefused unless the new drives can take their share. They need not exist yet."""
     files = Path(directory.part("catalog")).rglob("*")
     catalog_bytes = sum(allocated_bytes(file.stat()) for file in files)
     pools = [volume_of(path).pool for path in others]
     rooms = [
-        shutil.disk_usage(path).free // pools.count(pool) - catalog_bytes
+        shutil.disk_usage(existing_parent(path)).free // pools.count(pool) - catalog_bytes
         for path, pool in zip(others, pools, strict=True)
     ]
     if lacking := lacking_bytes(blob_bytes, rooms):

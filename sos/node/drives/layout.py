@@ -137,6 +137,17 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     return max(own, key=lambda layout: layout.revision)
 
 
+def most_intact(findings: Mapping[str, Finding], layout: Layout | None) -> str:
+    """Return the path whose files complete the settings, such as the node's name."""
+
+    def intactness(path: str) -> tuple[bool, bool]:
+        record = findings[path].record
+        is_own = record and layout and record.layout.store_id == layout.store_id
+        return bool(is_own), bool(findings[path].node_name)
+
+    return max(findings, key=intactness)
+
+
 def single_node(findings: Mapping[str, Finding]) -> str | None:
     """Return the path that becomes the first drive of a new store, if exactly one holds a node."""
     paths = [path for path, found in findings.items() if found.node_name]

@@ -8,7 +8,7 @@ gets a new incarnation instead, and repair verifies and reports the blobs that i
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -19,7 +19,7 @@ from sos.base.timing.clock import SystemClock, SystemIds
 from sos.base.values import value
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.store.environment import LmdbError, begin, open_for_inspection
+from sos.catalog.store.environment import Environment, LmdbError, begin, open_for_inspection
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, lock_stopped, read_identity
@@ -62,7 +62,9 @@ class StoredNode:
         return self.knows_more or is_unknown_member or self.is_left_out_of(roster)
 
 
-def read_node(path: str) -> StoredNode:
+def read_node(
+    path: str, open_catalog: Callable[[Path], Environment] = open_for_inspection
+) -> StoredNode:
     """Read as much as is intact. Use a child process, because LMDB can crash on corrupt data."""
     stored = StoredNode()
     with suppress(OSError, SosError, LmdbError):
@@ -74,7 +76,7 @@ def read_node(path: str) -> StoredNode:
                 is_copy=found.is_copy,
                 knows_more=identity.knows_more,
             )
-            catalog = open_for_inspection(Path(path, "catalog"))
+            catalog = open_catalog(Path(path, "catalog"))
             with closing(catalog), View(begin(catalog), 0) as view:
                 stored = replace(stored, roster=_roster_of(view, identity.epoch))
     return stored

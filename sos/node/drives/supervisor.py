@@ -120,13 +120,7 @@ def check_drives(
     findings = inspector.inspect(absolute_paths(arguments))
     if (layout := rules.recorded_layout(findings)) is None:
         rules.check_new_store(findings)
-
-    def intactness(path: str) -> tuple[bool, bool]:
-        record = findings[path].record
-        is_own = record and layout and record.layout.store_id == layout.store_id
-        return bool(is_own), bool(findings[path].node_name)
-
-    config = with_recorded_listen(load(max(findings, key=intactness)), layout)
+    config = with_recorded_listen(load(rules.most_intact(findings, layout)), layout)
     check_settings(config, findings, layout)
     return config, findings, layout
 

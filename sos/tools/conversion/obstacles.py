@@ -3,12 +3,42 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator, Sequence
 
 from sos.base.text.units import format_bytes, format_count
 from sos.tools.conversion.findings import Findings, Subject
 from sos.tools.conversion.request import Request
+from sos.tools.conversion.review import set_aside
 from sos.tools.conversion.space import DiskNeed
+from sos.tools.conversion.state import Record
+from sos.tools.conversion.survey import Survey
+
+assert sys.platform == "linux"
+
+
+def conversion_obstacles(
+    request: Request, survey: Survey, record: Record, activity_ns: Sequence[int]
+) -> list[str]:
+    """Return all that stops the copy. ``record`` is that of an interrupted conversion, if any."""
+    return [
+        *_outdated_copy(request, survey, record, activity_ns),
+        *unaccepted_losses(request, survey.findings),
+        *lack_of_space(request, survey.disk_needs),
+    ]
+
+
+def _outdated_copy(
+    request: Request, survey: Survey, record: Record, activity_ns: Sequence[int]
+) -> Iterator[str]:
+    """An import never replaces a setting or a secret, so it cannot catch up with MinIO."""
+    has_run = record.revision and not record.has_seen(activity_ns)
+    if has_run and (changes := survey.digests.changes()):
+        yield (
+            f"MinIO has written since the conversion began: {changes}. Set the unfinished copy "
+            f"aside with {set_aside(request)}, and start again. If space is short, move it to "
+            "another disk."
+        )
 
 
 def unaccepted_losses(request: Request, findings: Findings) -> Iterator[str]:

@@ -133,12 +133,23 @@ def review_volume(request: Request, record: Record, *, may_start_over: bool) -> 
     Raises: StartRefused if MinIO has changed anything, unless the request gives that up.
     """
     watch = MinioWatch(request.sources)
+    reviewed, finding = compare_volume(request, record, watch.activity_ns)
+    watch.check()
+    if notice := judge_writes(request, record, finding, may_start_over=may_start_over):
+        say(notice)
+    return reviewed
+
+
+def compare_volume(
+    request: Request, record: Record, activity_ns: tuple[int, ...]
+) -> tuple[Record, str]:
+    """Return the volume's next record, and what MinIO has written since ``record``, or ""."""
     try:
         source = Source(request, is_converted=True)
         digests = read_digests(request, source, record)
     except SosError as error:
         finding = f"MinIO may have written since the conversion ({error})"
-        reviewed = replace(record, revision=record.revision + 1, activity_ns=watch.activity_ns)
+        reviewed = replace(record, revision=record.revision + 1, activity_ns=activity_ns)
         has_added = True
     else:
         changes = digests.changes()
@@ -147,12 +158,18 @@ def review_volume(request: Request, record: Record, *, may_start_over: bool) -> 
         finding = (
             f"MinIO has written since the conversion: {changes}" if changes and is_used else ""
         )
-        reviewed = digests.next_record(watch.activity_ns)
+        reviewed = digests.next_record(activity_ns)
         has_added = any((changes, server_settings(source.files), unfinished_uploads(source.drives)))
-    watch.check()
-    if finding and not record.revision:
-        _require_consent_without_record(request)
-    elif finding and not request.ignore_minio_writes:
+    return replace(reviewed, is_all_carried=record.is_all_carried and not has_added), finding
+
+
+def judge_writes(request: Request, record: Record, finding: str, *, may_start_over: bool) -> str:
+    """Return the warning about MinIO's writes. Raises: StartRefused unless they are given up."""
+    if not finding:
+        return ""
+    if not record.revision:
+        return _require_consent_without_record(request)
+    if not request.ignore_minio_writes:
         advice = (
             f"To serve SOS's data without MinIO's later writes, {_start_ignoring(request)}. Those "
             "writes stay in MinIO's files, also after a cleanup"
@@ -160,12 +177,10 @@ def review_volume(request: Request, record: Record, *, may_start_over: bool) -> 
         if may_start_over:
             advice += f". To convert again without SOS's later writes, run {set_aside(request)}"
         raise StartRefused(f"{finding}. {advice}")
-    elif finding:
-        say(f"{finding}. SOS does not serve those writes")
-    return replace(reviewed, is_all_carried=record.is_all_carried and not has_added)
+    return f"{finding}. SOS does not serve those writes"
 
 
-def _require_consent_without_record(request: Request) -> None:
+def _require_consent_without_record(request: Request) -> str:
     """A backup lacks the conversion's record, so every file of MinIO looks like a change."""
     finding = (
         "this store has no record of its conversion, as after a restore, so SOS cannot tell "
@@ -177,7 +192,7 @@ def _require_consent_without_record(request: Request) -> None:
             "compares every byte, and keeps what the store lacks. To convert MinIO's files "
             f"instead, without SOS's later writes, run {set_aside(request)}"
         )
-    say(f"{finding}. SOS serves the store as it is")
+    return f"{finding}. SOS serves the store as it is"
 
 
 def _start_ignoring(request: Request) -> str:

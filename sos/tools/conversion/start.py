@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
 from functools import partial
 from pathlib import Path
 
@@ -16,55 +17,111 @@ from sos.config.model import Config
 from sos.host.platform import require_linux
 from sos.minio.volume.files import find_object
 from sos.minio.volume.model import SYSTEM_BUCKET
-from sos.node.drives.files import Inspector
+from sos.node.drives.files import Inspector, as_created
+from sos.node.drives.layout import Finding
+from sos.node.drives.settings import absolute_paths
 from sos.node.modes import serve, serve_drives
+from sos.node.objections import Objections
 from sos.tools.conversion import state
 from sos.tools.conversion.request import Request, say
 from sos.tools.conversion.state import DriveState
 
 
-def serve_volumes(
-    paths: Sequence[str],
+class Action(StrEnum):
+    """What a start does with its drives. The values appear in the output of `sos minio plan`."""
+
+    CREATE = "create"  # It forms a new, empty store.
+    CONVERT = "convert"  # It begins or continues the conversion, and then serves.
+    REVIEW = "review"  # MinIO has run since the conversion, so it first looks for MinIO's writes.
+    SERVE = "serve"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Route:
+    """Where the store is, and what precedes its service."""
+
+    action: Action
+    stores: tuple[str, ...]  # The data directory on each drive.
+    states: Mapping[str, DriveState]
+    is_inner: bool = False  # The store lies beside MinIO's files, or was converted from them.
+
+    @property
+    def record(self) -> state.Record:
+        return state.newest_record(self.states)
+
+
+def choose_route(
+    paths: Sequence[str], request: Request, inspector: Inspector, objections: Objections
+) -> Route:
+    """Read the drives, and write nothing. ``paths`` are the volumes as the user wrote them."""
+    states = state.read_states(request.volumes, inspector)
+    if request.is_in_place and not _uses_inner_store(states.values()):
+        if any(drive.has_own_store for drive in states.values()):
+            return Route(action=Action.SERVE, stores=tuple(paths), states=states)
+        with objections.noting():
+            _refuse_cleaned_drives(states)
+        with objections.noting():
+            _refuse_stray_objects(request.volumes, inspector)
+        return Route(action=Action.CREATE, stores=tuple(paths), states=states)
+    sources = states if request.is_in_place else state.read_states(request.sources, inspector)
+    stores = tuple(
+        volume if states[volume].has_own_store else os.path.join(volume, STORE_NAME)
+        for volume in request.volumes
+    )
+    if needs_conversion(states):
+        action = Action.CONVERT
+        objections.add(Objections(refusals=list(_unsuitable_drives(request))))
+    else:
+        activity_ns = [drive.activity_ns for drive in sources.values()]
+        has_run = not state.newest_record(states).has_seen(activity_ns)
+        action = Action.REVIEW if has_run else Action.SERVE
+    return Route(action=action, stores=stores, states=states, is_inner=True)
+
+
+def inspect_stores(route: Route, inspector: Inspector) -> dict[str, Finding]:
+    """Return several drives as their supervisor will find them. Raises: ConfigProblems."""
+    findings = inspector.inspect(absolute_paths(route.stores))
+    for path, found in findings.items():
+        is_created = found.is_absent and route.is_inner and os.path.isdir(os.path.dirname(path))
+        if is_created or route.action is Action.CONVERT:
+            findings[path] = as_created(path, found)
+    return findings
+
+
+def follow_route(
+    route: Route,
     request: Request,
+    config: Config,
     load: Callable[[str], Config],
     port_flags: Mapping[str, str],
 ) -> int:
-    """Serve the store after any conversion. ``paths`` are the volumes as the user wrote them.
+    """Serve the store after any conversion. ``load`` returns the settings for one of many drives.
 
     Raises: StartRefused; SystemExit if the conversion failed or was stopped.
     """
+    stores = route.stores
+    if not route.is_inner:
+        return serve_drives(stores, load, port_flags) if stores[1:] else serve(config, port_flags)
     inspector = Inspector()
-    states = state.read_states(request.volumes, inspector)
-    if request.is_in_place and not _uses_inner_store(states.values()):
-        if not any(drive.has_own_store for drive in states.values()):
-            _refuse_cleaned_drives(states)
-            _refuse_stray_objects(request.volumes, inspector)
-        if paths[1:]:
-            return serve_drives(paths, load, port_flags)
-        return serve(load(paths[0]), port_flags)
-    sources = states if request.is_in_place else state.read_states(request.sources, inspector)
-    stores = [
-        volume if states[volume].has_own_store else os.path.join(volume, STORE_NAME)
-        for volume in request.volumes
-    ]
-    activity_ns = [drive.activity_ns for drive in sources.values()]
-    if needs_conversion(states):
-        check_drives(request)
-    if needs_conversion(states) or not state.newest_record(states).has_seen(activity_ns):
-        _read_volume(request, states, load(stores[0]), port_flags)
+    states = route.states
+    if route.action is not Action.SERVE:
+        _read_volume(request, states, config, port_flags)
         states = state.read_states(request.volumes, inspector)
 
     def load_converted(path: str) -> Config:
-        config = load(path)
-        assert config.provisioning is not None
-        wanted = replace(config.provisioning, kept_folders=state.newest_record(states).folders)
-        return replace(config, provisioning=wanted)
+        return keeping_folders(load(path), state.newest_record(states).folders)
 
     if stores[1:]:
         inspector.inspect(stores, create_inner_store)  # A store can grow onto empty drives.
         return serve_drives(stores, load_converted, port_flags, partial(_update_drive, states))
     _update_drive(states, stores[0])
     return serve(load_converted(stores[0]), port_flags)
+
+
+def keeping_folders(config: Config, folders: Sequence[str]) -> Config:
+    """Keep the folders of MinIO's buckets from becoming new buckets."""
+    assert config.provisioning is not None
+    return replace(config, provisioning=replace(config.provisioning, kept_folders=tuple(folders)))
 
 
 def needs_conversion(states: Mapping[str, DriveState]) -> bool:
@@ -75,11 +132,11 @@ def needs_conversion(states: Mapping[str, DriveState]) -> bool:
     return has_marker and not state.finished_drives(states)
 
 
-def check_drives(request: Request) -> None:
-    """Raise StartRefused unless the drives suit a new conversion."""
+def _unsuitable_drives(request: Request) -> Iterator[str]:
+    """Yield each reason why the drives do not suit a new conversion."""
     marks = (os.path.join(source, CONVERTED_ELSEWHERE) for source in request.sources)
     if found := list(filter(os.path.lexists, marks)):
-        raise StartRefused(
+        yield (
             "this volume was already converted onto other drives: mount those, and start on them. "
             "MinIO's files lack the later writes, and whatever a cleanup has deleted. To convert "
             f"them again all the same, remove the marks with `{shlex.join(['rm', *found])}`"
@@ -90,18 +147,18 @@ def check_drives(request: Request) -> None:
         drive = state.read_state(volume)
         if drive.has_own_store or drive.activity_ns:
             content = "a store" if drive.has_own_store else "a volume of MinIO"
-            raise StartRefused(f"{volume} holds {content}, but --convert-from needs unused drives")
+            yield (f"{volume} holds {content}, but --convert-from needs unused drives")
     for source in request.sources:
         if not os.path.isdir(source):
-            raise StartRefused(f"--convert-from {source} is no directory: check its mount")
+            yield (f"--convert-from {source} is no directory: check its mount")
         if state.read_state(source).has_seen_end:
-            raise StartRefused(
+            yield (
                 f"{source} is already converted, and MinIO's files lack the later writes: "
                 "start `sos minio server` on those drives, without --convert-from"
             )
         for volume in request.volumes:
             if Path(volume).resolve().is_relative_to(Path(source).resolve()):
-                raise StartRefused(f"{volume} lies in MinIO's drive {source}: give another place")
+                yield (f"{volume} lies in MinIO's drive {source}: give another place")
 
 
 def _read_volume(

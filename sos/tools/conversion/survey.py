@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from itertools import chain
 from pathlib import Path
@@ -53,14 +53,19 @@ class Survey:
         self.findings.close()
         self.checklist.close()
 
-    def run(self, config: Config, scratch: Path) -> None:
-        """Survey everything. ``scratch`` names a directory that exists only during this call."""
+    def run(
+        self, config: Config, scratch: Path, on_trial: Callable[[Path], None] = lambda _: None
+    ) -> None:
+        """Survey everything. ``scratch`` names a directory that exists only during this call.
+
+        ``on_trial`` gets that directory while its store has all of MinIO's volume but the objects.
+        """
         space = SpaceEstimate(config, len(self._request.stores))
         with self._request.progress() as meter:
             run_until_signal(self.read_buckets(meter, space))
             self._read_files(meter)
         self.disk_needs = space.disk_needs(self._request.stores)
-        self._try_settings(config, scratch)
+        self._try_settings(config, scratch, on_trial)
 
     async def read_buckets(self, meter: Meter, space: SpaceEstimate | None = None) -> None:
         """Survey the objects, and what no import carries."""
@@ -151,12 +156,15 @@ class Survey:
     def _ignore(self, path: Path, what: str) -> None:
         self.findings.add(Finding(Fate.IGNORED, Subject.FILE, str(path), what))
 
-    def _try_settings(self, config: Config, scratch: Path) -> None:
+    def _try_settings(
+        self, config: Config, scratch: Path, on_trial: Callable[[Path], None]
+    ) -> None:
         """Import all but the objects into a scratch store, which judges as the real one will."""
         settings = self._source.selection(self.buckets, has_objects=False)
         with closing(Report()) as report:
             with scratch_store(scratch, config) as store, self._request.progress() as meter:
                 run_until_signal(import_into(store, settings, IMPORT_OPTIONS, report, meter))
+                on_trial(scratch)
             report.check_finished("the trial of MinIO's settings")
             self.add_problems(report.problems())
             self.findings.add_changes(report)

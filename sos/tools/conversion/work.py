@@ -6,7 +6,7 @@ import asyncio
 import json
 import sys
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from itertools import islice
@@ -19,9 +19,8 @@ from sos.config.model import Config
 from sos.node.launcher import prepare_directory
 from sos.tools.conversion import state
 from sos.tools.conversion.findings import Fate, Findings, temporary_files
-from sos.tools.conversion.obstacles import lack_of_space, unaccepted_losses
+from sos.tools.conversion.obstacles import conversion_obstacles, unaccepted_losses
 from sos.tools.conversion.request import Request, say
-from sos.tools.conversion.review import set_aside
 from sos.tools.conversion.source import (
     IMPORT_OPTIONS,
     MinioWatch,
@@ -60,8 +59,6 @@ class Conversion:
     def run(self) -> None:
         """Begin or continue the conversion, and mark it as finished."""
         request = self._request
-        if self._config.node.join or len(self._config.node.seeds) > 1:
-            raise StartRefused("convert MinIO's volume without SOS_SEEDS and SOS_JOIN first")
         for volume, path in zip(request.volumes, request.stores, strict=True):
             prepare_directory(path)
             state.make_own_folder(volume)
@@ -72,28 +69,18 @@ class Conversion:
         ):
             survey.run(self._config, state.own_files(self._first) / "trial")
             self._watch.check()
-            self._refuse_outdated_copy(survey)
-            self._check_findings(survey.findings, *lack_of_space(request, survey.disk_needs))
+            obstacles = conversion_obstacles(request, survey, self._record, self._watch.activity_ns)
+            self._check_findings(survey.findings, obstacles)
             record = self._begin(survey)
             with ready_store(request.stores, self._config, self._port_flags) as (store, cluster_id):
                 self._copy(store, survey)
-            self._check_findings(survey.findings)
+            self._check_findings(survey.findings, [*unaccepted_losses(request, survey.findings)])
             self._watch.wait_for_silence()
             self._finish(survey, record, cluster_id)
             self._conclude(survey.findings)
 
-    def _refuse_outdated_copy(self, survey: Survey) -> None:
-        """An import never replaces a setting or a secret, so it cannot catch up with MinIO."""
-        has_run = self._record.revision and not self._record.has_seen(self._watch.activity_ns)
-        if has_run and (changes := survey.digests.changes()):
-            raise StartRefused(
-                f"MinIO has written since the conversion began: {changes}. Set the unfinished "
-                f"copy aside with {set_aside(self._request)}, and start again. If space is short, "
-                "move it to another disk"
-            )
-
-    def _check_findings(self, findings: Findings, *other_obstacles: str) -> None:
-        """Print the new findings, and stop unless every loss is accepted."""
+    def _check_findings(self, findings: Findings, obstacles: Sequence[str]) -> None:
+        """Print the new findings, and stop if there is an obstacle."""
         for fate in (Fate.IGNORED, Fate.CHANGED, Fate.LOST):
             count = findings.counts[fate]
             end = _IGNORED_SHOWN_MAX if fate is Fate.IGNORED else count
@@ -102,7 +89,7 @@ class Conversion:
             if count > max(end, self._shown[fate]):
                 say(f"{self._request.command('plan')} names {count - end:,} more such files")
             self._shown[fate] = count
-        if obstacles := [*unaccepted_losses(self._request, findings), *other_obstacles]:
+        if obstacles:
             for obstacle in obstacles:
                 say(obstacle)
             raise StartRefused("the volume is not converted, and MinIO's files are unchanged")

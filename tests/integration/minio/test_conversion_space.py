@@ -5,7 +5,7 @@ import json
 import pytest
 
 from sos.base.limits import KIB, MIB
-from tests.support.s3.conversion import Server, assert_serves, sos, stopped_volume
+from tests.support.s3.conversion import Server, assert_serves, server_variables, sos, stopped_volume
 from tests.support.s3.minio_volumes import content, put_parts
 
 RESERVE_BYTES = 64 * MIB
@@ -28,7 +28,7 @@ def fill(store):
 @pytest.mark.timeout(300)
 def test_bodies_that_exceed_the_memory_stay_within_the_estimate(tmp_path):
     written = stopped_volume(tmp_path, fill, drive_count=4)
-    plan = sos("minio", "plan", "--json", *written.drives, **SETTINGS)
+    plan = sos("minio", "plan", "--json", *written.drives, **server_variables() | SETTINGS)
     (need,) = json.loads(plan.stdout)["space"]
 
     with Server(tmp_path, written.drives).serving(**SETTINGS) as s3:

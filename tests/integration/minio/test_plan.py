@@ -16,6 +16,7 @@ from tests.support.s3.conversion import (
     fill_small,
     keys,
     minio_files,
+    server_variables,
     sos,
     stopped_volume,
 )
@@ -26,7 +27,7 @@ KMS = {"MINIO_KMS_SECRET_KEY": "key:" + base64.b64encode(bytes(range(32))).decod
 
 
 def plan(*arguments, code, **variables):
-    done = sos("minio", "plan", *arguments, "--json", **variables)
+    done = sos("minio", "plan", *arguments, "--json", **server_variables() | variables)
     assert done.returncode == code, done.stdout + done.stderr
     return json.loads(done.stdout)
 
@@ -43,7 +44,7 @@ def test_a_plan_classifies_a_volume_and_writes_nothing(tmp_path):
     (data / "@eaDir").mkdir(parents=True)
     with serve_minio(tmp_path, program=program("2025.01")) as minio:
         fill_small(minio)
-        done = sos("minio", "plan", data)
+        done = sos("minio", "plan", data, **server_variables(minio.port))
         assert done.returncode == 0, done.stderr
         assert "this is an estimate" in done.stdout
         alias = f"http://{minio.access_key}:{minio.secret_key}@127.0.0.1:{minio.port}"
@@ -61,8 +62,11 @@ def test_a_plan_classifies_a_volume_and_writes_nothing(tmp_path):
     assert minio_files([data]) == before
     assert not (data / ".sos").exists()
     assert not os.listdir(scratch)
-    for wrong in (scratch, tmp_path / "absent", ""):
-        done = sos("minio", "plan", wrong)
+    for unused in (scratch, tmp_path / "absent"):
+        assert plan(unused, code=0)["action"] == "create"
+        assert "EMPTY store" in sos("minio", "plan", unused, **server_variables()).stdout
+    for wrong in (tmp_path / "minio.log", ""):
+        done = sos("minio", "plan", wrong, **server_variables())
         assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
 
 
@@ -92,7 +96,7 @@ def test_a_folder_that_minio_cannot_enter_is_only_named(tmp_path):
     command = [sys.executable, "-m", "sos", "minio", "plan", data]
     if os.geteuid() == 0:
         command[:0] = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"]
-    done = subprocess.run(command, env={}, capture_output=True, text=True)
+    done = subprocess.run(command, env=server_variables(), capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     assert "@eaDir: a folder that cannot be read" in done.stdout
 

@@ -34,6 +34,11 @@ class Server:
     def log(self):
         return self._log.read_text()
 
+    @property
+    def _address_flags(self):
+        s3, console = f"127.0.0.1:{self.port}", f"127.0.0.1:{self.admin_port}"
+        return ["--address", s3, "--console-address", console]
+
     def _environment(self, variables):
         return {
             "PATH": os.environ["PATH"],
@@ -48,6 +53,8 @@ class Server:
 
     def run(self, verb, *flags, **variables):
         """Run `sos minio VERB` on the drives, with the server's variables."""
+        if verb == "plan":
+            flags = (*flags, *self._address_flags)
         done = sos("minio", verb, *self.drives, *flags, **self._environment(variables))
         assert "Traceback" not in done.stderr, done.stderr
         return done
@@ -56,8 +63,7 @@ class Server:
     def process(self, *flags, **variables):
         environment = self._environment(variables)
         command = [sys.executable, "-m", "sos", "minio", "server", *self.drives, *flags]
-        command += ["--address", f"127.0.0.1:{self.port}"]
-        command += ["--console-address", f"127.0.0.1:{self.admin_port}"]
+        command += self._address_flags
         with (
             self._log.open("w") as log,
             subprocess.Popen(
@@ -113,6 +119,19 @@ class Server:
 
     def advice(self, name):
         return re.search(f"`({name} .*?)`", self.log)[1]
+
+
+def server_variables(port=None):
+    """Return the least that a plan needs to allow a start: a login, and ports of this test."""
+    (first,) = free_ports(1, in_a_row=14)
+    store = Store(port=port or first)
+    return {
+        "MINIO_ROOT_USER": store.access_key,
+        "MINIO_ROOT_PASSWORD": store.secret_key,
+        "MINIO_ADDRESS": f"127.0.0.1:{store.port}",
+        "SOS_ADMIN": f"127.0.0.1:{first + 1}",
+        "SOS_LISTEN": f"127.0.0.1:{first + 2}",
+    }
 
 
 def sos(*arguments, **variables):

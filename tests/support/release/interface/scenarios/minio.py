@@ -14,6 +14,7 @@ from tests.support.release.interface.admin_port import exchange
 from tests.support.release.interface.declarations import MINIO_PREFIX
 from tests.support.release.interface.observer import Operator, json_lines
 from tests.support.release.interface.scenarios.identities import EXPIRATION, POLICY
+from tests.support.s3.conversion import server_variables
 
 PLAIN, ENCRYPTED = "plain", "encrypted"
 SERVICE_ACCOUNT = {"targetUser": "alice", "accessKey": "service", "expiration": EXPIRATION}
@@ -99,7 +100,7 @@ def _conversion(admin):
         (drive / name).parent.mkdir(parents=True, exist_ok=True)
         (drive / name).write_text('{"version": "1", "format": "fs"}')
         os.utime(drive / name, (1e9, 1e9))
-    observer.json("minio plan", drive)
+    observer.json("minio plan", drive, **server_variables())
     observer.run("minio cleanup", drive, "--yes", case="not converted", code=2)
     with _serving(admin, drive):
         observer.run("minio cleanup", drive, "--dry-run", case="a dry run")

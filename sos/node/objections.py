@@ -1,0 +1,41 @@
+"""Collects what a start refuses or warns about, so that one run can report all of it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from sos.base.errors import EXIT_USAGE, ConfigProblems, FatalStop, StartRefused
+
+
+@dataclass(slots=True, kw_only=True)
+class Objections:
+    """Each list has the start's own messages, in order and without duplicates."""
+
+    refusals: list[str] = field(default_factory=list)
+    waits: list[str] = field(default_factory=list)  # The node would run, but not serve.
+    warnings: list[str] = field(default_factory=list)
+    ignored: list[str] = field(default_factory=list)  # The warnings about a setting without effect.
+    exit_code: int = EXIT_USAGE  # That of the first refusal.
+
+    @contextmanager
+    def noting(self) -> Iterator[None]:
+        """End the block at a refusal, and record it instead of raising it."""
+        try:
+            yield
+        except (StartRefused, FatalStop) as error:
+            texts = error.problems if isinstance(error, ConfigProblems) else [str(error)]
+            self.add(Objections(refusals=list(texts), exit_code=error.exit_code))
+
+    def add(self, other: Objections) -> None:
+        if not self.refusals:
+            self.exit_code = other.exit_code
+        self.refusals = _distinct(self.refusals, other.refusals)
+        self.waits = _distinct(self.waits, other.waits)
+        self.warnings = _distinct(self.warnings, other.warnings, other.ignored)
+        self.ignored = _distinct(self.ignored, other.ignored)
+
+
+def _distinct(*lists: Iterable[str]) -> list[str]:
+    return list(dict.fromkeys(text for texts in lists for text in texts))
