@@ -17,6 +17,7 @@ from sos.cli.minio.translation import ServerFlags, translate
 from sos.cli.minio.variables import Variables
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.blob_dirs import home_directory
+from sos.config.drive_paths import STORE_NAME
 from sos.config.model import Config
 from sos.config.parsers import NAME_PATTERN, Seed
 from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_http_listener, split_scheme
@@ -25,6 +26,12 @@ from sos.net.binding import resolve, wait_for_dns, why_not_local
 _VOTERS_MAX: Final = 5
 _PORTS_PER_HOST: Final = 3  # node, blob and key delivery
 _SET_BY_URLS: Final = ("NAME", "SEEDS", "JOIN", "ROLE", "BLOB_DIR")
+_NOT_CONVERTIBLE: Final = (
+    "MinIO's data in {paths} cannot be converted on several hosts, and is unchanged. Start SOS on "
+    "empty volumes. Then run `sos import --from DIR... --identities` with all drives of all hosts "
+    "on one machine, or `sos import --from URL --identities` while MinIO runs (see "
+    "`sos help import`)"
+)
 _PASSWORD_WARNING: Final = (
     "without SOS_CLUSTER_KEY, the node ports depend on MINIO_ROOT_PASSWORD, which admits a listed "  # noqa: S105
     "host to the cluster: use a long random password, or set the same SOS_CLUSTER_KEY on all hosts"
@@ -88,7 +95,11 @@ class HostList:
         """Return the configuration of this host as one of several, as ``translate`` does."""
         settings = self._variables.others
         drives = self.local_flags.directories
-        self._check_drives_and_settings()
+        self._check_settings()
+        data = drives[0]
+        if used := [path for path in drives if os.path.isdir(os.path.join(path, ".minio.sys"))]:
+            self._variables.fail(_NOT_CONVERTIBLE.format(paths=", ".join(used)))
+            data = os.path.join(data, STORE_NAME)  # The loader would advise a conversion.
         first = self._first_node_address()
         nodes = _nodes(self.hosts, first.port)
         own, voters = nodes[self.hosts.index(self._own)], nodes[:_VOTERS_MAX]
@@ -101,7 +112,7 @@ class HostList:
                 "MINIO_STORAGE_CLASS_* is ignored, because SOS counts parity in hosts, not in "
                 "drives: `sos cluster set erasure K+M` changes the scheme"
             )
-        config = translate(self.local_flags, drives[0], self._variables)
+        config = translate(self.local_flags, data, self._variables)
         node = replace(config.node, address=own.address, seeds=voters)
         if own not in voters:
             join = tuple(voter.address for voter in voters)
@@ -130,21 +141,13 @@ class HostList:
         is_limited = self._s3 is not None and self._s3.host not in ANY_HOSTS
         return self._own.host if is_limited or is_loopback(str(self._own)) else given
 
-    def _check_drives_and_settings(self) -> None:
+    def _check_settings(self) -> None:
         for name in _SET_BY_URLS:
             if self._variables.others.pop(f"SOS_{name}", ""):
                 self._variables.fail(
                     f"SOS_{name} cannot be combined with URLs, which list the hosts and drives: "
                     "unset it"
                 )
-        drives = self.local_flags.directories
-        if used := [path for path in drives if os.path.isdir(os.path.join(path, ".minio.sys"))]:
-            self._variables.fail(
-                f"MinIO's data in {', '.join(used)} cannot be converted on several hosts, and is "
-                "unchanged. Start SOS on empty volumes. Then run `sos import --from DIR... "
-                "--identities` with all drives of all hosts on one machine, or `sos import --from "
-                "URL --identities` while MinIO runs (see `sos help import`)"
-            )
 
 
 def _listener(source: str, text: str) -> Address:

@@ -1,10 +1,14 @@
 """The node that each host derives from the URLs of `sos minio server`."""
 
 import socket
+import sys
 
 import pytest
+from click.testing import CliRunner
 
 from sos.base.errors import ConfigProblems
+from sos.cli.commands import sos
+from tests.support.cluster.nodes import free_ports
 from tests.support.s3.tls import make_certificate
 from tests.unit.cli import test_minio_server
 
@@ -46,6 +50,19 @@ def test_a_host_of_a_later_pool_joins_to_store(configure, tmp_path):
 def test_a_host_waits_for_its_name(configure, tmp_path, dns, monkeypatch):
     monkeypatch.setattr("time.sleep", lambda _: dns.update(late3="127.0.0.3"))
     assert configure(f"server http://late{{1...4}}{tmp_path}/d").node.name == "late3"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="a plan needs Linux")
+def test_a_plan_does_not_wait_for_its_name(tmp_path):
+    (tmp_path / "d/.minio.sys").mkdir(parents=True)
+    ports = free_ports(3)
+    variables = {f"MINIO_{name}": text for name, text in test_minio_server.ROOT.items()}
+    variables |= {"SOS_ADMIN": f"127.0.0.2:{ports[0]}", "SOS_LISTEN": f"127.0.0.2:{ports[1]}"}
+    line = f"minio plan http://late{{1...4}}:{ports[2]}{tmp_path}/d --address 127.0.0.2:{ports[2]}"
+    result = CliRunner().invoke(sos, line, env=variables, catch_exceptions=False)
+    assert result.exit_code == 2
+    assert "no URL leads to this machine (late1: the name does not resolve" in result.stdout
+    assert "`sos import --from" in result.stdout
 
 
 def test_the_address_chooses_among_local_hosts(configure, tmp_path, dns):

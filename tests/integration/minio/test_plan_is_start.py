@@ -1,0 +1,237 @@
+"""Random flags, variables and drives go through `sos minio plan`, and then through the start.
+
+Each case is one store's history. Its later starts find what the earlier ones have left, such as a
+converted volume. SOS_PLAN_SEEDS=FIRST-LAST runs other histories.
+"""
+
+import os
+import shutil
+import socket
+
+import pytest
+
+from tests.support.cluster.objects import until
+from tests.support.faults.points import armed
+from tests.support.s3.conversion import Server, fill_small, keys
+from tests.support.s3.minio import serve_minio
+from tests.support.s3.minio_volumes import program
+from tests.support.s3.planned_start import PlannedStart
+from tests.support.s3.start_inputs import (
+    KMS_KEY,
+    REGION,
+    Input,
+    Kind,
+    Pool,
+    erasure_volume,
+    fs_volume,
+    unrepresented,
+    write_files,
+)
+from tests.support.seeds import seed_of
+
+pytestmark = pytest.mark.timeout(600)
+
+
+def setting(**variables):
+    return [Input(Kind.VALID, "", (), tuple(variables.items()))]
+
+
+def folders(start, count):
+    paths = [start.root / f"d{number}" for number in range(count)]
+    for path in paths:
+        path.mkdir()
+    return paths
+
+
+def volume(start):
+    start.drives = [fs_volume(start.root / "d")]
+
+
+def plain_files(start):
+    start.variables["MINIO_VOLUMES"] = str(write_files(start.root / "d", {"texts/a.txt": "a"}))
+
+
+def volume_with_a_loss(start):
+    start.drives = [fs_volume(start.root / "d", loses_setting=True)]
+
+
+def interrupted_conversion(start):
+    volume(start)
+    with start.process(SOS_FAILPOINTS=armed("convert.before_finish=kill")) as process:
+        assert process.wait(180)
+    assert (start.root / "d/.sos/.conversion/unfinished").exists()
+
+
+def absent_directory(start):
+    start.drives = [start.root / "new/d"]
+
+
+def empty_drives(start):
+    folders(start, 3)
+    start.drives = [f"{start.root}/d{{0...2}}"]
+
+
+def drives_with_other_data(start):
+    start.drives = folders(start, 3)
+    write_files(start.drives[1], {"notes.txt": "a"})
+
+
+def erasure_set(start):
+    start.drives = erasure_volume(folders(start, 4))
+
+
+def incomplete_erasure_set(start):
+    start.drives = erasure_volume(folders(start, 4))[:3]
+
+
+def other_drives(start):
+    start.drives = [*folders(start, 1), "--convert-from", fs_volume(start.root / "old")]
+
+
+def url_of_one_host(start):
+    start.drives = [f"http://127.0.0.1:{start.port}{fs_volume(start.root / 'd')}"]
+
+
+def two_hosts(start):
+    ports = (start.port, start.second_port)
+    start.drives = [f"http://127.0.0.1:{port}{start.root}/{port}" for port in ports]
+    start.second_host = True
+
+
+def volumes_on_two_hosts(start):
+    two_hosts(start)
+    erasure_volume([start.root / str(port) for port in (start.port, start.second_port)])
+
+
+DRIVES = (
+    *(volume, plain_files, volume_with_a_loss, interrupted_conversion, absent_directory),
+    *(empty_drives, drives_with_other_data, erasure_set, incomplete_erasure_set, other_drives),
+    *(url_of_one_host, two_hosts, volumes_on_two_hosts),
+)
+
+
+def cases():
+    first, _, last = os.environ.get("SOS_PLAN_SEEDS", "").partition("-")
+    return range(int(first), int(last or first) + 1) if first else range(len(DRIVES))
+
+
+def write_as_minio(drive):
+    """MinIO in FS mode has run again, and has stored an object."""
+    (drive / "texts/later.txt").write_text("later")
+    os.utime(drive / ".minio.sys/format.json", (1.1e9, 1.1e9))
+
+
+def test_every_declared_kind_of_variable_is_drawn():
+    assert unrepresented() == set()
+
+
+@pytest.mark.long_except("0", "1", "2")
+@pytest.mark.parametrize("case", cases())
+def test_a_start_does_what_its_plan_says(tmp_path, case):
+    start = PlannedStart(tmp_path)
+    ports = {"unused_port": start.unused_port, "console_port": start.console_port}
+    pool = Pool(tmp_path / "files", seed_of(case), **ports)
+    DRIVES[case % len(DRIVES)](start)
+
+    inputs = pool.draw(valid=3, ignored=2, invalid=3)
+    plan = start.compare(inputs)
+    for given in inputs:  # One run names every mistake.
+        listed = {Kind.IGNORED: plan["warnings"], Kind.INVALID: plan["obstacles"]}.get(given.kind)
+        assert listed is None or any(given.subject in text for text in listed), (given, plan)
+    start.compare([given for given in inputs if given.kind is not Kind.INVALID])
+    if (start.root / "d/.minio.sys").exists() and pool.random.random() < 0.3:
+        write_as_minio(start.root / "d")
+    start.compare(pool.draw(valid=4, ignored=1))
+
+
+def test_one_plan_has_the_refusals_of_every_stage(tmp_path):
+    start = PlannedStart(tmp_path)
+    volume_with_a_loss(start)
+    start.variables |= {"MINIO_ROOT_USER": "", "MINIO_ROOT_PASSWORD": ""}
+    with socket.create_server(("127.0.0.1", start.port)):
+        plan = start.plan(setting(MINIO_WORM="on", SOS_GATEWAYS="many"))
+    causes = ("MINIO_WORM", "SOS_GATEWAYS", "MINIO_ROOT_PASSWORD", "in use", "accept-lost-settings")
+    assert plan["code"] == 2
+    assert len(plan["obstacles"]) == len(causes)
+    assert all(cause in text for cause, text in zip(causes, plan["obstacles"], strict=True))
+
+
+def test_a_plan_compares_the_variables_with_an_existing_store(tmp_path):
+    start = PlannedStart(tmp_path)
+    absent_directory(start)
+    start.variables |= {"MINIO_KMS_SECRET_KEY": f"key:{KMS_KEY}", "MINIO_SITE_REGION": REGION}
+    webhook = setting(
+        MINIO_NOTIFY_WEBHOOK_ENABLE="on",
+        MINIO_NOTIFY_WEBHOOK_ENDPOINT=f"http://127.0.0.1:{start.unused_port}",
+    )
+    assert start.compare(webhook)["action"] == "create"
+    plan = start.compare(setting(MINIO_KMS_SECRET_KEY="", MINIO_SITE_REGION=""))
+    region, key = plan["obstacles"]
+    assert ("formed with region" in region, "needs master key" in key) == (True, True)
+    assert start.compare(setting(MINIO_KMS_SECRET_KEY=""))["obstacles"] == [key]
+    plan = start.compare(setting(MINIO_DEFAULT_BUCKETS="proof:download"))
+    assert [text.split()[1] for text in plan["warnings"]] == ["existing", "the"]
+
+
+def test_a_plan_reports_writes_of_minio_after_the_conversion(tmp_path):
+    start = PlannedStart(tmp_path)
+    volume(start)
+    start.compare()
+    write_as_minio(start.drives[0])
+    (obstacle,) = start.compare()["obstacles"]
+    assert "MinIO has written since the conversion" in obstacle
+    plan = start.compare(setting(SOS_IGNORE_MINIO_WRITES="true"))
+    assert (plan["action"], plan["converted"], len(plan["warnings"])) == ("review", True, 1)
+
+
+def test_a_plan_counts_the_drives_of_an_existing_store(tmp_path):
+    start = PlannedStart(tmp_path)
+    start.drives = folders(start, 3)
+    start.compare()
+    shutil.rmtree(start.drives[2])
+    assert any("d2 does not exist" in text for text in start.compare()["warnings"])
+    shutil.rmtree(start.drives[1])
+    (obstacle,) = start.plan()["obstacles"]
+    assert "only 1 of the store's 3 voting drives" in obstacle
+
+
+def test_urls_of_several_hosts_lead_to_an_import(tmp_path):
+    start = PlannedStart(tmp_path)
+    volumes_on_two_hosts(start)
+    (obstacle,) = start.compare()["obstacles"]
+    assert "`sos import --from" in obstacle
+    server = Server(tmp_path, start.drives)
+    done = server.run("cleanup", "--dry-run")
+    assert (done.returncode, "`sos import`" in done.stderr) == (2, True), done.stderr
+
+
+def test_a_cleanup_reads_the_urls_of_one_host(tmp_path):
+    start = PlannedStart(tmp_path)
+    url_of_one_host(start)
+    server = Server(tmp_path, start.drives)
+    with start.process():
+        until(lambda: server.run("cleanup", "--dry-run").returncode == 0, "a dry run passes", 120)
+
+
+def test_a_plan_beside_the_real_minio_names_what_the_start_then_does(tmp_path):
+    server = Server(tmp_path, [tmp_path / "drive"])
+    issuer = {
+        "MINIO_IDENTITY_OPENID_CONFIG_URL": f"https://127.0.0.1:{server.admin_port}/configuration",
+        "MINIO_IDENTITY_OPENID_CLIENT_ID": "storage",
+    }
+    with serve_minio(tmp_path, program=program("2025.01"), port=server.port) as minio:
+        fill_small(minio)
+        done = server.run("plan", MINIO_ROOT_USER="", MINIO_ROOT_PASSWORD="", **issuer)
+        assert done.returncode == 2
+        assert "[refused] set both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD" in done.stdout
+        done = server.run("plan", **issuer)  # MinIO holds the S3 port.
+        assert done.returncode == 0, done.stdout
+        with socket.create_server(("127.0.0.1", server.admin_port)):
+            assert "in use" in server.run("plan").stderr
+        assert keys(minio.client()) == ["cat", "cat"]
+    assert "this is an estimate" in done.stdout
+    assert "Lost: 0" not in done.stdout
+    (warning,) = (line for line in done.stdout.splitlines() if "MINIO_APPLY_OPENID" in line)
+    with server.serving(**issuer) as s3:
+        assert keys(s3) == ["cat", "cat"]
+    assert warning.removeprefix("[lost setting] ") in server.log
