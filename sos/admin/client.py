@@ -20,6 +20,7 @@ from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
+from sos.base.reporting.level_notice import RAISED_LEVEL_FIELD, announce_rise
 from sos.host.imports import preload
 from sos.net.address import Address, is_loopback
 
@@ -251,7 +252,10 @@ def send_signed(
         raise AdminRefused(
             f"the server at {address} is not a node of this cluster: {_ADDRESS_ADVICE}"
         )
-    return decode_response(status, plaintext)
+    response = decode_response(status, plaintext)
+    if isinstance(response.body, dict):
+        announce_rise(response.body.pop(RAISED_LEVEL_FIELD, None))
+    return response
 
 
 def describe_refusal(address: Address, status: int, cause: str) -> str:

@@ -17,10 +17,12 @@ from weakref import WeakValueDictionary
 
 from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, QueueFull
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
+from sos.base.features import LEVEL, LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
+from sos.base.reporting.level_notice import encode_rise
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.versions import has_lock, lifecycle
+from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import (
     CompleteUpload,
     CopyObject,
@@ -108,6 +110,7 @@ class SessionFactory:
         self.keys = keys
         # Buckets that have rejected a stale token. Writes to them are authorized before proposing.
         self.fenced_buckets: set[str] = set()
+        self.has_highest_level = False  # Once it is set, no command can raise the feature level.
         self._setting_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def for_request(self, authorization: Authorization) -> CatalogSession:
@@ -148,10 +151,18 @@ class CatalogSession:
     """The catalog as one request may use it. Get one from a ``SessionFactory``.
 
     ``served_index`` is the log index at which the last read or write was answered, or 0 if that is
-    unknown. The consistency tests use it to order operations.
+    unknown. The consistency tests use it to order operations. ``raised_level`` is the
+    ``encode_rise`` of a command of this request that raised the feature level, or "".
     """
 
-    __slots__ = ("_authorization", "_catalog", "_factory", "lookups", "served_index")
+    __slots__ = (
+        "_authorization",
+        "_catalog",
+        "_factory",
+        "lookups",
+        "raised_level",
+        "served_index",
+    )
 
     def __init__(self, factory: SessionFactory, authorization: Authorization | None) -> None:
         self._factory = factory
@@ -159,6 +170,7 @@ class CatalogSession:
         self._authorization = authorization
         self.lookups = factory.catalog.lookups
         self.served_index = 0
+        self.raised_level = ""
 
     @property
     def slowdown(self) -> Slowdown:
@@ -254,7 +266,7 @@ class CatalogSession:
         """Raise the feature level, unless a member runs an older release."""
         if self._catalog.link.state.reported_level >= level:
             with suppress(FeatureNotEnabled):
-                await self._catalog.link.propose(RaiseLevel(level=level))
+                await self._commit(RaiseLevel(level=level))
 
     async def _propose_unless(
         self, command: _ObjectWrite, condition: UnlessETag, attempt: Attempt | None
@@ -341,7 +353,7 @@ class CatalogSession:
 
     def _send(self, command: Command, attempt: Attempt | None) -> Awaitable[Result]:
         if attempt is None:
-            return self._catalog.link.propose(command)
+            return self._commit(command)
         assert isinstance(command, RetriedWrite)
         return self._send_once(command, attempt)
 
@@ -358,8 +370,22 @@ class CatalogSession:
         ):
             once = Idempotent(fingerprint=attempt.fingerprint, now_ms=attempt.now_ms, write=write)
             with suppress(FeatureNotEnabled):
-                return await link.propose(once)
-        return await link.propose(write)
+                return await self._commit(once)
+        return await self._commit(write)
+
+    def _commit(self, command: Command) -> Awaitable[Result]:
+        if self._factory.has_highest_level:
+            return self._catalog.link.propose(command)
+        return self._commit_noting_level(command)
+
+    async def _commit_noting_level(self, command: Command) -> Result:
+        """Apply raises the catalog to the level of a command, even of one that it rejects."""
+        before = self.peek(View.level)
+        self._factory.has_highest_level = before >= LEVEL
+        result = await self._catalog.link.propose(command)
+        rise = encode_rise(before, command_level(encode_command(command)))
+        self.raised_level = rise or self.raised_level
+        return result
 
     async def _reject_if_time_matters(self, authorization: Authorization) -> None:
         """Reject a write from a skewed clock if the bucket depends on the times of writes.

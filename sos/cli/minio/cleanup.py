@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import click
@@ -15,6 +15,7 @@ from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes, format_count
 from sos.cli.confirmation import confirm
 from sos.cli.credentials import root_secret
+from sos.cli.level_watch import watching_level
 from sos.cli.target.directories import cluster_of, is_listening
 from sos.cli.target.resolver import Target, cluster_at
 from sos.config.addresses_file import read_addresses
@@ -33,14 +34,16 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
         click.echo(printable(f"{'would keep' if dry_run else 'kept'} {path}: {reason}"))
 
     MinioWatch(request.sources)
-    cleanup = Cleanup(request, _find_store(request), show_kept, dry_run=dry_run)
+    store = _find_store(request)
+    cleanup = Cleanup(request, store, show_kept, dry_run=dry_run)
     if not dry_run:
         confirm(
             "Delete MinIO's files of everything that SOS has copied? That ends the way back.",
             place=" ".join(request.sources),
         )
     arm_failpoints()
-    totals = cleanup.run()
+    with watching_level(store.running.admin) if store.running else nullcontext():
+        totals = cleanup.run()
     for path, reason in totals.absent_drives.items():
         click.echo(
             printable(f"{'would not clean' if dry_run else 'not cleaned'} {path}: it {reason}")

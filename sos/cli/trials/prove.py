@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 from rich.console import Console
 
+from sos.base.reporting.level_notice import announce_rise
 from sos.cli.buckets.arguments import UNCHECKED_BUCKET
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.quantities import Count, Timespan
@@ -24,7 +25,7 @@ from sos.cli.trials.prove_output import PipeSafeOutput, print_report, show_progr
 from sos.host.platform import require_linux
 from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
 from sos.net.trust import verifying_context
-from sos.tools.prove.client import Credentials
+from sos.tools.prove.client import Credentials, raised_levels
 from sos.tools.prove.html_report import render
 from sos.tools.prove.json_report import to_document
 from sos.tools.prove.local import LocalCluster, NodeNotReady
@@ -185,6 +186,7 @@ def prove(
     output = cast(TextIO, PipeSafeOutput(sys.stdout))
     console = Console(file=output, width=None if output.isatty() else _PIPE_WIDTH)
     run = Run(plan)
+    click.get_current_context().call_on_close(announce_raised_levels)
     try:
         report, is_interrupted = asyncio.run(_run(run, console, cluster, faults or FAULTS))
         print_report(console, report)
@@ -202,6 +204,11 @@ def prove(
         raise SystemExit(_EXIT_INTERRUPTED if is_interrupted and code != 1 else code)
     _write(run.without_verdict(why), json_file, html_file)
     _end(why, code)
+
+
+def announce_raised_levels() -> None:
+    for rise in sorted(raised_levels):
+        announce_rise(rise)
 
 
 def _end(why: str, code: int) -> NoReturn:

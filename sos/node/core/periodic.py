@@ -11,6 +11,7 @@ from sos import __version__
 from sos.base import features
 from sos.base.disk_health import stretches_deadlines
 from sos.base.errors import FatalStop
+from sos.base.reporting.level_notice import last_release_lost
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
@@ -51,6 +52,7 @@ def periodic_tasks(
 ) -> list[PeriodicTask]:
     """Return every periodic task of a member, apart from the Raft tick."""
     watchdog = GatewayWatchdog(os.getppid(), checks_max=round(config.test.stopped_reader_s))
+    level_log = _LevelLog(member.consensus.feature_gate.applied_level)
 
     def housekeeping() -> None:
         _check_disk_space(member, gateway_state)
@@ -62,12 +64,30 @@ def periodic_tasks(
             _evict_stuck_readers(member, watchdog)
         leader_tasks.continue_deferred_releases()
         _compare_digests(member)
+        level_log.check()
 
     return [
         PeriodicTask(REPORT_S, reporter.report),
         PeriodicTask(_HOUSEKEEPING_S, housekeeping),
         PeriodicTask(config.test.sweep_period_s, leader_tasks.advance_gc_watermark),
     ]
+
+
+class _LevelLog:
+    """Logs each rise of the feature level, also if an S3 client, a mirror or a start caused it."""
+
+    def __init__(self, applied_level: Callable[[], int]) -> None:
+        self._applied_level = applied_level
+        self._level = applied_level()
+
+    def check(self) -> None:
+        if self._level == features.LEVEL:
+            return
+        previous, self._level = self._level, self._applied_level()
+        if release := last_release_lost(previous, self._level):
+            log.warning(
+                "cluster.level.raised", previous=previous, to=self._level, rules_out=release
+            )
 
 
 class Reporter:

@@ -13,6 +13,7 @@ import pytest
 
 from sos.base import failpoints
 from sos.base.errors import Corruption, OutcomeUnknown, Unavailable
+from sos.base.features import LEVEL
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.base.timing.slowdown import Slowdown
 from sos.blob.fanout import WrittenBlob
@@ -35,6 +36,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.catalog.schema.results import Done, Rejection, Result
+from sos.catalog.store.views import View
 from sos.link.protocol import Barrier, NodeState
 from sos.service.catalog_client import CatalogClient
 from sos.service.peers import MemberAddresses
@@ -180,7 +182,7 @@ class CatalogWithoutQuotas(CatalogClient):
     """The early quota check finds no refusal, and only a read barrier shows the current policy."""
 
     def peek(self, query):
-        return None
+        return LEVEL if query is View.level else None
 
     async def read(self, query, **_):
         return query(SimpleNamespace(applied_index=42, get=lambda table, key: FULL_REPLICATION))
