@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol
 
 from sos.admin.authentication import Caller
@@ -102,6 +102,7 @@ class Call:
     stores: Stores
     caller: Caller
     client: str  # the address, for the audit log
+    notices: list[str] = field(default_factory=list)  # The server adds them to the reply.
 
     async def check_denies(
         self, resource: OnBuckets | None, body: object, buckets: list[str] | None = None

@@ -6,14 +6,16 @@ Another release may add fields, so ``--json`` prints the document and never the 
 from __future__ import annotations
 
 import json
+from functools import partial
 from typing import Any, TypeVar, cast
 
 import click
 
-from sos.admin.client import Answer, decode, perform
-from sos.admin.messages import JsonObject
+from sos.admin.client import Answer, decode, for_terminal, perform
+from sos.admin.messages import NOTICES_FIELD, JsonObject
 from sos.admin.operations.declaration import Body, Operation, Page
 from sos.cli.credentials import signing_secret
+from sos.cli.options import warn
 from sos.net.address import Address
 
 _T = TypeVar("_T")
@@ -26,8 +28,19 @@ def checked(document: object, kind: type[_T]) -> _T:
 
 
 def ask(admin: Address, data: str | None, operation: Operation[Body, _T], body: Body) -> Answer[_T]:
-    """Run an operation with the command's credential. Any failure ends the command."""
-    return perform(admin, signing_secret(data), operation, body)
+    """Run an operation with the command's credential. Any failure ends the command.
+
+    The node's notices follow the command's output, as warnings.
+    """
+    answer = perform(admin, signing_secret(data), operation, body)
+    if notices := decode(answer.document.pop(NOTICES_FIELD, []), list[str]):
+        click.get_current_context().call_on_close(partial(_show_notices, notices))
+    return answer
+
+
+def _show_notices(notices: list[str]) -> None:
+    for notice in notices:
+        warn(for_terminal(notice))
 
 
 def list_all(

@@ -23,7 +23,7 @@ from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import account_number
 from sos.catalog.schema.results import Rejection, Result
-from sos.catalog.schema.security.identities import ChangeIdentities, IdentityKind
+from sos.catalog.schema.security.identities import AnyRecord, ChangeIdentities, IdentityKind
 from sos.catalog.store.views import View
 from sos.iam.actors import Actor, SignedCaller
 from sos.iam.administrators import guard_administrators
@@ -33,6 +33,7 @@ from sos.iam.scope import Scope
 from sos.s3.errors import S3Error
 
 T = TypeVar("T")
+RecordChange = tuple[AnyRecord | None, AnyRecord | None]  # before and after; None means absent
 
 # An attempt loses only to a change that committed, so this many concurrent callers all succeed.
 _ATTEMPTS_MAX: Final = 64
@@ -59,6 +60,7 @@ class Catalog(Protocol):
 class _Plan(NamedTuple):
     results: list[Struct | None]
     command: ChangeIdentities | None
+    changes: Sequence[RecordChange] = ()
 
 
 class Directory:
@@ -83,10 +85,12 @@ class Directory:
         steps: Sequence[Step],
         client: str = "",
         finish: Callable[[object], Awaitable[None]] | None = None,
+        changes: list[RecordChange] | None = None,
     ) -> list[Struct | None]:
         """Run several actions as one atomic change. Each one sees the effects of those before.
 
         ``finish`` makes a change outside the identities from the last result, before the audit.
+        The committed changes of records are appended to ``changes``.
         """
         outcome = "unknown"  # This stays if the proposal times out or the request is cancelled.
         plan = _Plan([], None)
@@ -107,6 +111,8 @@ class Directory:
                     if finish is not None:
                         await finish(plan.results[-1])
                     outcome = "done"
+                    if changes is not None:
+                        changes += plan.changes
                     return plan.results
                 jitter = self._ids.random_bytes(1)[0] / 255
                 await asyncio.sleep(attempt * _BACKOFF_STEP_S * jitter)
@@ -137,7 +143,8 @@ class Directory:
         draft = scope.draft
         results = [step.run(scope) for step in steps]
         guard_administrators(actor, draft)
-        return _Plan(results, draft.command(actor.signer) if draft.has_changes else None)
+        command = draft.command(actor.signer) if draft.has_changes else None
+        return _Plan(results, command, draft.changes())
 
     async def _commit(self, command: ChangeIdentities) -> bool:
         """Return False if another change came first."""

@@ -65,6 +65,8 @@ async def delete_bucket(call: Call, deletion: ops.Deletion) -> ops.DeletionProgr
 async def make_public(call: Call, public: ops.PublicPrefix) -> ops.BucketRow:
     """Let everyone read the objects of a bucket, or those below a prefix. Returns the bucket."""
     await call.stores.buckets.make_public(public.name, public.prefix)
+    effects = (await call.stores.identities()).effects
+    call.notices.extend(await effects.of_publishing(public.name, public.prefix, call.caller))
     return await call.stores.buckets.describe(public.name)
 
 
@@ -72,7 +74,11 @@ async def make_public(call: Call, public: ops.PublicPrefix) -> ops.BucketRow:
 async def make_private(call: Call, bucket: ops.ExistingBucket) -> ops.BucketRow:
     """Undo `/buckets/public`. The returned bucket's `public_grants` name what is still public."""
     await call.stores.buckets.make_private(bucket.name)
-    return await call.stores.buckets.describe(bucket.name, rows_max=THOROUGH_ROWS)
+    row = await call.stores.buckets.describe(bucket.name, rows_max=THOROUGH_ROWS)
+    if not row.is_public:  # Otherwise the row names the grants.
+        effects = (await call.stores.identities()).effects
+        call.notices.extend(await effects.of_unpublishing(bucket.name, call.caller))
+    return row
 
 
 @ROUTES.serves(ops.ALLOW_NAMESAKES)

@@ -24,11 +24,7 @@ async def run_actions(call: Call, body: ops.Actions) -> Response:
         for one in body.actions
     ]
     return await identities.run(
-        body.account,
-        steps,
-        client=call.client,
-        log_fields=call.caller.log_fields,
-        title=call.caller.title,
+        body.account, steps, call.caller, client=call.client, notices=call.notices
     )
 
 
@@ -47,7 +43,11 @@ async def manage_own_keys(call: Call, body: ops.OwnAction) -> Response:
     identities, [one] = await call.stores.identities(), body.actions
     step = identities.step(one.action, one.arguments, one.sealed_arguments, call.caller.secret)
     return await identities.run_own(
-        call.caller.login, step, client=call.client, minio_compat=call.stores.minio_compat
+        call.caller.login,
+        step,
+        client=call.client,
+        minio_compat=call.stores.minio_compat,
+        notices=call.notices,
     )
 
 

@@ -73,10 +73,20 @@ async def create_key(call: Call, key: ops.NewKey) -> ops.KeyReply:
         lifetime_s=key.expires_s or 0,
     )
     if key.access_key is None or key.sealed_secret_key is None:
-        return _pair_document(await call.stores.keys.create(limits, call.caller.title))
-    pair = _imported_pair(key.access_key, key.sealed_secret_key, call)
-    await call.stores.keys.import_pair(pair, limits, call.caller.title)
-    return ops.KeyReply(access_key=pair.access_key)
+        pair = await call.stores.keys.create(limits, call.caller.title)
+        reply = _pair_document(pair)
+    else:
+        pair = _imported_pair(key.access_key, key.sealed_secret_key, call)
+        await call.stores.keys.import_pair(pair, limits, call.caller.title)
+        reply = ops.KeyReply(access_key=pair.access_key)
+    if key.buckets or key.prefixes:
+        await _check_limits(call, pair.access_key)
+    return reply
+
+
+async def _check_limits(call: Call, access_key: str) -> None:
+    identities = await call.stores.identities()
+    call.notices.extend(await identities.effects.of_limits(access_key, call.caller))
 
 
 def _imported_pair(access_key: str, sealed: str, call: Call) -> KeyPair:
@@ -111,7 +121,10 @@ async def limit_key(call: Call, limits: ops.NewLimits) -> ops.KeyReply:
         change["buckets"] = limits.buckets
     if limits.prefixes is not UNSET:
         change["prefixes"] = limits.prefixes
-    return _key_document(await call.stores.keys.change_limits(limits.access_key, change))
+    row = await call.stores.keys.change_limits(limits.access_key, change)
+    if change.keys() - {"name"} and (row.buckets or row.prefixes):
+        await _check_limits(call, row.access_key)
+    return _key_document(row)
 
 
 @ROUTES.serves(ops.ROTATE_KEY)

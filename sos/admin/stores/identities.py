@@ -7,13 +7,16 @@ from typing import TypeVar
 
 import msgspec
 
+from sos.admin.authentication import Caller
 from sos.admin.messages import JsonObject, OperationFailed, Response, error_response, json_response
 from sos.admin.operations.buckets import AccessPage
 from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import RightsByName
 from sos.admin.signing import unseal_secret
+from sos.admin.stores.access_changes import stated_grants
 from sos.admin.stores.bucket_access import access_page
 from sos.admin.stores.catalog import OperatorCatalog
+from sos.admin.stores.effects import Effects
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
 from sos.admin.stores.rights import RulesIndexer, public_note, rights_of
 from sos.base.errors import NotFound
@@ -31,7 +34,7 @@ from sos.cluster.local_member import LocalMember
 from sos.iam.actions import ACTIONS
 from sos.iam.actors import Operator, SignedCaller
 from sos.iam.declaration import Step
-from sos.iam.directory import Directory, is_existing_name
+from sos.iam.directory import Directory, RecordChange, is_existing_name
 from sos.iam.issuer_check import IssuerCheck
 from sos.iam.own_keys import own_denials, own_step
 from sos.iam.results import IssuerFinding
@@ -62,6 +65,7 @@ class Identities:
         self._clock = clock
         self._indexer = indexer
         self._directory = Directory(self, member.master_keys.wrapper, clock=clock, ids=ids)
+        self.effects = Effects(member, clock)
 
     async def read(self, query: Callable[[View], T]) -> T:
         with await OperatorCatalog(self._member).view() as view:
@@ -97,21 +101,27 @@ class Identities:
         self,
         account: str,
         steps: Sequence[Step],
+        caller: Caller,
         *,
         client: str,
-        log_fields: Mapping[str, str],
-        title: str,
+        notices: list[str],
     ) -> Response:
-        """Run ``steps`` as one change, and answer with their results or with IAM's error."""
+        """Run ``steps`` as one change, and answer with their results or with IAM's error.
+
+        A grant or a removal that lacks its effect adds to ``notices``.
+        """
         if sum(not step.action.is_write for step in steps) > 1:
             raise ValueError("only one action of a request may be a read")
         if any(step.action.name == "CreateOpenIDConnectProvider" for step in steps):
             await OperatorCatalog(self._member).await_first_level()  # Its defaults depend on it.
-        operator = Operator(await self._keys.find_account(account), log_fields, title)
+        operator = Operator(await self._keys.find_account(account), caller.log_fields, caller.title)
+        changes: list[RecordChange] = []
         try:
-            results = await self._directory.run_all(operator, steps, client)
+            results = await self._directory.run_all(operator, steps, client, changes=changes)
         except S3Error as error:
             return error_response(error.status, f"{error.code}: {error.message}", error.code)
+        grants = stated_grants(operator.account, steps)
+        notices += await self.effects.of_actions(changes, grants, caller)
         return json_response({"results": [msgspec.to_builtins(one) or {} for one in results]})
 
     async def existing_names(self, account: str, texts: Sequence[str]) -> list[str]:
@@ -134,16 +144,19 @@ class Identities:
         return await check.run(url, token)
 
     async def run_own(
-        self, login: Login, step: Step, *, client: str, minio_compat: bool
+        self, login: Login, step: Step, *, client: str, minio_compat: bool, notices: list[str]
     ) -> Response:
         """Run an action on the caller's keys, and add the rights of the keys that it lists."""
         callers = Callers(self._member.master_keys.wrapper, self._clock)
         actor = SignedCaller(login.caller, callers, login.context)
+        changes: list[RecordChange] = []
         try:
             own = own_step(step, actor, minio_compat=minio_compat)
-            result = msgspec.to_builtins(await self._directory.run(actor, own, client)) or {}
+            [reply] = await self._directory.run_all(actor, [own], client, changes=changes)
         except S3Error as error:
             return error_response(error.status, f"{error.code}: {error.message}", error.code)
+        result = msgspec.to_builtins(reply) or {}
+        notices += await self.effects.of_actions(changes, (), None)
         if (session := login.caller.session) and (issued := result.get("AccessKey")):
             log.info(
                 "sts.session.issued",

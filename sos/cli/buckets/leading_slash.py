@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import click
+import msgspec
 
 from sos.admin.bucket_text import describe_slash
+from sos.admin.client import for_terminal
+from sos.base.errors import SosError
 from sos.cli.buckets.snapshot import Output, on_bucket
 from sos.cli.buckets.snapshot_api import SnapshotApi
 from sos.cli.confirmation import confirm, yes_option
+from sos.cli.options import warn
 from sos.cli.verbs import Verbs
 from sos.s3.documents.leading_slash import DROP, ROOT, SELECTOR, render_leading_slash
 from sos.s3.errors import NoSuchLeadingSlashConfiguration
 from sos.tools.transfer.s3_replies import S3Refused
+
+
+class _Status(msgspec.Struct, frozen=True):
+    void_grants: list[str]
+    is_truncated: bool
+    has_identities: bool
 
 
 @click.group("drop-leading-slash", cls=Verbs)
@@ -22,16 +34,26 @@ def drop_leading_slash() -> None:
 @drop_leading_slash.command()
 @on_bucket
 def show(api: SnapshotApi) -> Output:
-    """Show whether BUCKET drops the leading slash of keys."""
+    """Show whether BUCKET drops the leading slash of keys, and the grants that this voids."""
+    if _is_enabled(api) and (status := _status(api)):
+        _name_grants(status, "has no effect")
     return _output(api)
 
 
 @drop_leading_slash.command()
 @on_bucket
 def enable(api: SnapshotApi) -> Output:
-    """Make /a name the key a in BUCKET."""
+    """Make /a name the key a in BUCKET, and name the grants on /a that this voids."""
     if not _is_enabled(api):
         api.setting("PUT", SELECTOR, render_leading_slash(DROP))
+    if (status := _status(api)) is None:
+        warn("a grant on keys with a leading slash has no effect now, and the node names none")
+    else:
+        _name_grants(status, "has no effect now: grant it again without the leading slash")
+        if not status.has_identities:
+            warn(
+                "the grants of identities and keys were not checked: that needs sos:AdminIdentities"
+            )
     return _output(api)
 
 
@@ -43,6 +65,8 @@ def disable(api: SnapshotApi) -> Output:
     if _is_enabled(api):
         confirm(f"Requests for /a will no longer find the key a in {api.bucket}. Continue?")
         api.setting("DELETE", SELECTOR)
+        if status := _status(api):
+            _name_grants(status, "is in effect again")
     return _output(api)
 
 
@@ -55,6 +79,20 @@ def _is_enabled(api: SnapshotApi) -> bool:
             raise
         return False
     return True
+
+
+def _status(api: SnapshotApi) -> _Status | None:
+    """Return None if the node runs an older release, or the caller may not read the policy."""
+    with suppress(SosError, msgspec.DecodeError):
+        return msgspec.json.decode(api.setting("GET", f"{SELECTOR}&x-status").body, type=_Status)
+    return None
+
+
+def _name_grants(status: _Status, state: str) -> None:
+    for grant in status.void_grants:
+        warn(for_terminal(f"the grant on {grant} {state}"))
+    if status.is_truncated:
+        warn("further grants are not shown")
 
 
 def _output(api: SnapshotApi) -> Output:

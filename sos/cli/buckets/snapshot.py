@@ -14,6 +14,7 @@ from rich.console import Console
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
+from sos.base.names.prefix_advice import prefix_advice
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
@@ -67,9 +68,9 @@ def on_bucket(function: Callable[..., Output]) -> Callable[..., None]:
     return command
 
 
-def _check_prefix(_: click.Context, __: click.Parameter, prefix: str | None) -> str | None:
-    if prefix and ("*" in prefix or prefix.startswith(("/", "s3://"))):
-        warn(f"only keys that start with exactly {prefix!r} match: write a folder as docs/")
+def _check_prefix(context: click.Context, _: click.Parameter, prefix: str | None) -> str | None:
+    if advice := prefix_advice(prefix or "", context.params.get("bucket") or ""):
+        warn(for_terminal(advice))
     return prefix
 
 

@@ -17,7 +17,7 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
-from sos.cli.buckets.arguments import KEY_TEXT_OR_EMPTY, UNCHECKED_BUCKET
+from sos.cli.buckets.arguments import KEY_TEXT, KEY_TEXT_OR_EMPTY, UNCHECKED_BUCKET
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.access_text import added_text, change_lines, remaining_text
 from sos.cli.identity.client import (
@@ -33,7 +33,6 @@ from sos.cli.identity.client import (
 from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.repetition import one_value_option
 from sos.cli.rights import fetch_rights_and_note, rights_text
-from sos.cli.security.key import warn_of_likely_mistakes
 from sos.cli.text import TEXT_FILE, columns
 from sos.iam.results import AccessChange, Description, Identity
 from sos.iam.shapes import named
@@ -149,7 +148,6 @@ def access_options(function: Callable[..., None], advice: str = _ONE_LEVEL) -> C
             raise click.UsageError("--bucket and --prefix need --access read, write or deploy")
         granted = {"Access": access, "Buckets": buckets, "Prefixes": prefixes} if access else {}
         function(client, access=granted, **flags)
-        warn_of_likely_mistakes(client.admin, client.data, buckets, prefixes)
 
     return command
 
@@ -333,17 +331,29 @@ def add_access(client: Client, kind: Kind, access: JsonObject, name: str) -> Non
     type=UNCHECKED_BUCKET,
     multiple=True,
     required=True,
-    help="The bucket, with all its prefixes (repeatable). `*` is the grant on all buckets.",
+    help="The bucket (repeatable). `*` is the grant on all buckets.",
+)
+@click.option(
+    "--prefix",
+    "prefixes",
+    type=KEY_TEXT,
+    multiple=True,
+    help="Remove only the grant on this prefix (repeatable). By default, all are removed.",
 )
 @name_argument
-def remove_access(client: Client, kind: Kind, buckets: tuple[str, ...], name: str) -> None:
+def remove_access(
+    client: Client, kind: Kind, buckets: tuple[str, ...], prefixes: tuple[str, ...], name: str
+) -> None:
     """Remove what --access grants the {kind} NAME in a bucket, and show what remains.
 
     Example: `sos {kind} remove-access reports --bucket exports`
     """
+    removal = kind.action("Remove{}Access", name, Buckets=buckets, Prefixes=prefixes or None)
     try:
-        [result] = client.run_all([kind.action("Remove{}Access", name, Buckets=buckets)])
+        [result] = client.run_all([removal])
     except AdminRefused as error:
+        if prefixes and error.code == Code.INVALID_REQUEST:  # An older node refuses the argument.
+            fail(f"nothing was changed, and --prefix needs a node of this release: {error.cause}")
         if error.code == Code.NO_SUCH_ENTITY and (rights := _rights(client, kind, [name])[0]):
             fail(f"{error.cause} The {kind} may now: {remaining_text(rights[name])}")
         raise

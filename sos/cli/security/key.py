@@ -6,7 +6,6 @@ import json
 import os
 from contextlib import suppress
 from datetime import UTC, datetime
-from difflib import get_close_matches
 from functools import partial
 from typing import Final
 
@@ -24,7 +23,6 @@ from sos.admin.client import (
 )
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, ROOT_ACCOUNT, JsonObject
-from sos.admin.operations.buckets import LIST_BUCKETS, BucketRow
 from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import Subjects
 from sos.admin.operations.keys import (
@@ -218,7 +216,6 @@ def create(
             fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
         raise
     print_pair(pair, as_json)
-    warn_of_likely_mistakes(admin, data, buckets, prefixes)
     if not (read_only or as_json):
         level = access or "admin"
         power = (
@@ -231,24 +228,6 @@ def create(
             "`sos user create NAME --bucket BUCKET --access write` cannot",
             err=True,
         )
-
-
-def warn_of_likely_mistakes(
-    admin: Address, data: str | None, buckets: tuple[str, ...], prefixes: tuple[str, ...]
-) -> None:
-    """Point out limits that are valid, but probably match nothing."""
-    for prefix in prefixes:
-        if "*" in prefix:
-            warn(f"--prefix {prefix!r} is not a pattern: its * matches only a * in an object's key")
-    if not buckets:
-        return
-    with suppress(SosError):  # The key is stored, so the command has succeeded.
-        rows = decode(list_all(admin, data, LIST_BUCKETS, by="name"), list[BucketRow])
-        names = [row.name for row in rows]
-        for bucket in sorted(set(buckets).difference(names)):
-            similar = get_close_matches(bucket, names, n=1)
-            suggestion = f"; did you mean {similar[0]!r}?" if similar else ""
-            warn(f"the bucket {bucket!r} does not exist yet{suggestion}")
 
 
 @key.command()
@@ -314,7 +293,6 @@ def limit(
         _add_rights(admin, data, [row])
     summary = for_terminal(f"{access_key} may: {_permissions(row)}")
     click.echo(json.dumps(row, indent=2) if as_json else summary)
-    warn_of_likely_mistakes(admin, data, buckets, prefixes)
 
 
 @key.command()

@@ -70,8 +70,10 @@ def add_access(
 
 
 @action("Remove{}Access", On.OPERATOR_ONLY, USER, GROUP, ROLE)
-def remove_access(scope: Scope, kind: IdentityKind, *, name: Name, buckets: Names) -> AccessChange:
-    """Remove a {}'s grants on buckets. The bucket `*` stands for the grant on all buckets."""
+def remove_access(
+    scope: Scope, kind: IdentityKind, *, name: Name, buckets: Names, prefixes: Names = ()
+) -> AccessChange:
+    """Remove a {}'s grants on buckets, or on prefixes in them. `*` is the grant on all buckets."""
     _require_buckets(buckets)
     record = scope.identity(kind, name)
     before = _editable_grants(record)
@@ -82,9 +84,28 @@ def remove_access(scope: Scope, kind: IdentityKind, *, name: Name, buckets: Name
             if ALL_BUCKETS in granted:
                 message += " To remove its grant on all buckets, give the bucket '*'."
             raise NoSuchEntity(message=f"{message} Nothing was changed.")
-    after = {grant for grant in before if grant.bucket not in buckets}
+        _require_prefixes(record, before, bucket, prefixes)
+    after = {
+        grant
+        for grant in before
+        if grant.bucket not in buckets or (prefixes and grant.prefix not in prefixes)
+    }
     _store(scope, record, after)
     return AccessChange(grants=sorted(after), added=[], removed=sorted(before - after))
+
+
+def _require_prefixes(
+    record: IdentityRecord, grants: set[BucketGrant], bucket: str, prefixes: Names
+) -> None:
+    """A grant is removed as it was added, because no prefix can be cut out of a wider grant."""
+    granted = sorted({grant.prefix for grant in grants if grant.bucket == bucket})
+    for prefix in prefixes:
+        if prefix not in granted:
+            places = ", ".join(repr(other) if other else "the whole bucket" for other in granted)
+            raise NoSuchEntity(
+                message=f"The {noun(record.kind)} {record.name} has no grant on the prefix "
+                f"{prefix!r} of {bucket}, only on {places}. Nothing was changed."
+            )
 
 
 def _require_buckets(buckets: Names) -> None:

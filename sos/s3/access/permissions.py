@@ -68,6 +68,10 @@ class BucketRules(NamedTuple):
     def has_acls(self) -> bool:
         return self.ownership is not Ownership.ENFORCED
 
+    def can_hold(self, prefix: str) -> bool:
+        """Whether a key of the bucket can start with ``prefix``. If not, a grant on it is void."""
+        return not (self.drops_leading_slash and prefix.startswith("/"))
+
     @property
     def is_policy_restricted(self) -> bool:
         """Whether RestrictPublicBuckets limits the policy's Allows to the owner's account."""

@@ -64,6 +64,7 @@ _GRANTING: Final = (
     *("admin:updatepolicyassociation", "admin:addusertogroup"),
     *("iam:createaccesskey", "admin:createserviceaccount"),
 )
+_KEY_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY, KeyScope.LISTING)
 _COMPARISONS_MAX: Final = 50_000  # buckets times resources
 _FOLDERS_MAX: Final = 16  # Each costs several evaluations.
 _OTHER_FOLDER: Final = "\0"  # stands for the keys that no policy names
@@ -94,6 +95,8 @@ class RightsSummary:
     def evaluate(self, buckets: RulesIndex, *, omits_public: bool = False) -> Iterator[None]:
         """Find the rights in short steps, between which the caller can run other work."""
         names = self.named | buckets.affecting(self._principal)
+        if self._key.prefixes and not self._key.buckets:
+            names.update(name for name, row in buckets.entries.items() if self._voids(row.rules))
         for pattern in self._patterns:
             names.update(filter(pattern.matches, buckets.entries))
             yield
@@ -183,12 +186,18 @@ class RightsSummary:
             return name
         return entry.fingerprint, paths
 
+    def _voids(self, rules: BucketRules) -> bool:
+        """Whether the bucket cannot hold one of the key's prefixes."""
+        return not all(map(rules.can_hold, self._key.prefixes))
+
     def _may_differ(self, rules: BucketRules) -> bool:
         """Whether a bucket may have other rights than ``*``, which is already evaluated."""
         if rules.name in self.named or any(each.matches(rules.name) for each in self._patterns):
             return True
         if self._key.buckets:
             return False
+        if self._voids(rules):
+            return True
         names = self._principal.names | {self._principal.identity_id}
         effects = {
             each.effect
@@ -307,6 +316,8 @@ class RightsSummary:
         """Whether some request on ``target`` is allowed, or with ``always`` every request."""
         declaration, actions = OPERATIONS[operation]
         scope = declaration.key_scope
+        if rules and scope in _KEY_SCOPES and self._is_void(operation, target, rules):
+            return False
         if scope is KeyScope.LISTING:
             declaration = OPERATIONS["GetObject"].declaration  # The key's prefixes apply alike.
             if not target.prefix:
@@ -321,6 +332,16 @@ class RightsSummary:
             for action in actions
         )
         return all(each.is_allowed for each in decisions)
+
+    def _is_void(self, operation: str, target: Target, rules: BucketRules) -> bool:
+        """Whether the operation is granted on ``target`` only for keys that it cannot hold."""
+        if start := target.key or target.prefix:
+            return not rules.can_hold(start)
+        folders = self._folders(rules.name, rules) if rules.drops_leading_slash else []
+        return not all(map(rules.can_hold, folders)) and not any(
+            self.allows(operation, Target(rules.name, prefix=folder), rules, always=False)
+            for folder in (_OTHER_FOLDER, *folders)
+        )
 
     def _folders(self, bucket: str, rules: BucketRules | None) -> list[str]:
         """Return the key prefixes in ``bucket`` that a policy or the key's limits name."""

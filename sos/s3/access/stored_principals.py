@@ -31,7 +31,7 @@ def as_user(account: Principal, reader: IdentityReader, user: IdentityRecord) ->
     policies = list(policies_of(reader, user))
     for group in filter(None, map(reader.identity, user.groups)):
         attached = policies_of(reader, group)
-        policies += attached if group.enabled else map(_only_denials, attached)
+        policies += attached if group.enabled else map(Policy.only_denials, attached)
     return account.as_user(
         unique_id=user.unique_id,
         arn=identity_arn(account, user),
@@ -120,11 +120,6 @@ def narrowed_by_session(
     if claims.policy:
         policies.append(_parsed(claims.policy, PolicyKind.SESSION, "the session policy"))
     return principal.narrowed(merge_policies(policies))
-
-
-def _only_denials(policy: Policy) -> Policy:
-    denials = [each for each in policy.statements if each.effect is Effect.DENY]
-    return Policy(name=policy.name, statements=tuple(denials))
 
 
 def identity_arn(account: Principal, record: IdentityRecord) -> str:

@@ -96,6 +96,7 @@ from sos.s3.errors import (
 )
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
+from sos.s3.handlers.slash_status import slash_status
 from sos.s3.handlers.website_setting import delete_website, put_website
 from sos.s3.handlers.website_status import website_status
 from sos.s3.protection.description import for_policy_reader
@@ -382,6 +383,8 @@ class SettingHandlers:
         )
         if isinstance(found, Rejection):
             raise rejected(found, exchange, operation.bucket)
+        if operation.wants_status and operation.setting is BucketSetting.LEADING_SLASH:
+            return await slash_status(exchange, operation.bucket)
         if operation.wants_status:
             return await website_status(exchange, operation.bucket, self._settings)
         if operation.wants_protection:

@@ -22,6 +22,7 @@ from sos.s3.errors import NoSuchWebsiteConfiguration
 from sos.s3.exchange import Exchange, Response
 from sos.s3.handlers.website_setting import may_only_deploy
 from sos.s3.settings import S3Settings
+from sos.s3.website.unmatched_rules import unmatched_rules
 
 
 class _Problem(NamedTuple):
@@ -56,9 +57,12 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
         context |= context_of_client(exchange.client.address, settings.scheme)
         found = list(dict.fromkeys(_problems(view, bucket, site, rules, context)))
         may_list = access.allows(LIST) and not exchange.caller.key.prefixes
-        if may_list and access.allows("s3:getbucketpolicy"):
-            return found
-        return [_UNDISCLOSED] if any(each.blocks_front_page for each in found) else []
+        if not (may_list and access.allows("s3:getbucketpolicy")):
+            found = [_UNDISCLOSED] if any(each.blocks_front_page for each in found) else []
+        return found + [
+            _Problem("unmatched_rule", message, blocks_front_page=False)
+            for message in unmatched_rules(site, rules)
+        ]
 
     problems = await exchange.session.read(query)
     url = None

@@ -14,7 +14,7 @@ from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied, NoSuchKey, NoSuchWebsiteConfiguration, S3Error
 from sos.s3.protocol.conditional import UNCONDITIONAL
 from sos.s3.routing.operations import GetObject
-from sos.s3.website.redirects import add_slash, find_rule, follow_object, follow_rule
+from sos.s3.website.redirects import LookupFailure, add_slash, find_rule, follow_object, follow_rule
 from sos.service.requests import FoundObject
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class PageFinder:
         site = release.site
         key = release.bucket.stored_key(request.key)
 
-        def find(key: str) -> Page | S3Error:
+        def find(key: str) -> Page | LookupFailure:
             return self._find(view, release, release.bucket.stored_key(key) or key, head, request)
 
         def find_document(key: str) -> Page | S3Error:
@@ -112,7 +112,7 @@ class PageFinder:
 
     def _find(
         self, view: View, release: Release, key: str, head: RequestHead, request: RequestRecord
-    ) -> Page | S3Error:
+    ) -> Page | LookupFailure:
         """Authorize an anonymous GetObject. The pin stands in for the right to read snapshots."""
         if len(key.encode()) > KEY_BYTES_MAX:
             return NoSuchKey(key)

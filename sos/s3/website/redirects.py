@@ -7,12 +7,15 @@ from typing import Final
 from urllib.parse import quote
 
 from sos.catalog.schema.buckets.website import RoutingRule, Website
+from sos.s3.errors import AccessDenied, NoSuchKey
 from sos.s3.exchange import Response
 from sos.s3.http.head import RequestHead
 
 # Without it, browsers guess how long a page stays fresh, and keep a 301 forever.
 REVALIDATE: Final = ("Cache-Control", "no-cache")
 _PATH_SAFE: Final = "/!$&'()*+,;=:@"  # RFC 3986, 3.3
+
+LookupFailure = AccessDenied | NoSuchKey  # the errors after which a rule can apply
 
 
 def find_rule(site: Website, key: str, error_status: int = 0) -> RoutingRule | None:

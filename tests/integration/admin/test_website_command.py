@@ -310,3 +310,32 @@ def test_publishing_a_prefix_does_not_reopen_a_blocked_site(released):
     succeed(f"bucket private {released.target}")
     succeed(publish)
     assert released.visit()[0] == 403
+
+
+def test_rules_that_never_match_are_named_when_set_and_shown(released, tmp_path):
+    conditions = [
+        {"KeyPrefixEquals": "/old/"},
+        {"KeyPrefixEquals": "https://example.com/blog/"},
+        {"KeyPrefixEquals": "docs/"},
+        {"KeyPrefixEquals": "docs/v1/"},
+        {"KeyPrefixEquals": "docs/", "HttpErrorCodeReturnedEquals": "404"},
+        {"KeyPrefixEquals": "shop/", "HttpErrorCodeReturnedEquals": "500"},
+        {"KeyPrefixEquals": "shop/", "HttpErrorCodeReturnedEquals": "404"},
+        {"KeyPrefixEquals": "doc"},
+    ]
+    statuses = {2: "302", 6: "307", 7: "308"}  # of the rules that do match
+    rules = [
+        {"Condition": condition, "Redirect": {"HostName": "a.test"}} for condition in conditions
+    ]
+    for position, status in statuses.items():
+        rules[position]["Redirect"]["HttpRedirectCode"] = status
+    (tmp_path / "rules.json").write_text(json.dumps(rules))
+    for flags in (f"--rules {tmp_path}/rules.json", ""):
+        status = released.set(flags)
+        assert status["is_public"]
+        found = [row["message"] for row in status["problems"] if row["code"] == "unmatched_rule"]
+        assert [message.split()[1] for message in found] == ["1", "2", "4", "5", "6"]
+        causes = ["as old/", "as blog/", "rule 3 matches", "rule 3 redirects", "403 and 404"]
+        assert all(cause in message for cause, message in zip(causes, found, strict=True))
+    paths = ["/old/a", "/blog/a", "/docs/v1/a", "/shop/a", "/doc"]
+    assert [released.visit(path)[0] for path in paths] == [404, 404, 302, 307, 308]

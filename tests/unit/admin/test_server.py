@@ -26,6 +26,7 @@ from sos.admin.server import AdminServer
 from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.keys import KeyLimits, KeyPair, KeyRow
 from sos.base.errors import EXIT_DAMAGE, FatalStop
+from sos.base.features import LEVEL
 from sos.base.timing.clock import SystemIds
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.cli.commands import sos
@@ -45,6 +46,8 @@ class Core:
         self._secret = secret
         self.replication = SimpleNamespace(scrubs=self)
         self.membership = SimpleNamespace(change_requests=self)
+        self.consensus = SimpleNamespace(feature_gate=SimpleNamespace(applied_level=lambda: LEVEL))
+        self.effects = self
         self.made: list[KeyLimits] = []
         self.stops: list[FatalStop] = []
 
@@ -62,6 +65,9 @@ class Core:
 
     async def identities(self):
         return self
+
+    async def of_limits(self, access_key, caller):
+        return []
 
     async def rights(self, account, kind, names):
         rights = {"lines": [f"read in {_HOSTILE}"], "can_destroy_history": False, "policies": []}

@@ -125,7 +125,7 @@ def test_a_bucket_has_the_same_spellings_everywhere(path, param):
         ("bucket public photos/2026/*", "write photos --prefix 2026/"),
         ("watch photos/a;b", "write photos --prefix 'a;b'"),
         ("bucket public photos/*", "write photos if you mean all of it"),
-        ("user remove-access app --bucket photos/2026/", "write photos if you mean all of it"),
+        ("user remove-access app --bucket photos/2026/", "write photos --prefix 2026/"),
         ("restore dir --bucket old --into photos/2026/", "write photos if you mean all of it"),
         ("user create app --access read --access write", "`add-access`"),
         ("user key create app --access read --access write", "create a key for each level"),

@@ -1,5 +1,8 @@
 /** The client of the console's HTTP API, and the current login. */
 
+import { visible } from "./format.js";
+import { toast } from "./toast.js";
+
 /**
  * The login: {access_key, name, issuer, is_root, admin_actions, csrf_token, node, is_demo, ...}.
  * @type {Record<string, any>}
@@ -61,6 +64,7 @@ export async function send(method, url, { headers, ...options } = {}) {
   } catch (error) {
     throw error.name === "AbortError" ? error : unreachableError();
   }
+  announceRise(response.headers.get("x-sos-raised-level"));
   if (!response.ok) throw answerError(response.status, await response.text());
   return response;
 }
@@ -76,7 +80,22 @@ export async function api(method, route, { body, signal } = {}) {
   const headers = body === undefined ? {} : { "Content-Type": "application/json" };
   const options = { headers, signal, body: JSON.stringify(body) };
   const text = await (await send(method, `api/${route}`, options)).text();
-  return text ? JSON.parse(text) : null;
+  const reply = text ? JSON.parse(text) : null;
+  // The node says why a grant or a removal lacks its effect.
+  for (const notice of reply?.notices ?? []) toast(`Warning: ${visible(notice)}.`, "warning");
+  announceRise(reply?.raised_level);
+  return reply;
+}
+
+/**
+ * Says that a request has raised the feature level.
+ * @param {string | null | undefined} rise Both levels and a release, such as "16 20 0.7.0".
+ */
+function announceRise(rise) {
+  if (!rise) return;
+  const [before, after, release] = rise.split(" ");
+  const loss = `The cluster can no longer return to SOS ${release} or an older release.`;
+  toast(`The feature level rose from ${before} to ${after}. ${loss}`, "warning");
 }
 
 /**

@@ -3,13 +3,13 @@
 import { h } from "./dom.js";
 import { icon } from "./icons.js";
 
-const VISIBLE_MS = { ok: 4000, danger: 10000 };
+const VISIBLE_MS = { ok: 4000, warning: 20000, danger: 10000 };
 
-/** Shows a message; `tone` is "ok" or "danger". */
+/** Shows a message; `tone` is "ok", "warning" or "danger". */
 export function toast(message, tone = "ok") {
   const element = h(
     "div",
-    { class: `toast ${tone}`, role: tone === "ok" ? "status" : "alert" },
+    { class: `toast ${tone}`, role: tone === "danger" ? "alert" : "status" },
     icon(tone === "ok" ? "check" : "alert"),
     h("span", {}, message),
   );

@@ -230,6 +230,10 @@ class Policy:
             for statement in self.statements
         )
 
+    def only_denials(self) -> Policy:
+        denials = (row for row in self.statements if row.effect is Effect.DENY)
+        return Policy(name=self.name, statements=tuple(denials))
+
     def slashless(self) -> Policy:
         """Return the policy as it applies in a bucket that drops leading slashes."""
         widened = (

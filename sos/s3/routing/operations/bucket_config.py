@@ -52,6 +52,7 @@ _SETTINGS: Final = {
     "sos-leading-slash": (BucketSetting.LEADING_SLASH, "bucketpolicy"),
 }
 _SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.items()}
+_WITH_STATUS: Final = ("website", "sos-leading-slash")
 
 
 @value()
@@ -67,7 +68,8 @@ class SettingOperation(BucketOperation):
 @value()
 class GetBucketSetting(SettingOperation):
     wants_protection: bool = False  # `sos import` asks for the policy with what else protects.
-    wants_status: bool = False  # `sos bucket website` asks why a site is not public.
+    # `sos bucket website` asks why a site is not public, and `drop-leading-slash` what it voids.
+    wants_status: bool = False
 
 
 @value()
@@ -86,7 +88,7 @@ def _parse_get_setting(request: Request) -> GetBucketSetting:
         expected_owner=request.expected_owner,
         setting=_SETTINGS[request.selector][0],
         wants_protection=request.selector == "policy" and "x-protection" in request.params,
-        wants_status=request.selector == "website" and "x-status" in request.params,
+        wants_status=request.selector in _WITH_STATUS and "x-status" in request.params,
     )
 
 

@@ -1,0 +1,205 @@
+"""Derives from the records that a request has changed who should have gained or lost which rights.
+
+No IAM action needs a case here. ``effects`` then checks each change against the authorizer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from msgspec import structs
+
+from sos.admin.stores.rights import suspension
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.model import NOBODY, AccessKeyRecord, AccountId
+from sos.catalog.schema.security.identities import (
+    IdentityKind,
+    IdentityRecord,
+    PolicyRecord,
+    ProviderRecord,
+)
+from sos.catalog.store.views import View
+from sos.iam.access_levels import access_policy
+from sos.iam.declaration import Step
+from sos.iam.directory import RecordChange
+from sos.s3.access.effects import Right, rights_in, rights_of_limits
+from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder
+from sos.s3.access.policy.model import Policy, PolicyKind
+from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.stored_principals import managed_policies, policies_of
+
+_HOLDERS_MAX: Final = 20  # of one group or policy
+# These keys differ among the members of a group, the sessions of a role, or people who sign in.
+_PERSONAL_KEYS: Final = ("aws:userid", "aws:username", "aws:principalarn")
+
+_Attached = tuple[str, Policy]  # The text names the group that has the policy, or is "".
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """The user, group, role, key or people whose rights have changed."""
+
+    label: str  # such as "the user ann"
+    principal: Principal
+    suspension: str = ""  # why the subject can do nothing at all
+    groups: Mapping[str, str] = field(default_factory=dict)  # by the name of a policy that they add
+    members: tuple[Subject, ...] = ()  # the first members of a group
+
+
+@dataclass(frozen=True, slots=True)
+class AccessChange:
+    subject: Subject
+    granted: Sequence[Right] = ()
+    removed: Sequence[Right] = ()
+    rewritten: frozenset[str] = frozenset()  # the names of the policies that hold ``granted``
+
+
+EVERYONE: Final = Subject("anonymous clients", principal_of(NOBODY, ""))
+
+
+class StatedGrant(NamedTuple):
+    """A grant that a request names. It changes no record if it was in place already."""
+
+    account: AccountId
+    kind: IdentityKind
+    name: str
+    document: str
+
+
+def stated_grants(account: AccountId, steps: Iterable[Step]) -> list[StatedGrant]:
+    """Return the grants of the steps that have the arguments of an access level."""
+    found = []
+    for step in steps:
+        given = structs.asdict(step.arguments)
+        if step.action.kind and given.get("access") and step.action.name.endswith("Access"):
+            document = access_policy(given["access"], given["buckets"], given["prefixes"])
+            found.append(StatedGrant(account, step.action.kind, given["name"], document))
+    return found
+
+
+def restated_grant(view: View, grant: StatedGrant) -> Iterator[AccessChange]:
+    if record := IdentityReader(view).identity_named(grant.account, grant.kind, grant.name):
+        policy = parse_policy(grant.document, PolicyKind.IDENTITY)
+        yield _difference(_subject(view, record), [], [("", policy)])
+
+
+def limits_change(view: View, access_key: str, now_ms: int) -> Iterator[AccessChange]:
+    """Limits and a key's policy only narrow, so a removal from them always takes effect."""
+    reader = IdentityReader(view)
+    if (key := reader.access_key(access_key)) is None:
+        return
+    user = reader.identity(key.user) if key.user else None
+    principal = KeyHolder(key, user).principal(view)
+    granted = list(rights_of_limits(key))
+    for policy in principal.narrowing:
+        # A pattern leaves the choice of buckets to the key's owner.
+        rights = rights_in(policy, principal.context)
+        granted += (right for right in rights if "*" not in right.target.bucket)
+    yield AccessChange(Subject("the key", principal, suspension(key, user, now_ms)), granted)
+
+
+def access_changes(view: View, change: RecordChange, now_ms: int) -> Iterator[AccessChange]:
+    """``view`` shows the state after the change."""
+    old, new = change
+    reader = IdentityReader(view)
+    if isinstance(new, IdentityRecord):
+        assert old is None or isinstance(old, IdentityRecord)
+        yield from _identity_changes(view, old, new)
+    elif isinstance(new, PolicyRecord) and isinstance(old, PolicyRecord):
+        before, after = (
+            parse_policy(record.document, PolicyKind.IDENTITY, f"policy {new.name}")
+            for record in (old, new)
+        )
+        for holder in reader.referrers(new.account, new.unique_id, limit=_HOLDERS_MAX):
+            yield _difference(_subject(view, holder), [("", before)], [("", after)])
+    elif isinstance(new, ProviderRecord) and isinstance(old, ProviderRecord):
+        for group in sorted({group for group, _ in set(old.grants) ^ set(new.grants)}):
+            mapped = (dict(record.grants).get(group, ()) for record in (old, new))
+            attached = [
+                [("", policy) for policy in managed_policies(reader, ids)] for ids in mapped
+            ]
+            yield _difference(_people(view, SignOnHolder(new, group)), *attached)
+    elif isinstance(new, AccessKeyRecord) and old is None:
+        yield from limits_change(view, new.access_key, now_ms)
+
+
+def _identity_changes(
+    view: View, old: IdentityRecord | None, new: IdentityRecord
+) -> Iterator[AccessChange]:
+    reader, subject = IdentityReader(view), _subject(view, new)
+    yield _difference(subject, _attached(reader, old) if old else [], _attached(reader, new))
+    for group in filter(None, map(reader.identity, new.groups)):
+        if not group.enabled and not (old and group.unique_id in old.groups):
+            suspended = replace(subject, suspension=f"the group {group.name} is disabled")
+            yield _difference(suspended, [], _attached(reader, group))
+
+
+def _attached(reader: IdentityReader, record: IdentityRecord) -> list[_Attached]:
+    found = [("", policy) for policy in policies_of(reader, record)]
+    for group in filter(None, map(reader.identity, record.groups)):
+        if group.enabled:
+            found += ((group.name, policy) for policy in policies_of(reader, group))
+    return found
+
+
+def _difference(subject: Subject, before: list[_Attached], after: list[_Attached]) -> AccessChange:
+    """Compare each attachment by itself, so that a right which another one keeps is examined."""
+
+    def rights(own: list[_Attached], other: list[_Attached]) -> dict[tuple[str, str, Right], None]:
+        return dict.fromkeys(
+            (group, policy.name, right)
+            for group, policy in own
+            if (group, policy) not in other
+            for right in rights_in(policy, subject.principal.context)
+        )
+
+    old, new = rights(before, after), rights(after, before)
+    granted = _distinct(row[2] for row in new if row not in old)
+    removed = _distinct(row[2] for row in old if row not in new)
+    rewritten = frozenset(row[1] for row in new if row not in old)
+    return AccessChange(subject, granted, removed, rewritten)
+
+
+def _distinct(rights: Iterable[Right]) -> list[Right]:
+    return list(dict.fromkeys(rights))
+
+
+def _subject(view: View, record: IdentityRecord) -> Subject:
+    reader, holder = IdentityReader(view), IdentityHolder(record)
+    label = f"the {holder.label}"
+    principal = holder.principal(view)
+    members: list[IdentityRecord] = []
+    if record.kind is IdentityKind.ROLE:
+        principal = _without_keys(principal, ("aws:userid",))
+    elif record.kind is IdentityKind.GROUP:
+        principal = _without_keys(principal, _PERSONAL_KEYS)
+        members = reader.referrers(record.account, record.unique_id, limit=_HOLDERS_MAX)
+    return Subject(
+        label,
+        principal,
+        suspension="" if record.enabled else f"{label} is disabled",
+        groups={
+            policy.name: group
+            for group, policy in _attached(reader, record)
+            if group and not policy.name.startswith("inline ")  # Such a name includes the group.
+        },
+        members=tuple(_subject(view, member) for member in members),
+    )
+
+
+def _people(view: View, holder: SignOnHolder) -> Subject:
+    principal = _without_keys(holder.principal(view), _PERSONAL_KEYS)
+    reason = ""
+    if not holder.is_enabled:
+        reason = "sign-in through the issuer is off, until `sos issuer enable-sign-in`"
+    elif not principal.policies:
+        reason = "nobody signs in without a policy"
+    return Subject(f"the {holder.label}" if holder.group else holder.label, principal, reason)
+
+
+def _without_keys(principal: Principal, keys: Sequence[str]) -> Principal:
+    context = {key: text for key, text in principal.context.items() if key not in keys}
+    return replace(principal, context=context)

@@ -1,0 +1,247 @@
+"""Words the notices about grants and removals that lack their effect.
+
+It pauses after each decision, because Raft shares the event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from difflib import get_close_matches
+from enum import Enum, auto
+from functools import partial
+from typing import Final
+
+from sos.admin.authentication import Caller
+from sos.admin.stores.access_changes import (
+    EVERYONE,
+    AccessChange,
+    StatedGrant,
+    Subject,
+    access_changes,
+    limits_change,
+    restated_grant,
+)
+from sos.admin.stores.catalog import OperatorCatalog
+from sos.admin.stores.keys import account_name
+from sos.base.errors import Unavailable
+from sos.base.names.admin_actions import Admin
+from sos.base.names.bucket_names import is_bucket_name
+from sos.base.names.prefix_advice import prefix_advice
+from sos.base.timing.clock import Clock
+from sos.catalog.store.views import View
+from sos.cluster.local_member import LocalMember
+from sos.iam.directory import RecordChange
+from sos.s3.access.decisions import Decision
+from sos.s3.access.effects import ABILITIES, EffectCheck, Right
+from sos.s3.access.permissions import BucketRules
+from sos.s3.access.policy.context import context_of_time
+from sos.s3.access.prediction import Target
+from sos.s3.access.rules_cache import read_rules
+
+_CHECKS_MAX: Final = 2000  # in one request
+_NOTICES_MAX: Final = 10
+_PLACES_MAX: Final = 5  # in one notice
+_SUGGESTED_AMONG_MAX: Final = 1000  # buckets
+
+# Yields the changes of one record, from a view that shows them.
+_Query = Callable[[View], Iterable[AccessChange]]
+
+
+class _Disclosure(Enum):
+    """What the caller may learn from a notice."""
+
+    OWN_RIGHTS = auto()  # no more than a denied request says
+    NAMED_BUCKETS = auto()  # also the owner and the policy of each bucket in the change
+    ALL_BUCKETS = auto()  # also the names of other buckets
+
+
+class Effects:
+    """Checks changes that have been committed. A failure of the check becomes a notice too."""
+
+    def __init__(self, member: LocalMember, clock: Clock) -> None:
+        self._member = member
+        self._clock = clock
+
+    async def of_actions(
+        self, changes: Sequence[RecordChange], grants: Sequence[StatedGrant], caller: Caller | None
+    ) -> list[str]:
+        """Check IAM actions. ``caller`` is None for a user who manages their own keys."""
+        now_ms = self._clock.wall_ms()
+        queries: list[_Query] = [
+            partial(access_changes, change=change, now_ms=now_ms) for change in changes
+        ]
+        queries += (partial(restated_grant, grant=grant) for grant in grants)
+        return await self._notices(queries, caller)
+
+    async def of_limits(self, access_key: str, caller: Caller) -> list[str]:
+        query = partial(limits_change, access_key=access_key, now_ms=self._clock.wall_ms())
+        return await self._notices([query], caller)
+
+    async def of_publishing(self, bucket: str, prefix: str, caller: Caller) -> list[str]:
+        change = AccessChange(EVERYONE, granted=[Right("read", Target(bucket, prefix=prefix))])
+        return await self._notices([lambda _: [change]], caller)
+
+    async def of_unpublishing(self, bucket: str, caller: Caller) -> list[str]:
+        change = AccessChange(EVERYONE, removed=[Right("read", Target(bucket))])
+        return await self._notices([lambda _: [change]], caller)
+
+    async def _notices(self, queries: Sequence[_Query], caller: Caller | None) -> list[str]:
+        if not queries:
+            return []
+        try:  # This node may not have applied the change yet.
+            (await OperatorCatalog(self._member).view()).close()
+        except Unavailable as error:
+            return [f"the change is stored, but its effect was not checked: {error}"]
+        review = _Review(self._member, _disclosure_to(caller), self._clock.wall_ms())
+        for query in queries:
+            with self._member.store.view() as view:
+                changes = list(query(view))
+            for change in changes:
+                await review.add(change)
+            await asyncio.sleep(0)
+        return await review.notices()
+
+
+def _disclosure_to(caller: Caller | None) -> _Disclosure:
+    if caller is None:
+        return _Disclosure.OWN_RIGHTS
+    return _Disclosure.NAMED_BUCKETS if caller.denial(Admin.BUCKETS) else _Disclosure.ALL_BUCKETS
+
+
+class _Review:
+    """Collects the findings of one request, and merges those that differ only in the right."""
+
+    def __init__(self, member: LocalMember, disclosure: _Disclosure, now_ms: int) -> None:
+        self._store = member.store
+        self._disclosure = disclosure
+        self._context = context_of_time(now_ms)
+        self._buckets: dict[str, tuple[BucketRules | None, str]] = {}
+        self._checks = 0
+        self._advice: dict[str, None] = {}
+        self._missing: dict[str, None] = {}
+        # By the texts before and after the rights.
+        self._findings: dict[tuple[str, str], dict[Right, None]] = defaultdict(dict)
+
+    async def add(self, change: AccessChange) -> None:
+        for right in change.granted:
+            if await self._may_check():
+                await self._check_grant(change.subject, right)
+        for right in change.removed:
+            if await self._may_check() and not any(new.includes(right) for new in change.granted):
+                await self._check_removal(change, right)
+
+    async def _may_check(self) -> bool:
+        self._checks += 1
+        if self._checks > _CHECKS_MAX:
+            return False
+        await asyncio.sleep(0)
+        return True
+
+    async def _check_grant(self, subject: Subject, right: Right) -> None:
+        target = right.target
+        rules, _ = self._bucket(target.bucket)
+        if right.ability != "list":  # A listing's condition may well allow the prefix "/".
+            self._advice[prefix_advice(target.prefix, target.bucket)] = None
+        if rules is None and is_bucket_name(target.bucket):
+            self._missing[target.bucket] = None
+        if not (cause := self._obstacle(subject, right)):
+            return
+        # A bucket policy can name a member, but never a group.
+        for member in () if subject.suspension else subject.members:
+            if not await self._may_check() or not self._obstacle(member, right):
+                return
+        start = f"the grant has no effect: {subject.label} cannot"
+        self._findings[start, f"because {cause}"][right] = None
+
+    def _obstacle(self, subject: Subject, right: Right) -> str:
+        check = EffectCheck(subject.principal, self._context)
+        return subject.suspension or check.obstacle(right, *self._bucket(right.target.bucket))
+
+    async def _check_removal(self, change: AccessChange, right: Right) -> None:
+        if not self._note_kept(change.subject, right, change.rewritten):
+            for member in change.subject.members:
+                if await self._may_check():
+                    self._note_kept(member, right, change.rewritten)
+
+    def _note_kept(self, subject: Subject, right: Right, rewritten: Iterable[str]) -> bool:
+        """Record what still grants ``right``, and return whether anything does."""
+        if subject.suspension:
+            return False
+        rules, _ = self._bucket(right.target.bucket)
+        check = EffectCheck(subject.principal, self._context)
+        is_certain = check.is_certain(right, rules)
+        # A narrower grant that has just replaced the right is meant to remain.
+        sources = check.sources(right, rules, () if is_certain else rewritten)
+        if sources:
+            start = f"{subject.label} can still{'' if is_certain else ' partly'}"
+            names = " and ".join(_source(subject, decision) for decision in sources)
+            self._findings[start, f"through {names}"][right] = None
+        return bool(sources)
+
+    def _bucket(self, name: str) -> tuple[BucketRules | None, str]:
+        """Return the rules of a bucket, and its owner's name if the caller may learn that."""
+        if name not in self._buckets:
+            self._buckets[name] = None, ""
+            with self._store.view() as view:
+                if is_bucket_name(name) and (bucket := view.bucket(name)):
+                    is_secret = self._disclosure is _Disclosure.OWN_RIGHTS
+                    owner = "" if is_secret else account_name(view, bucket.owner)
+                    self._buckets[name] = read_rules(view, bucket), owner
+        return self._buckets[name]
+
+    async def notices(self) -> list[str]:
+        found = [
+            f"{start} {words}, {end}"
+            for (start, end), rights in self._findings.items()
+            for words in _in_words(rights)
+        ]
+        found += filter(None, self._advice)
+        if self._disclosure is not _Disclosure.OWN_RIGHTS:
+            for position, name in enumerate(self._missing):
+                suggestion = await self._suggestion(name) if position < _NOTICES_MAX else ""
+                found.append(f"the bucket {name!r} does not exist yet{suggestion}")
+        if surplus := found[_NOTICES_MAX:]:
+            found[_NOTICES_MAX:] = [f"{len(surplus):,} more warnings are not shown"]
+        if self._checks > _CHECKS_MAX:
+            found.append("the change is too large to check all of it: use `sos policy explain`")
+        return found
+
+    async def _suggestion(self, name: str) -> str:
+        if self._disclosure is not _Disclosure.ALL_BUCKETS:
+            return ""
+        with self._store.view() as view:
+            names = [row.name for row in view.buckets(after="", limit=_SUGGESTED_AMONG_MAX)]
+        similar = await asyncio.to_thread(get_close_matches, name, names, 1)
+        return f"; did you mean {similar[0]!r}?" if similar else ""
+
+
+def _source(subject: Subject, decision: Decision) -> str:
+    if (statement := decision.statement) is None:
+        return "the bucket's ACL"
+    if statement.is_of_bucket:
+        return str(statement)
+    group = subject.groups.get(statement.policy_name)
+    return statement.policy_name + (f" of group {group}" if group else "")
+
+
+def _in_words(rights: Iterable[Right]) -> list[str]:
+    """Return texts such as "list, read in photos, logs/2026/*"."""
+    abilities = defaultdict(set)
+    for right in rights:
+        abilities[_place(right.target)].add(right.ability)
+    places = defaultdict(list)
+    for place, found in abilities.items():
+        places[", ".join(ability for ability in ABILITIES if ability in found)].append(place)
+    return [
+        f"{words} in {', '.join(names[:_PLACES_MAX])}"
+        + (f" and {len(names) - _PLACES_MAX:,} more" if names[_PLACES_MAX:] else "")
+        for words, names in places.items()
+    ]
+
+
+def _place(target: Target) -> str:
+    if target.key or target.prefix:
+        return f"{target.bucket}/{target.key or target.prefix + '*'}"
+    return "all buckets" if target.bucket == "*" else target.bucket
