@@ -223,6 +223,10 @@ FEATURES: Final = {
         fault="integration/minio/test_cleanup.py::test_foreign_files_* "
         "integration/minio/test_absent_drives.py::test_former_drives_*",
     ),
+    "the plan of a start in MinIO mode": Feature(
+        quick="integration/minio/test_plan_is_start.py::test_one_plan_has_*",
+        fault="integration/minio/test_plan_is_start.py::test_a_plan_counts_the_drives_*",
+    ),
     "memory limits": Feature(
         quick="unit/host/test_memory_budgets.py",
         fault="integration/node/test_memory_limit.py",
