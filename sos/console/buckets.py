@@ -11,9 +11,10 @@ import msgspec
 from aiohttp import web
 
 from sos.admin import console_calls
-from sos.admin.messages import JsonObject
+from sos.admin.messages import NOTICES_FIELD, JsonObject
 from sos.base.errors import Conflict
 from sos.base.names.admin_actions import Admin
+from sos.base.names.prefix_advice import prefix_advice
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import BucketSetting
 from sos.console.admin_client import AdminClient
@@ -108,7 +109,8 @@ class BucketRoutes:
             raise ConsoleError(409, str(error)) from error
         except (ValueError, S3Error) as error:
             raise ConsoleError(400, str(error)) from error
-        return respond_json({})
+        advice = prefix_advice(wanted.prefix, wanted.bucket)
+        return respond_json({NOTICES_FIELD: [advice]} if advice else {})
 
     async def _rows_with_usage(self, name: str) -> list[JsonObject]:
         if name:

@@ -163,6 +163,7 @@ FEATURES: Final = {
             integration/admin/test_bucket_denies.py integration/identity/test_bucket_access.py
             integration/identity/test_sign_on.py::test_key_has_at_most_*
             unit/cli/test_arguments.py integration/identity/test_arguments.py
+            integration/identity/test_effects.py unit/base/test_prefix_advice.py
         """,
         fault="integration/identity/test_revocation.py::test_node_that_was_paused_*",
     ),
