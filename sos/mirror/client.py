@@ -90,6 +90,8 @@ class SourceClient:
         self._credentials = Credentials(source.access_key, secret_key)
         self._ca_pem = source.ca.decode(errors="ignore")
         self._clock = clock
+        # When the source last served or refused a request. A 5xx status can come from a proxy.
+        self.answered_s: float | None = None
         self._throttle = throttle
         self._skew_ms = 0  # The source accepts only signatures that are dated by its own clock.
         self._unpaid_bytes = 0  # A message delays the next request, so that it is fresh itself.
@@ -145,6 +147,7 @@ class SourceClient:
                         if start > size_bytes:
                             raise MirrorError("the source sent a body that is too long", "TooLong")
                         backoff.reset()
+                        self.answered_s = self._clock.monotonic()
                         await self._throttle(len(chunk))
                         yield chunk
                         deadline_s = self._clock.monotonic() + _SILENCE_S_MAX
@@ -178,10 +181,13 @@ class SourceClient:
             self._session.request(method, url, headers=headers, allow_redirects=False)
         )
         if response.status < 300:
+            self.answered_s = self._clock.monotonic()
             return response
         async with response:
             document = (await _read_whole(response)).decode(errors="replace")
         fields = {name: html.unescape(text) for name, text in _ERROR_FIELD.findall(document)}
+        if "Code" in fields and response.status < 500:
+            self.answered_s = self._clock.monotonic()
         if corrections and self._correct_signing(fields):
             return await self._send(method, bucket, arguments, corrections=corrections - 1)
         raise _refusal(response.status, fields)

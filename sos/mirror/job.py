@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource
+from sos.catalog.schema.mirroring.mirrors import (
+    ALL_BUCKETS,
+    MirrorRecord,
+    MirrorSource,
+    RecordMirrorContact,
+)
 from sos.mirror.link import Link, Target
 from sos.mirror.puller import Puller
 
 _SCAN_PERIOD_S: Final = 0.2
 _SCAN_PERIOD_S_PER_MIRROR: Final = 0.002
+_CONTACT_S: Final = 5.0  # An answer counts as a contact for this long, which exceeds a scan period.
 
 
 async def pull_mirrors(target: Target) -> None:
@@ -41,11 +50,33 @@ async def pull_mirrors(target: Target) -> None:
                 mirror = active[mirror_id]
                 link = links.setdefault(mirror.source, Link(target, mirror.source))
                 running[mirror_id] = mirror, asyncio.create_task(Puller(link, mirror).run())
+            answering = {
+                source for source in links if links[source].has_answered_within(_CONTACT_S)
+            }
+            await _record_contacts(
+                target, [row for row in active.values() if row.source in answering]
+            )
             await asyncio.sleep(_SCAN_PERIOD_S + len(listed) * _SCAN_PERIOD_S_PER_MIRROR)
     finally:
         await stop(list(running))
         for link in links.values():
             await link.close()
+
+
+async def _record_contacts(target: Target, answered: list[MirrorRecord]) -> None:
+    """Record once that a source is up although a mirror's rights are old, for a later failover."""
+    now_ms = target.clock.wall_ms()
+    commands = [
+        RecordMirrorContact(bucket=mirror.bucket, mirror_id=mirror.mirror_id, contact_ms=now_ms)
+        for mirror in answered
+        if mirror.bucket != ALL_BUCKETS
+        and mirror.predates(now_ms)
+        and not mirror.has_outdated_rights
+    ]
+    if commands and target.catalog.peek(lambda view: view.level()) >= LEVEL_TRUSTED_TIME:
+        with suppress(Unavailable, OutcomeUnknown):  # The next scan tries again.
+            for command in commands:
+                await target.catalog.propose(command)
 
 
 def _is_outdated(started: MirrorRecord, current: MirrorRecord | None) -> bool:

@@ -67,6 +67,10 @@ class Link:
                 self.client = await self._stack.enter_async_context(client)
                 self._is_open = True
 
+    def has_answered_within(self, period_s: float) -> bool:
+        answered_s = self.client.answered_s if self._is_open else None
+        return answered_s is not None and self.target.clock.monotonic() - answered_s <= period_s
+
     async def close(self) -> None:
         await self._stack.aclose()
 

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord, SourceState
-from sos.catalog.schema.security.identity_tables import holder_digest
+from sos.catalog.schema.security.identity_tables import holder_digest, issuer_digest
 from sos.catalog.store.row_reader import RowReader
-from sos.s3.protection.identity_rights import holders_of
-from sos.s3.protection.mirrors import MirrorProtection, description_of, failover_facts
+from sos.s3.access.holders import holders_of
+from sos.s3.protection.mirrors import (
+    MirrorProtection,
+    description_of,
+    failover_facts,
+    session_rights_of,
+)
 from sos.s3.protection.shared_denies import denies_of, shared_denies
 from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import Overlap
@@ -24,7 +30,8 @@ def with_overlap(view: RowReader, mirror: MirrorRecord, state: SourceState) -> S
     facts = failover_facts(state)
     earlier = failover_facts(mirror.states[-1]).overlap if mirror.states else Overlap()
     seen = set(earlier.holders).union(*map(_holders_in, (*mirror.states, state)))
-    local = (holder_digest(holder.label) for holder in holders_of(view, bucket.owner))
+    local = {holder_digest(holder.label) for holder in holders_of(view, bucket.owner)}
+    local.update(issuer_digest(provider.name) for provider in IdentityReader(view).providers())
     sides = MirrorProtection(view, bucket, replace(mirror, base=state, round=None))
     # A Deny that is put on the mirror later is this site's decision, whatever the source once had.
     inherited = facts.inherited_denies if mirror.adopted_snapshot and not mirror.states else ()
@@ -45,6 +52,8 @@ def with_overlap(view: RowReader, mirror: MirrorRecord, state: SourceState) -> S
 
 def _holders_in(state: SourceState) -> set[bytes]:
     if rights := failover_facts(state).rights:
-        return {*rights.revoked, *(holder.digest for holder in rights.holders)}
+        sessions = session_rights_of(state)
+        issuers = sessions.issuers if sessions else ()
+        return {*rights.revoked, *(holder.digest for holder in rights.holders), *issuers}
     description = description_of(state)
     return set(map(holder_digest, description.users or ())) if description else set()

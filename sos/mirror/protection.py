@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from sos.catalog.rules.leading_slash import slash_obstacle
+from sos.catalog.rules.leading_slash import identities_deny_slash, promotion_slash_obstacle
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.differences import (
@@ -17,17 +17,24 @@ from sos.catalog.schema.buckets.differences import (
     in_bucket,
 )
 from sos.catalog.schema.buckets.protection import BucketProtection
-from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorRecord
+from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.row_reader import RowReader
 from sos.mirror.rights import rights_differences
 from sos.s3.access.exposure import exposure_of_settings
+from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.public_read import public_access
 from sos.s3.protection.comparison import compare, missing_statements
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of
-from sos.s3.protection.mirrors import MirrorProtection, access_differences, description_of
+from sos.s3.protection.mirrors import (
+    MirrorProtection,
+    access_differences,
+    description_of,
+    protection_of,
+    source_drops_leading_slash,
+)
 from sos.s3.protection.shared_denies import shared_denies
 
 _NO_SETTINGS: Final = ("policy", Consequence.OTHER, "The source has not sent its settings yet.")
@@ -48,7 +55,9 @@ class Plan(NamedTuple):
     handover: Handover
 
 
-def current_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
+def current_differences(
+    view: RowReader, mirror: MirrorRecord, present: SourceState | None = None
+) -> list[ProtectionDifference]:
     """Return where the mirror's access settings are more open than those of its source."""
     if not mirror.states or view.bucket(mirror.bucket) is None:
         return []
@@ -57,9 +66,10 @@ def current_differences(view: RowReader, mirror: MirrorRecord) -> list[Protectio
     if mirror.access is MirrorAccess.SOURCE:
         advice = ""
     current = sides.completed(sides.current())
+    source = protection_of(present or mirror.states[-1], mirror.bucket)
     return [
         replace(one, message=f"The mirror is more open now. {one.message}{advice}")
-        for one in access_differences(sides.sources[-1], current, Consequence.MORE_OPEN)
+        for one in access_differences(source, current, Consequence.MORE_OPEN)
     ]
 
 
@@ -76,13 +86,22 @@ def adoption_differences(view: RowReader, mirror: MirrorRecord) -> list[Protecti
 
 
 def plan_promotion(
-    view: RowReader, mirror: MirrorRecord, *, allows_namesakes: bool = False, has_level: bool = True
+    view: RowReader,
+    mirror: MirrorRecord,
+    *,
+    allows_namesakes: bool = False,
+    has_level: bool = True,
+    present: SourceState | None = None,
 ) -> Plan:
-    """``has_level`` says that every member supports feature level 15."""
+    """``has_level`` says that every member supports feature level 15.
+
+    The bucket always gets the stored settings. They are compared with the source's ``present``
+    state if that is given, and otherwise with the newest stored one.
+    """
     sides = _sides(view, mirror)
     if has_level and sides.sources:
-        return _plan(sides, sides.promoted(allows_namesakes=allows_namesakes))
-    return _plan(sides, sides.at_level_14(promotes=True))
+        return _plan(sides, sides.promoted(allows_namesakes=allows_namesakes), present)
+    return _plan(sides, sides.at_level_14(promotes=True), present)
 
 
 def plan_removal(view: RowReader, mirror: MirrorRecord, *, has_level: bool = True) -> Plan:
@@ -103,10 +122,15 @@ def _sides(view: RowReader, mirror: MirrorRecord) -> MirrorProtection:
     return MirrorProtection(view, bucket, mirror)
 
 
-def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
+def _plan(
+    sides: MirrorProtection, result: BucketProtection, present: SourceState | None = None
+) -> Plan:
     wanted = result.documents
     policy = wanted.get(BucketSetting.POLICY)
-    if BucketSetting.LEADING_SLASH in wanted and slash_obstacle(sides.rows, sides.bucket, policy):
+    drops_slash = BucketSetting.LEADING_SLASH in wanted
+    if drops_slash and promotion_slash_obstacle(
+        sides.rows, sides.bucket, policy, sides.rows.level()
+    ):
         result = result.with_documents({**wanted, BucketSetting.LEADING_SLASH: None})
     own, before, after = sides.own, sides.own.documents, result.documents
     changed = [each for each in MIRRORED_SETTINGS if before.get(each) != after.get(each)]
@@ -119,8 +143,9 @@ def _plan(sides: MirrorProtection, result: BucketProtection) -> Plan:
     )
     result = sides.completed(result)
     if sides.sources:
-        notes = [*_bucket_notes(sides, result), *_source_notes(sides, result)]
-        differences = compare(sides.sources[-1], result, is_mirror=True)
+        state = present or sides.mirror.states[-1]
+        notes = [*_bucket_notes(sides, result), *_source_notes(sides, result, state)]
+        differences = compare(protection_of(state, own.bucket), result, is_mirror=True)
         differences += in_bucket(own.bucket, notes)
     else:
         differences = in_bucket(own.bucket, [_NO_SETTINGS])
@@ -170,6 +195,8 @@ def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
     for row in lost:
         effect = Consequence.STRICTER if row["Effect"] == "Allow" else Consequence.MORE_OPEN
         yield "policy", effect, f"The bucket loses its own policy's statement {json.dumps(row)}"
+    if source_drops_leading_slash(sides.mirror) and BucketSetting.LEADING_SLASH not in documents:
+        yield from _lifted_slash_denies(sides, result)
     if BucketSetting.ENCRYPTION in documents and sides.rows.get(MASTER_KEYS, None) is None:
         text = "The bucket encrypts by default, so writes fail until this cluster has a master key."
         yield "encryption", Consequence.STRICTER, text
@@ -181,9 +208,30 @@ def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
         yield "object_acls", Consequence.MORE_OPEN, text
 
 
-def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[AspectDifference]:
+def _lifted_slash_denies(
+    sides: MirrorProtection, result: BucketProtection
+) -> Iterator[AspectDifference]:
+    """These Denies cover the keys without the slash only while the bucket is a mirror."""
+    bucket = sides.bucket
+    policy = result.documents.get(BucketSetting.POLICY)
+    places = []
+    if policy and parse_bucket_policy(policy, bucket.name).has_slash_denies:
+        places.append("the bucket's policy")
+    if identities_deny_slash(sides.rows, bucket.name, bucket.owner):
+        places.append("the policy of an identity")
+    for place in places:
+        text = (
+            f"A Deny in {place} names keys with a leading slash. The bucket will keep such "
+            "slashes, so the Deny stops covering the keys without one. Remove its slash."
+        )
+        yield "leading_slash", Consequence.MORE_OPEN, text
+
+
+def _source_notes(
+    sides: MirrorProtection, result: BucketProtection, state: SourceState
+) -> Iterator[AspectDifference]:
     """Yield what the source has besides its settings, and what it did not say."""
-    description = description_of(sides.mirror.states[-1])
+    description = description_of(state)
     if description is None:
         unknown = {"quota": "whether it has a quota", "identities": "who may use the bucket"}
         if BucketSetting.ENCRYPTION not in result.documents:
@@ -202,7 +250,7 @@ def _source_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
         text = "The source did not say who uses the bucket, as the mirror's key may not know that."
         yield "identities", Consequence.OTHER, f"{text} Keys that it has revoked may work here."
         return
-    yield from rights_differences(sides, result)
+    yield from rights_differences(sides, result, state)
     if description.users:
         present = set(users_of(sides.rows, sides.bucket, result))
         if lacking := ", ".join(one for one in description.users if one not in present):

@@ -64,6 +64,7 @@ class Puller:
         self._backoff = Backoff(0.25, 10.0)
         self._report_at_s = 0.0  # When an idle mirror next records the time that it has reached.
         self._describe_at_s = 0.0  # When to ask again who uses the source's bucket.
+        self._description: bytes | None = None  # The last one that the source has sent.
         self._replace_at_ms: int | None = None  # When the open round is given up.
 
     async def run(self) -> None:
@@ -132,6 +133,7 @@ class Puller:
         state = state_of(offer, mirror, self._clock.wall_ms())
         if offer.description is not None:
             state = self._catalog.peek(partial(with_overlap, mirror=mirror, state=state))
+            self._description = state.description
             self._describe_at_s = self._clock.monotonic() + _IDLE_REPORT_S
         if base is not None and mirror.round is None and base.is_same_snapshot(state):
             has_news = base.versioning != state.versioning or base.settings != state.settings
@@ -161,6 +163,8 @@ class Puller:
         is_due = self._clock.monotonic() >= self._describe_at_s
         if known is None or is_due or known.revision < self._mirror.revision:
             return None
+        if known.description != self._description:
+            return None  # It was not stored, and a new state must not pass old rights as current.
         description = description_of(known)
         return description.revision if description else None
 

@@ -13,7 +13,7 @@ from sos.mirror.client import MirrorError, quoted
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_time, stored_form
 from sos.service.ingest.messages import Setting, decode, encode
-from sos.service.mirror.messages import FailoverFacts, Round
+from sos.service.mirror.messages import FailoverFacts, Round, SessionRights
 
 _SETTINGS_BYTES_MAX: Final = 1_500_000  # They must fit into one command.
 
@@ -50,6 +50,8 @@ def _with_settings(state: SourceState, offer: Round, mirror: MirrorRecord) -> So
     protection = BucketProtection.unpack(offer.description.protection)
     if protection.failover:
         decode(FailoverFacts, protection.failover)  # Invalid facts must not hold up a promotion.
+    if protection.sessions:
+        decode(SessionRights, protection.sessions)
     settings = {
         setting: stored_form(Setting(setting=setting, document=document, is_stored=True), name)
         for setting, document in protection.documents.items()

@@ -869,6 +869,7 @@ mirror_commands = st.one_of(
         shared=st.lists(shared_objects, max_size=3).map(tuple),
     ),
     st.builds(mirrors.CommitRound, **of_mirror, round_id=positions, now_ms=numbers),
+    st.builds(mirrors.RecordMirrorContact, **of_mirror, mirror_id=positions, contact_ms=numbers),
     st.builds(mirrors.SweepMirror, now_ms=numbers),
 )
 

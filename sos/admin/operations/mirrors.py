@@ -41,6 +41,9 @@ class Promotion(Selection, frozen=True):
 
 class Preview(Promotion, frozen=True):
     command: Annotated[PreviewedCommand, Meta(description="The command to report on.")] = "verify"
+    fetch_rights: Annotated[
+        bool, Meta(description="Ask the source for its present rights. `promote` always does.")
+    ] = False
 
 
 class Connection(Selection, frozen=True):
@@ -83,6 +86,7 @@ class MirrorRow(TypedDict, total=False):
     access: str  # 0.6.0 omits this field and the next two.
     has_source_settings: bool
     skipped: list[JsonObject]
+    rights_age_s: int | None  # 0 if they were just fetched. 0.8.0 omits this field.
     revision: int
     reached_revision: int
     protection_differences: list[JsonObject]

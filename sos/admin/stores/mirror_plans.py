@@ -9,39 +9,65 @@ from sos.admin.operations.mirrors import MirrorRow, Preview
 from sos.base.errors import Conflict
 from sos.base.features import LEVEL_TEAMS
 from sos.catalog.rules.mirror.settings import names_identities
+from sos.catalog.schema.buckets.differences import in_bucket
 from sos.catalog.schema.commands import PutBucketSetting
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, Handover, MirrorRecord
+from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, Handover, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import View
 from sos.mirror import protection
+from sos.mirror.overlap import with_overlap
+from sos.mirror.present_rights import Fetched, age_difference
 from sos.s3.protection.comparison import missing_statements
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirrors import MirrorProtection, keeps_own_grants
 
 
 def plan_for(
-    view: View, mirror: MirrorRecord, asked: Preview, *, has_level: bool
+    view: View,
+    mirror: MirrorRecord,
+    asked: Preview,
+    fetched: Fetched | None,
+    now_ms: int,
+    *,
+    has_level: bool,
 ) -> tuple[MirrorRow, Handover | None]:
-    """Return the fields for the mirror's row, and the handover that they describe."""
+    """Return the fields for the mirror's row, and the handover that they describe.
+
+    ``fetched`` is None if the source was not asked for its present rights.
+    """
     if mirror.bucket == ALL_BUCKETS:
         return {"protection_differences": [], "changes": []}, None
+    present = with_overlap(view, mirror, fetched) if isinstance(fetched, SourceState) else None
     if asked.command == "remove":
         plan = protection.plan_removal(view, mirror, has_level=has_level)
     else:
         plan = protection.plan_promotion(
-            view, mirror, allows_namesakes=asked.allow_namesakes, has_level=has_level
+            view,
+            mirror,
+            allows_namesakes=asked.allow_namesakes,
+            has_level=has_level,
+            present=present,
         )
     found = protection.adoption_differences(view, mirror) if asked.command == "add" else []
     if asked.command in ("add", "verify"):
-        found += protection.current_differences(view, mirror)
+        found += protection.current_differences(view, mirror, present)
+    if (
+        mirror.states
+        and not isinstance(fetched, SourceState)
+        and (age := age_difference(mirror, fetched, now_ms))
+    ):
+        found += in_bucket(mirror.bucket, [age])
     differences = [one.as_json() for one in found + plan.differences]
     handover = plan.handover
     if view.level() >= LEVEL_TEAMS:  # A failover must not rule out a downgrade for this record.
         inherited = protection.inherited_denies(view, mirror, plan)
         handover = replace(handover, inherited_denies=inherited)
-    return {"protection_differences": differences, "changes": plan.changes}, handover
+    report: MirrorRow = {"protection_differences": differences, "changes": plan.changes}
+    if present:
+        report["rights_age_s"] = 0
+    return report, handover
 
 
 def merge_former_denies(view: View, mirror: MirrorRecord) -> PutBucketSetting | None:

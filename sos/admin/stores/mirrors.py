@@ -45,6 +45,7 @@ from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
 from sos.mirror.client import MirrorError, SourceClient, mirror_name, operator_client
+from sos.mirror.present_rights import Fetched, fetch_rights, rights_age_s
 from sos.mirror.skipped import discovered_state, refusal_of, skipped_buckets
 from sos.net.trust import context_trusting
 from sos.service.mirror.messages import Buckets
@@ -191,11 +192,23 @@ class Mirrors:
 
     async def preview(self, asked: Preview) -> MirrorReply:
         has_level = self._gate.supported_level() >= LEVEL_PROTECTION
-        rows, _ = await self._plan(asked, has_level=has_level)
+        rows, _ = await self._plan(asked, await self._present_rights(asked), has_level=has_level)
         return {"mirrors": [*rows.values()]}
 
+    async def _present_rights(self, asked: Preview) -> dict[int, Fetched]:
+        """The console polls the preview, and so does not ask the sources."""
+        if not (asked.fetch_rights or asked.command == "promote"):
+            return {}
+        with await self._catalog.view() as view:
+            named = [
+                (mirror, mirror_name(view, mirror))
+                for mirror in _select(view, asked.bucket)
+                if mirror.bucket != ALL_BUCKETS and mirror.states
+            ]
+        return await fetch_rights(named, self._master_keys.wrapper, self._clock)
+
     async def _plan(
-        self, asked: Preview, *, has_level: bool
+        self, asked: Preview, fetched: dict[int, Fetched], *, has_level: bool
     ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Handover | None]]:
         """Return the row of each mirror with its report, and the handovers by bucket."""
         rows, handovers = {}, {}
@@ -205,7 +218,14 @@ class Mirrors:
             await asyncio.sleep(0)  # Each plan scans the identities, and Raft shares this loop.
             with self._store.view() as view:
                 if mirror := view.get(MIRRORS, name):
-                    report, handovers[name] = plan_for(view, mirror, asked, has_level=has_level)
+                    report, handovers[name] = plan_for(
+                        view,
+                        mirror,
+                        asked,
+                        fetched.get(mirror.mirror_id),
+                        self._clock.wall_ms(),
+                        has_level=has_level,
+                    )
                     rows[mirror] = self._row(view, mirror) | report
         return rows, handovers
 
@@ -225,12 +245,14 @@ class Mirrors:
         self, asked: Preview
     ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Rejection]]:
         """Raise the feature level only if the outcome needs it, and every member supports it."""
-        end, now_ms = partial(EndMirror, promotes=asked.command == "promote"), self._clock.wall_ms()
-        rows, handovers = await self._plan(asked, has_level=True)
+        fetched = await self._present_rights(asked)
+        end = partial(EndMirror, promotes=asked.command == "promote")
+        now_ms = self._clock.wall_ms()
+        rows, handovers = await self._plan(asked, fetched, has_level=True)
         commands = [end(bucket=each, handover=handovers[each], now_ms=now_ms) for each in handovers]
         if self._gate.applied_level() >= LEVEL_PROTECTION:
             return rows, await self._propose(commands)
-        older_rows, older_handovers = await self._plan(asked, has_level=False)
+        older_rows, older_handovers = await self._plan(asked, fetched, has_level=False)
         if handovers != older_handovers:
             with suppress(FeatureNotEnabled):
                 return rows, await self._propose(commands)
@@ -327,6 +349,9 @@ class Mirrors:
             "access": (mirror.access or MirrorAccess.OWN).name.lower(),
             "has_source_settings": bool(mirror.states),
             "skipped": msgspec.to_builtins(skipped),
+            "rights_age_s": None
+            if mirror.bucket == ALL_BUCKETS
+            else rights_age_s(mirror, self._clock.wall_ms()),
             "revision": mirror.revision,
             "reached_revision": 0 if mirror.base is None else mirror.base.revision,
         }

@@ -10,7 +10,7 @@ import hashlib
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
-from sos.base.features import LEVEL_TEAMS
+from sos.base.features import LEVEL_TEAMS, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.fencing import account_of, has_other_rights
 from sos.catalog.rules.identity_reader import identity_state
 from sos.catalog.rules.registry import rule_for
@@ -27,6 +27,7 @@ from sos.catalog.schema.security.identities import (
     IdentityRecord,
     IdentityState,
     IndexEntry,
+    ProviderRecord,
     id_of,
 )
 from sos.catalog.schema.security.identity_tables import (
@@ -37,6 +38,7 @@ from sos.catalog.schema.security.identity_tables import (
     DeletedHolders,
     holder_digest,
     index_keys,
+    issuer_digest,
     secret_of,
 )
 from sos.catalog.schema.tables import ACCOUNTS, MASTER_KEYS, Table
@@ -100,6 +102,10 @@ def _deletion_writes(view: CatalogView, changes: list[_Change]) -> list[Write]:
     """Record the names that end by a deletion or a renaming."""
     by_account: dict[str, list[bytes]] = {}
     for _, _, old, new in changes:
+        if isinstance(old, ProviderRecord) and view.level() >= LEVEL_TRUSTED_TIME:
+            if not (isinstance(new, ProviderRecord) and new.name == old.name):
+                by_account.setdefault("", []).append(issuer_digest(old.name))
+            continue
         if isinstance(old, AccessKeyRecord) and new is None:
             label = f"key {old.access_key}"
         elif isinstance(old, IdentityRecord) and old.kind is not IdentityKind.GROUP:

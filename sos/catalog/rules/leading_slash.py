@@ -5,7 +5,7 @@ out of its versions, uploads and history, so no rollback or fork can bring one b
 keeps Denies for these keys out of its policy.
 
 The policy of an identity or a session can get such a Deny at any time. Gateways apply it to the
-keys without the slash, and the setting cannot change while the owner's account stores one.
+keys without the slash, and no request can change the setting while the owner's account stores one.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.leading_slash import names_slash_key, split_resource
 from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema import keys
@@ -41,13 +42,26 @@ def slash_setting_refusal(
     )
 
 
-def slash_obstacle(view: Rows, bucket: BucketRecord, policy: bytes | None) -> Rejection | None:
+def promotion_slash_obstacle(
+    view: Rows, bucket: BucketRecord, policy: bytes | None, level: int
+) -> Rejection | None:
+    """Return why a mirror cannot take the setting from its source, or None.
+
+    The Denies of identities already cover a mirror's keys as at its source. Only the lack of the
+    setting would change them, so from level 21 on they are no obstacle.
+    """
+    return slash_obstacle(view, bucket, policy, checks_identities=level < LEVEL_TRUSTED_TIME)
+
+
+def slash_obstacle(
+    view: Rows, bucket: BucketRecord, policy: bytes | None, *, checks_identities: bool = True
+) -> Rejection | None:
     """Return why the bucket cannot drop leading slashes under ``policy``, or None."""
     if policy and _has_slash_deny(policy, bucket.name):
         return Rejection.SLASH_IN_DENY
     if bucket.drops_leading_slash:
         return None
-    if identities_deny_slash(view, bucket.name, bucket.owner):
+    if checks_identities and identities_deny_slash(view, bucket.name, bucket.owner):
         return Rejection.SLASH_IN_DENY
     trees = [keys.OBJECTS, keys.UPLOADS, *([IMAGE_KEYS] if bucket.keeps_history else [])]
     starts = (keys.tree_key(tree, bucket.bucket_id, b"/") for tree in trees)

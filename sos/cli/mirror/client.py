@@ -17,6 +17,7 @@ from sos.admin.operations.declaration import Body, Operation
 from sos.admin.operations.mirrors import (
     LIST_MIRRORS,
     PREVIEW_PROTECTION,
+    PROMOTE_MIRROR,
     SYNC_MIRROR,
     Listing,
     MirrorReply,
@@ -25,8 +26,14 @@ from sos.admin.operations.mirrors import (
     PreviewedCommand,
     Selection,
 )
+from sos.base.text.durations import approximate_duration
 from sos.base.timing.backoff import Backoff
-from sos.catalog.schema.buckets.differences import Consequence, ProtectionDifference
+from sos.catalog.schema.buckets.differences import (
+    OUTDATED_RIGHTS,
+    RIGHTS_NOTE,
+    Consequence,
+    ProtectionDifference,
+)
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
@@ -63,8 +70,11 @@ class MirrorClient:
         rows = self.rows()
         if not all("access" in row for row in rows):
             return [_of_older_node(row) for row in rows]
-        preview = Preview(self.bucket, allow_namesakes, command)
-        return self.request(PREVIEW_PROTECTION, preview)["mirrors"]
+        can_fetch = all("rights_age_s" in row for row in rows)
+        fetches = can_fetch and command == "verify"
+        preview = Preview(self.bucket, allow_namesakes, command, fetch_rights=fetches)
+        previews = self.request(PREVIEW_PROTECTION, preview)["mirrors"]
+        return [*map(_with_age_note, previews)] if command in ("verify", "promote") else previews
 
     def await_settings(self, ids: set[str]) -> None:
         """Wait a short time for new mirrors to receive their source's settings."""
@@ -108,13 +118,15 @@ class MirrorClient:
 
     def end(self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
         """Promote or remove. A round that is being applied has to finish first."""
-        ended, backoff = [], Backoff(_POLL_S_MIN, _POLL_S_MAX)
+        ended: list[MirrorRow] = []
+        backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
         with LiveLine(Console(stderr=True)) as line:
             while True:
                 result = self.request(operation, body)
-                ended += [
+                rows = [
                     row if "access" in row else _of_older_node(row) for row in result["mirrors"]
                 ]
+                ended += map(_with_age_note, rows) if operation is PROMOTE_MIRROR else rows
                 if not result["busy"]:
                     return {"mirrors": ended, "refused": result["refused"]}
                 line.show(f"{result['busy'][0]} is applying a round")
@@ -129,6 +141,24 @@ def _of_older_node(row: MirrorRow) -> MirrorRow:
         message="This node runs 0.6.0, which compares no settings and carries only some of them.",
     )
     return row | {"protection_differences": [unknown.as_json()], "changes": []}
+
+
+def _with_age_note(row: MirrorRow) -> MirrorRow:
+    """Say what a node of 0.7.0 or 0.8.0 leaves out of its comparison."""
+    if "rights_age_s" in row or "access" not in row or row["lag_s"] is None:
+        return row
+    is_paused = row["state"] == "paused"
+    age = approximate_duration(row["lag_s"]) + (", and the mirror is paused" if is_paused else "")
+    note = ProtectionDifference(
+        bucket=row["bucket"],
+        aspect=OUTDATED_RIGHTS if is_paused else RIGHTS_NOTE,
+        consequence=Consequence.OTHER,
+        message="This node runs a release before 0.9.0, which compares no sign-on groups and does "
+        f"not fetch the source's rights. The age of its last complete round is {age}. Later "
+        "revocations are unknown.",
+    )
+    row["protection_differences"].append(note.as_json())
+    return row
 
 
 def _has_found_all(row: MirrorRow) -> bool:

@@ -400,6 +400,8 @@ def _add_differences(rows: list[MirrorRow], previews: list[MirrorRow]) -> None:
         preview = by_bucket.get(row["bucket"], {})
         row["protection_differences"] = preview.get("protection_differences", [])
         row["changes"] = preview.get("changes", [])
+        if "rights_age_s" in preview:
+            row["rights_age_s"] = preview["rights_age_s"]
 
 
 def _preview_promotion(

@@ -318,7 +318,9 @@ class Evaluator:
             bucket = self.missing_bucket(permission.bucket)
         if bucket.name != permission.bucket:  # A condition on the source also covers its aliases.
             self.override_context({COPY_SOURCE: f"{bucket.name}/{permission.key}"})
-        if bucket.drops_leading_slash:
+        if bucket.drops_leading_slash or (
+            bucket.is_mirror and self.rules_of(view, bucket).drops_leading_slash
+        ):
             self.override_context({**self._overrides, SLASHLESS_SOURCE: "true"})
         self.source_epoch = bucket.access_epoch
         record = self._check_permission(view, bucket, permission)

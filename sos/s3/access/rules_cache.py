@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccountId, BucketSetting
+from sos.catalog.schema.records import CHECKSUM_BYTES
 from sos.s3.access.bucket_settings import block_of, ownership_of
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.principal import principal_of
-from sos.s3.protection.mirrors import MirrorProtection
+from sos.s3.protection.mirrors import MirrorProtection, source_drops_leading_slash
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,21 +22,46 @@ if TYPE_CHECKING:
 _RULES_MAX: Final = 1024  # the number of buckets in the cache
 
 
+class _Source(NamedTuple):
+    """What a mirror's record says about leading slashes, as of a position in the log."""
+
+    position: tuple[int, int]
+    checksum: bytes  # Of the record.
+    drops_leading_slash: bool
+
+
 class RulesCache:
     """Parses a bucket's access settings once for each access epoch."""
 
     def __init__(self) -> None:
-        self._rules: dict[tuple[int, int, int], BucketRules] = {}
+        self._rules: dict[tuple[int, int, int, bool], BucketRules] = {}
+        self._sources: dict[int, _Source] = {}  # By the id of a mirror's bucket.
 
     def of(self, view: View, bucket: BucketRecord) -> BucketRules:
         """Return the rules of ``bucket`` in ``view``."""
-        cache_key = (bucket.bucket_id, bucket.access_epoch, bucket.configured)
+        follows_source = bucket.is_mirror and self._source_drops_slash(view, bucket)
+        cache_key = (bucket.bucket_id, bucket.access_epoch, bucket.configured, follows_source)
         rules = self._rules.get(cache_key)
         if rules is None:
             if len(self._rules) >= _RULES_MAX:
                 self._rules.clear()
+                self._sources.clear()
             rules = self._rules[cache_key] = read_rules(view, bucket)
         return rules
+
+    def _source_drops_slash(self, view: View, bucket: BucketRecord) -> bool:
+        """Apply does not read a source's description, so this setting raises no access epoch."""
+        known = self._sources.get(bucket.bucket_id)
+        if known is not None and known.position == view.position:
+            return known.drops_leading_slash
+        checksum = (view.read_value(MIRRORS.row_key(bucket.name)) or b"")[:CHECKSUM_BYTES]
+        if known is not None and known.checksum == checksum:
+            drops = known.drops_leading_slash
+        else:
+            mirror = view.get(MIRRORS, bucket.name)
+            drops = mirror is not None and source_drops_leading_slash(mirror)
+        self._sources[bucket.bucket_id] = _Source(view.position, checksum, drops)
+        return drops
 
 
 def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
@@ -45,12 +71,20 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
         return view.setting(bucket.bucket_id, setting)
 
     own = policy = stored(BucketSetting.POLICY)
+    drops_slash = bucket.drops_leading_slash
     if bucket.is_mirror and (mirror := view.get(MIRRORS, bucket.name)):
         current = MirrorProtection(view, bucket, mirror).current()
         policy = current.documents.get(BucketSetting.POLICY)
-    return rules_in(stored, bucket.name, policy)._replace(
+        # The keys are those that the source stores, so Denies must cover them as they do there.
+        drops_slash = drops_slash or source_drops_leading_slash(mirror)
+    rules = rules_in(stored, bucket.name, policy)
+    if (
+        drops_slash and rules.policy and rules.policy.has_slash_denies
+    ):  # Only a mirror can have both.
+        rules = rules._replace(policy=rules.policy.slashless())
+    return rules._replace(
         owner=bucket.owner,
-        drops_leading_slash=bucket.drops_leading_slash,
+        drops_leading_slash=drops_slash,
         access_epoch=bucket.access_epoch,
         has_mirrored_denies=policy != own,
         owner_number=principal_of(bucket.owner, view.formation().owner_id).number,

@@ -61,6 +61,8 @@ class MirrorHandlers:
     @handles(ops.OpenMirrorRound)
     async def open_round(self, exchange: Exchange, operation: ops.OpenMirrorRound) -> Response:
         source = await self._source(exchange, operation)
+        if operation.only_describes:
+            return _message(await _accepted(source.present_description(), exchange))
         opened = await _accepted(source.open_round(operation.lease_s), exchange)
         if operation.wait_s and opened.snapshot == operation.base and not opened.description:
             await source.wait_for_change(operation.wait_s, exchange.client.start_waiting())

@@ -96,7 +96,8 @@ def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) 
     foreign = {
         policy.unique_id(each) for each in found if find_account(rows, number_in(each.text)) is None
     }
-    rules = sorted(set(_identity_rules(rows, protection.bucket, owner)))
+    drops_slash = BucketSetting.LEADING_SLASH in protection.documents
+    rules = sorted(set(_identity_rules(rows, protection.bucket, owner, drops_slash)))
     return replace(
         protection,
         root_id=root_id,
@@ -134,10 +135,10 @@ def _can_match(rows: RowReader, policy: NamedPolicy, reference: Reference) -> bo
 
 # --- the policies of identities and keys ----------------------------------------------------------
 def _identity_rules(
-    rows: RowReader, bucket: str, owner: AccountId
+    rows: RowReader, bucket: str, owner: AccountId, drops_slash: bool
 ) -> Iterator[tuple[bool, str, bytes]]:
     """Yield for each rule about ``bucket`` whether it denies, its holder and a digest."""
-    for account, holder, rules in _holders(rows, bucket):
+    for account, holder, rules in _holders(rows, bucket, drops_slash):
         # The bucket's owner can read a description, and must not learn others' names from it.
         shown = holder if account == owner else "an identity of another account"
         for is_deny, rule in rules:
@@ -145,26 +146,35 @@ def _identity_rules(
             yield is_deny, shown, digest
 
 
-def _holders(rows: RowReader, bucket: str) -> Iterator[tuple[AccountId, str, _Rules]]:
+def _holders(
+    rows: RowReader, bucket: str, drops_slash: bool
+) -> Iterator[tuple[AccountId, str, _Rules]]:
     policies = mentioning(rows, POLICIES, "Deny", bucket)
     managed = {each.unique_id: each.document for each in policies}
     for record in mentioning(rows, IDENTITIES, "Deny", bucket, *managed):
         holder = f"{record.kind.name.lower()} {record.name}"
         attached = filter(None, map(managed.get, record.attached_policies))
         for document in (*dict(record.inline_policies).values(), *attached):
-            yield record.account, holder, _rules_on(document, bucket)
+            yield record.account, holder, _rules_on(document, bucket, drops_slash)
     for key in mentioning(rows, ACCESS_KEYS, "Deny", bucket):
         if key.policy:
-            yield key.account, f"key {key.access_key}", _rules_on(key.policy, bucket)
+            yield key.account, f"key {key.access_key}", _rules_on(key.policy, bucket, drops_slash)
         if key.enabled and bucket in key.buckets:
             yield key.account, f"key {key.access_key}", ((False, "limit"),)
 
 
 @lru_cache(maxsize=1024)
-def _rules_on(document: str, bucket: str) -> _Rules:
+def _rules_on(document: str, bucket: str, drops_slash: bool) -> _Rules:
     """Describe the Denies on ``bucket`` and the Allows that name it, without the bucket's name."""
     found = []
-    for statement in parse_policy(document, PolicyKind.IDENTITY).statements:
+    policy = parse_policy(document, PolicyKind.IDENTITY)
+    statements = policy.statements
+    if drops_slash and policy.has_slash_denies:
+        # A copy that keeps leading slashes lacks the wider form of such a Deny.
+        statements += tuple(
+            row for row in policy.slashless().statements if row.effect is Effect.DENY
+        )
+    for statement in statements:
         is_deny = statement.effect is Effect.DENY
         if not is_deny and ARN_PREFIX + bucket not in statement.text:
             continue

@@ -19,8 +19,11 @@ _pattern = lru_cache(maxsize=1024)(Pattern)
 
 
 @lru_cache(maxsize=1024)
-def excess_actions(wider: Layers, narrower: Layers) -> int | None:
-    """Return the bits of the actions that only ``wider`` allows, or None if that costs too much."""
+def excess_actions(wider: Layers, narrower: Layers, *, has_slash_keys: bool = True) -> int | None:
+    """Return the bits of the actions that only ``wider`` allows, or None if that costs too much.
+
+    ``has_slash_keys`` says whether a key can begin with a slash where ``wider`` applies.
+    """
     if wider == narrower or not all(wider):
         return 0
     rules = {rule for layer in (*wider, *narrower) for rule in layer}
@@ -38,6 +41,8 @@ def excess_actions(wider: Layers, narrower: Layers) -> int | None:
     cases = {frozenset[bytes]().union(*chosen) for chosen in product(*choices)}
     excess = 0
     for sample in samples:
+        if sample.startswith("/") and not has_slash_keys:
+            continue
         key = sample.replace("*", "\0" * 16).replace("?", "\0")
         matching = [rule for rule in rules if _matches(rule, key)]
         for conditions in cases:

@@ -1,4 +1,4 @@
-"""Reduces the rights of users, roles and keys in one bucket to rules that two sites can compare.
+"""Reduces the rights of holders in one bucket to rules that two sites can compare.
 
 A rule has no id and no other bucket's name. Conditions on the caller are decided here. Any other
 condition becomes a digest, because its value can be a secret. Rules never authorize a request.
@@ -8,27 +8,26 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
-from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
-from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
 from sos.s3.access.actions import BYPASS, LIST
+from sos.s3.access.holders import Holder, KeyHolder, SignOnHolder
 from sos.s3.access.limited_keys import is_limited
 from sos.s3.access.policy.model import Effect, Policy, Statement
 from sos.s3.access.policy.patterns import Pattern, Template, unescape_pattern
 from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit
 from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.stored_principals import as_role, as_user, narrowed_by_key
 from sos.s3.protection.description import paths_in
 from sos.s3.routing.declaration import KeyScope
 from sos.service.mirror.messages import Layers, Rule
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import AccessKeyRecord, AccountId, BucketRecord
+    from sos.catalog.schema.model import AccessKeyRecord, BucketRecord
     from sos.catalog.store.row_reader import RowReader
     from sos.s3.access.policy.conditions import Condition
 
@@ -43,54 +42,22 @@ _LISTINGS: Final = frozenset({LIST, "s3:listbucketversions"})
 _ON_BUCKET: Final = _actions_with(KeyScope.BUCKET, KeyScope.LISTING) - _ON_OBJECTS - _LISTINGS
 COMPARED_ACTIONS: Final = tuple(sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS}))
 _ALL_KEYS: Final = ("*",)
-
-
-class Holder(NamedTuple):
-    """A user or role, or a key with its user, if it has one."""
-
-    identity: IdentityRecord | None
-    key: AccessKeyRecord | None = None
-
-    @property
-    def label(self) -> str:
-        if self.key:
-            return f"key {self.key.access_key}"
-        assert self.identity is not None
-        return f"{self.identity.kind.name.lower()} {self.identity.name}"
-
-    @property
-    def is_enabled(self) -> bool:
-        if self.key and not self.key.is_usable:
-            return False
-        return self.identity.enabled if self.identity else not (self.key and self.key.user)
-
-    @property
-    def is_root(self) -> bool:
-        return self.key is not None and self.key.root
-
-    @property
-    def expires_ms(self) -> int:
-        return self.key.expires_ms if self.key else 0
-
-
-def holders_of(rows: RowReader, account: AccountId) -> Iterator[Holder]:
-    """Yield the account's users, roles and keys, including the disabled and revoked ones."""
-    by_id = {}
-    for kind in (IdentityKind.USER, IdentityKind.ROLE):
-        for record in IdentityReader(rows).identities(account, kind):
-            by_id[record.unique_id] = record
-            yield Holder(record)
-    for row in rows.scan_rows(ACCESS_KEYS.prefix, ACCESS_KEYS.prefix):
-        key = ACCESS_KEYS.decode(*row)
-        if key.account == account:
-            yield Holder(by_id.get(key.user), key)
+_PERSONAL_KEYS: Final = ("aws:principalarn", "aws:userid")  # They vary within a sign-on group.
 
 
 class RuleReader:
     """Builds the rules for one bucket. ``actions`` gives the bits of a rule their meaning."""
 
-    def __init__(self, rows: RowReader, bucket: BucketRecord, actions: tuple[str, ...]) -> None:
-        self._reader = IdentityReader(rows)
+    def __init__(
+        self,
+        rows: RowReader,
+        bucket: BucketRecord,
+        actions: tuple[str, ...],
+        *,
+        drops_leading_slash: bool,
+    ) -> None:
+        self._rows = rows
+        self._drops_leading_slash = drops_leading_slash
         self._bucket = bucket
         self._actions = actions
         self._account = principal_of(bucket.owner, rows.formation().owner_id)
@@ -101,21 +68,23 @@ class RuleReader:
         self._by_limits: dict[tuple[bool, ...], int] = {}
 
     def principal(self, holder: Holder) -> Principal:
-        principal = self._account
-        if holder.identity and holder.identity.kind is IdentityKind.ROLE:
-            principal = as_role(principal, self._reader, holder.identity, "")
-        elif holder.identity:
-            principal = as_user(principal, self._reader, holder.identity)
-        return narrowed_by_key(principal, holder.key) if holder.key else principal
+        """Return the principal as the authorizer reads its policies in this bucket."""
+        principal = holder.principal(self._rows)
+        return (self._drops_leading_slash and principal.slashless) or principal
 
     def layers(self, holder: Holder, principal: Principal) -> Layers:
         """Return the rules of the identity, and then those of the key's policy and limits."""
-        layers: list[tuple[Rule, ...]] = [(_rule(self._of_account, _ALL_KEYS),)]
+        if isinstance(holder, SignOnHolder):
+            shared = {
+                key: text for key, text in principal.context.items() if key not in _PERSONAL_KEYS
+            }
+            principal = replace(principal, context=shared)
+        layers: list[tuple[Rule, ...]] = [(make_rule(self._of_account, _ALL_KEYS),)]
         if principal.policies is not None:
             own = (statement for policy in principal.policies for statement in policy.statements)
             layers = [self._rules(own, principal)]
         layers += [self._rules(policy.statements, principal) for policy in principal.narrowing]
-        if holder.key and is_limited(holder.key):
+        if isinstance(holder, KeyHolder) and is_limited(holder.key):
             layers.append(self._limits(holder.key))
         return tuple(layers)
 
@@ -146,7 +115,9 @@ class RuleReader:
             self._by_limits[limits] = self._mask(frozenset(allowed))
         mask = self._by_limits[limits]
         keys = [f"{prefix}*" for prefix in key.prefixes] or _ALL_KEYS
-        return _rule(mask & ~self._on_bucket, keys), _rule(mask & self._on_bucket, _ALL_KEYS)
+        return make_rule(mask & ~self._on_bucket, keys), make_rule(
+            mask & self._on_bucket, _ALL_KEYS
+        )
 
     def _rules(self, statements: Iterable[Statement], principal: Principal) -> tuple[Rule, ...]:
         known = {**principal.context, **dict.fromkeys(RESOURCE_ACCOUNT_KEYS, self._account.number)}
@@ -160,21 +131,40 @@ class RuleReader:
         is_inverted = statement.is_not_resources
         if not paths and not is_inverted:
             return
-        undecided = [test for test in statement.conditions if not _is_about_caller(test, known)]
-        if not all(test.holds(known) for test in statement.conditions if test not in undecided):
+        if (undecided := undecided_conditions(statement, known)) is None:
             return
         mask = _covered(statement, self._actions)
         is_deny = statement.effect is Effect.DENY
         keys = [path[1:] for path in paths if path]
         if keys or is_inverted:
-            yield _rule(mask & self._on_objects, keys, is_inverted, is_deny, undecided)
+            yield make_rule(mask & self._on_objects, keys, is_inverted, is_deny, undecided)
         if ("" in paths) is is_inverted:
             return
-        yield _rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
+        yield make_rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
         prefix = next(filter(_is_prefix_pattern, undecided), None)
         others = [test for test in undecided if test is not prefix]
         listed = prefix.values if prefix else _ALL_KEYS
-        yield _rule(mask & self._listings, listed, False, is_deny, others)
+        yield make_rule(mask & self._listings, listed, False, is_deny, others)
+
+
+def undecided_conditions(statement: Statement, known: Mapping[str, str]) -> list[Condition] | None:
+    """Return the conditions that ``known`` leaves open, or None if another one does not hold."""
+    undecided = [test for test in statement.conditions if not _is_about_caller(test, known)]
+    decided = (test for test in statement.conditions if test not in undecided)
+    return undecided if all(test.holds(known) for test in decided) else None
+
+
+def slashless_layers(layers: Layers) -> Layers:
+    """Widen restrictions as ``Policy.slashless`` does. A source of 0.8.0 sends them as written."""
+
+    def widened(rule: Rule) -> Rule:
+        if rule.is_deny is rule.is_inverted:
+            return rule
+        return rule._replace(
+            keys=tuple(sorted({*rule.keys, *map(without_leading_slash, rule.keys)}))
+        )
+
+    return tuple(tuple(sorted(map(widened, layer))) for layer in layers)
 
 
 @lru_cache(maxsize=4096)
@@ -198,7 +188,7 @@ def _is_prefix_pattern(condition: Condition) -> bool:
     return is_pattern and condition.key == "s3:prefix"
 
 
-def _rule(
+def make_rule(
     mask: int,
     keys: Iterable[str],
     is_inverted: bool = False,

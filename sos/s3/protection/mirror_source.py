@@ -16,14 +16,16 @@ from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, DELETED_HOL
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
 from sos.s3.access.bucket_settings import Ownership, ownership_of
 from sos.s3.access.decisions import decide
+from sos.s3.access.holders import Holder, KeyHolder, SignOnHolder, holders_of
 from sos.s3.access.policy.model import Effect, Policy
 from sos.s3.access.policy.references import references
 from sos.s3.access.principal import principal_of
 from sos.s3.access.stored_principals import as_user, narrowed_by_key
 from sos.s3.protection.description import describe, paths_in
-from sos.s3.protection.identity_rights import COMPARED_ACTIONS, RuleReader, holders_of
+from sos.s3.protection.identity_rights import COMPARED_ACTIONS, RuleReader
 from sos.s3.protection.mirrors import MirrorProtection
 from sos.s3.protection.named_policy import NamedPolicy
+from sos.s3.protection.session_rights import session_rights
 from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import Description, FailoverFacts, HolderRights, SourceRights
 
@@ -48,12 +50,18 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
         protection = describe(rows, bucket)
     users = None
     rights = None
+    sessions = b""
     if _may_know_users(caller, bucket):
         others = (
             one for one in users_of(rows, bucket, protection) if one != f"key {caller.access_key}"
         )
         users = tuple(islice(others, USERS_MAX))
-        rights = _rights_in(rows, bucket)
+        drops_slash = BucketSetting.LEADING_SLASH in protection.documents
+        reader = RuleReader(rows, bucket, COMPARED_ACTIONS, drops_leading_slash=drops_slash)
+        holders = list(holders_of(rows, bucket.owner))
+        rights = _rights_in(rows, bucket, reader, holders)
+        if not _is_denied(caller, "iam:ListOpenIDConnectProviders"):
+            sessions = encode(session_rights(rows, reader, holders))
     else:
         nameless = tuple(("an identity", digest) for _, digest in protection.identity_denies)
         protection = replace(protection, identity_denies=nameless)
@@ -66,30 +74,34 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
     inherited = rows.get(INHERITED_DENIES, bucket.name)
     facts = FailoverFacts(rights=rights, inherited_denies=inherited.digests if inherited else ())
     return Description(
-        protection=replace(protection, failover=encode(facts)).pack(),
+        protection=replace(protection, failover=encode(facts), sessions=sessions).pack(),
         users=users,
         omitted=omitted,
         has_clear_objects=_has_clear_objects(rows, bucket),
     )
 
 
-def _rights_in(rows: RowReader, bucket: BucketRecord) -> SourceRights:
-    reader = RuleReader(rows, bucket, COMPARED_ACTIONS)
+def _rights_in(
+    rows: RowReader, bucket: BucketRecord, reader: RuleReader, all_holders: list[Holder]
+) -> SourceRights:
     deleted = rows.get(DELETED_HOLDERS, bucket.owner)
     revoked = set(deleted.digests if deleted else ())
     holders: list[HolderRights] = []
     size_bytes = 0
     is_complete = True
-    for holder in holders_of(rows, bucket.owner):
+    for holder in all_holders:
+        if isinstance(holder, SignOnHolder):
+            continue  # ``session_rights`` has them.
+        key = holder.key if isinstance(holder, KeyHolder) else None
         digest = holder_digest(holder.label)
         if not holder.is_enabled:
             revoked.add(digest)
             continue
         revoked.discard(digest)
         is_complete &= len(holders) < _HOLDERS_MAX and size_bytes < _RIGHTS_BYTES_MAX
-        if is_complete and not holder.is_root:
+        if is_complete and not (key and key.root):
             layers = reader.layers(holder, reader.principal(holder))
-            holders.append(HolderRights(digest, holder.expires_ms, layers))
+            holders.append(HolderRights(digest, key.expires_ms if key else 0, layers))
             size_bytes += len(encode(holders[-1]))
     return SourceRights(
         actions=COMPARED_ACTIONS,
@@ -107,8 +119,11 @@ def _has_clear_objects(rows: RowReader, bucket: BucketRecord) -> bool:
 def _may_know_users(caller: Caller, bucket: BucketRecord) -> bool:
     if caller.principal.account != bucket.owner or caller.key.buckets:
         return False
-    listings = ("iam:ListUsers", "iam:ListRoles", "iam:ListAccessKeys")
-    return not any(decide(caller.principal, one, "*", {}).is_explicit_deny for one in listings)
+    return not _is_denied(caller, "iam:ListUsers", "iam:ListRoles", "iam:ListAccessKeys")
+
+
+def _is_denied(caller: Caller, *actions: str) -> bool:
+    return any(decide(caller.principal, action, "*", {}).is_explicit_deny for action in actions)
 
 
 def users_of(rows: RowReader, bucket: BucketRecord, protection: BucketProtection) -> Iterator[str]:

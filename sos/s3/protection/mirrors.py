@@ -44,7 +44,7 @@ from sos.s3.protection.description import describe, in_cluster
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.shared_denies import shared_denies, without_denies
 from sos.service.ingest.messages import decode
-from sos.service.mirror.messages import Description, FailoverFacts, Overlap
+from sos.service.mirror.messages import Description, FailoverFacts, Overlap, SessionRights
 
 if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
@@ -84,12 +84,26 @@ def failover_facts(state: SourceState) -> FailoverFacts:
     return decode(FailoverFacts, stored) if stored else FailoverFacts()
 
 
-def _protection_of(state: SourceState, bucket: str) -> BucketProtection:
+def session_rights_of(state: SourceState) -> SessionRights | None:
+    """Return None if the source has not sent them, or if an older release has stored the state."""
+    description = description_of(state)
+    stored = BucketProtection.unpack(description.protection).sessions if description else b""
+    return decode(SessionRights, stored) if stored else None
+
+
+def source_drops_leading_slash(mirror: MirrorRecord) -> bool:
+    """Like a Deny, the setting counts from the start of its round until the end of the next."""
+    sources = (protection_of(state, mirror.bucket) for state in mirror.states)
+    return any(BucketSetting.LEADING_SLASH in source.documents for source in sources)
+
+
+def protection_of(state: SourceState, bucket: str) -> BucketProtection:
     described = BucketProtection.of_settings(bucket, state.versioning, state.documents)
     if (description := description_of(state)) is None:
         return described
     rest = BucketProtection.unpack(description.protection)
-    return replace(rest, settings=tuple(sorted(rest.settings + described.settings)), failover=b"")
+    settings = tuple(sorted(rest.settings + described.settings))
+    return replace(rest, settings=settings, failover=b"", sessions=b"")
 
 
 def keeps_own_grants(bucket: BucketRecord, mirror: MirrorRecord) -> bool:
@@ -108,7 +122,7 @@ class MirrorProtection:
 
     def __init__(self, rows: RowReader, bucket: BucketRecord, mirror: MirrorRecord) -> None:
         self.rows, self.bucket, self.mirror = rows, bucket, mirror
-        self.sources = [_protection_of(state, bucket.name) for state in mirror.states]
+        self.sources = [protection_of(state, bucket.name) for state in mirror.states]
         # Only what the bucket stores, without the cluster's default encryption and pause.
         self.own = replace(
             describe(rows, bucket),

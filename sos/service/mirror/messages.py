@@ -81,6 +81,39 @@ class SourceRights:
     is_complete: bool  # Whether ``holders`` has every enabled one, except the root key.
 
 
+class GroupRights(NamedTuple):
+    """What a person gets whose claim names only ``group``. The group "" is everyone."""
+
+    group: str
+    rules: tuple[Rule, ...]
+    mapped_policies: tuple[str, ...]  # Their names. Empty if only a policy's name gives rights.
+
+
+class SignOnRights(NamedTuple):
+    """An issuer through which people sign in, with the groups that get a policy."""
+
+    issuer: str  # Its URL without the scheme.
+    policy_claim: str
+    groups: tuple[GroupRights, ...]
+
+
+class RoleTrust(NamedTuple):
+    """The users, keys and issuers that may assume a role. Their rules have one action."""
+
+    digest: bytes
+    trustees: tuple[HolderRights, ...]
+
+
+@value()
+class SessionRights:
+    """Who gets a session in the owner's account. Travels in ``BucketProtection.sessions``."""
+
+    issuers: tuple[bytes, ...]  # The digests of all issuers.
+    sign_ons: tuple[SignOnRights, ...]
+    has_all_groups: bool
+    roles: tuple[RoleTrust, ...]  # A role with too many trustees is left out as a whole.
+
+
 @value()
 class Overlap:
     """Digests of what the target has, and its source has or had."""
@@ -104,7 +137,7 @@ class Round:
     """A snapshot that holds every write that the source acknowledged before ``time_ms``."""
 
     lineage: str  # Changes with a reinstall, a recovery, a restore, or a new bucket of this name.
-    snapshot: int  # Equals the request's base if no object has changed.
+    snapshot: int  # Equals the request's base if no object has changed. 0 for x-describe.
     time_ms: int
     changes: Page | None  # The first page of differences, or None if the source lacks the base.
     versioning: Versioning

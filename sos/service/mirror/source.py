@@ -148,6 +148,25 @@ class MirrorSource:
             lambda view, bucket: self._round(time_ms, view, bucket, is_new=True)
         )
 
+    async def present_description(self) -> Round | Rejection:
+        """Return a round without a snapshot and without objects. This writes nothing."""
+        time_ms = self.clock.wall_ms()
+
+        def query(view: View, bucket: BucketRecord) -> Round:
+            revision = _revision_of(view, bucket)
+            return Round(
+                lineage=lineage_of(view, bucket),
+                snapshot=0,
+                time_ms=time_ms,
+                changes=None,
+                versioning=bucket.versioning,
+                settings=(),
+                revision=revision,
+                description=replace(self.describe(view, bucket), revision=revision),
+            )
+
+        return await self._read(query)
+
     async def wait_for_change(self, wait_s: int, interrupt: asyncio.Future[None]) -> None:
         deadline_s = self.clock.monotonic() + wait_s
         for poll in count(1):

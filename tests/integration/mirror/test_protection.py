@@ -1,6 +1,7 @@
 """A bucket keeps its protection on its mirror, after a promotion, and on the way back."""
 
 import json
+import re
 import uuid
 from datetime import UTC, datetime
 from functools import partial
@@ -83,7 +84,15 @@ def differences(sites, *words, **options):
 
 def promote_without_source(sites, bucket, *flags):
     sites.link.cut()
-    return differences(sites, "promote", bucket, "--yes", "--timeout", "1s", *flags)
+    return without_age(differences(sites, "promote", bucket, "--yes", "--timeout", "1s", *flags))
+
+
+def without_age(found):
+    """Require the note that the source's rights could not be fetched, and return all else."""
+    note = ("uncompared_rights", "other")
+    rest, count = re.subn(r"The last known rights .*? may still work here\.", "", found.pop(note))
+    assert count == 1
+    return found | {note: rest} if rest else found
 
 
 def switch_back(sites, bucket):

@@ -14,6 +14,7 @@ from tests.integration.mirror.test_protection import (
     put_policy,
     statement,
     switch_back,
+    without_age,
 )
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.mirrors import two_sites
@@ -89,7 +90,7 @@ def test_every_check_names_what_was_revoked_and_its_commands_correct_it(sites):
     assert doctor.exit_code == 1
     assert named(doctor.stdout) >= named(found[OPEN])
     dry_run = ("promote", BUCKET, "--dry-run", "--strict", "--timeout", "1s")
-    assert differences(sites, *dry_run, exit_code=1) == found
+    assert without_age(differences(sites, *dry_run, exit_code=1)) == found
     assert promote_without_source(sites, BUCKET) == found
 
     for command in re.findall(r"Run `sos (.*?)`", found[OPEN]):
@@ -207,3 +208,69 @@ def test_a_deny_that_is_put_on_the_mirror_again_stays(sites):
     put_policy(sites.target_s3, BUCKET, statement("Deny", namesake.arn))
     rows(sites, "promote", BUCKET, "--yes")
     assert not namesake.reads(BUCKET)
+
+
+def test_correction_of_a_narrowed_user_leaves_what_the_source_allows(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    for node in (source, target):
+        s3_client(node).create_bucket(Bucket="other")
+        succeed(node, "group", "create", "staff")
+        succeed(node, "group", "add-access", "staff", *WRITE)
+        for name in ("folder", "member"):
+            create_writer(node, name)
+            succeed(node, "user", "add-access", name, "--bucket", "other", "--access", "write")
+        succeed(node, "group", "add-user", "staff", "member")
+    succeed(source, "group", "remove-user", "staff", "member")
+    for name in ("folder", "member"):
+        succeed(source, "user", "set-access", name, *READ)
+    succeed(source, "user", "add-access", "folder", *WRITE, "--prefix", "my files/")
+    follow(sites, BUCKET)
+    found = differences(sites, "verify", BUCKET)[OPEN]
+    assert "disable" not in found
+    for command in re.findall(r"Run `sos (.*?)`", found):
+        succeed(target, *shlex.split(command))
+    assert differences(sites, "promote", BUCKET, "--yes", "--strict") == {}
+    for key in ("KEYOFFOLDER", "KEYOFMEMBER"):
+        s3 = s3_client(target, key, SECRET)
+        s3.get_object(Bucket=BUCKET, Key="key")
+        s3.put_object(Bucket="other", Key="new")
+        assert error_code(s3.put_object, Bucket=BUCKET, Key="new") == "AccessDenied"
+    s3_client(target, "KEYOFFOLDER", SECRET).put_object(Bucket=BUCKET, Key="my files/new")
+
+
+def deny_with_slash(node, name):
+    """Create a writer with a Deny on `/private/`, and return its client."""
+    create_writer(node, name)
+    document = policy(allow("s3:*", f"arn:aws:s3:::{BUCKET}//private/*", Effect="Deny"))
+    aws_client(node, "iam").put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document)
+    return s3_client(node, f"KEYOF{name.upper()}", SECRET)
+
+
+def test_deny_with_a_leading_slash_applies_as_at_the_source(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    private = {"Bucket": BUCKET, "Key": "private/a"}
+    put(sites, BUCKET, "private/a")
+    here = deny_with_slash(target, "app")
+    follow(sites, BUCKET)
+    assert here.get_object(**private)  # The source keeps leading slashes so far.
+
+    succeed(source, "bucket", "drop-leading-slash", "enable", BUCKET)
+    there = deny_with_slash(source, "app")
+    rows(sites, "wait", BUCKET)
+    for s3 in (there, here):
+        assert error_code(s3.get_object, **private) == "AccessDenied"
+        assert s3.get_object(Bucket=BUCKET, Key="key")
+    assert differences(sites, "promote", BUCKET, "--yes", "--strict") == {}
+    for key in ("private/b", "/private/b"):
+        assert error_code(here.put_object, Bucket=BUCKET, Key=key) == "AccessDenied"
+
+
+def test_end_of_a_mirror_that_lifts_a_deny_with_a_leading_slash_names_the_user(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    succeed(source, "bucket", "drop-leading-slash", "enable", BUCKET)
+    for node in (source, target):
+        deny_with_slash(node, "app")
+    follow(sites, BUCKET)
+    found = differences(sites, "remove", BUCKET, "--yes")
+    assert named(found[OPEN]) == {"app", "KEYOFAPP"}
+    assert "stops covering" in found["leading_slash", "more_open"]

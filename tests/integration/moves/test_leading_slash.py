@@ -42,8 +42,9 @@ def test_each_move_carries_the_setting_or_reports_it(sites):
         }
         for bucket, output in outputs.items():
             shown = target.run("bucket", "show", bucket)
-            assert (shown["drops_leading_slash"], shown["objects"]) == (is_carried, 1)
-            assert ("leading_slash" in str(output["protection_differences"])) != is_carried
+            has_setting = is_carried or bucket == mirrored  # A mirror's Deny applies already.
+            assert (shown["drops_leading_slash"], shown["objects"]) == (has_setting, 1)
+            assert ("leading_slash" in str(output["protection_differences"])) != has_setting
 
     run_as(source, "root", "bucket", "drop-leading-slash", "disable", "imported", "--yes")
     boto_client(source).put_object(Bucket="imported", Key="/a")
@@ -67,3 +68,21 @@ def test_released_store_receives_the_objects_without_the_setting(sites, tmp_path
     assert [row["objects"] for row in target.run("bucket", "list")] == [1, 1, 1]
     boto_client(target).create_bucket(Bucket="old")
     assert import_bucket(target, source, "old")["problems"] == []
+
+
+def test_restore_or_import_that_lifts_a_deny_names_its_holder(sites):
+    source = source_with(sites, "restored", "imported")
+    target = sites.new_site()
+    target.start()
+    for site in (source, target):
+        deny = allow("s3:*", "arn:aws:s3:::*ed//secret", Effect="Deny")
+        create_user(boto_client(site, "iam"), "ann", deny)
+    backup = sites.new_path("backup")
+    source.run("backup", "create", backup, "--no-encryption")
+    words = ("restore", backup, "--bucket", "restored", "--into", "restored")
+    for output in (target.run(*words, exit_codes=(1,)), import_bucket(source, target, "imported")):
+        (lifted,) = (
+            row for row in output["protection_differences"] if row["aspect"] == "identities"
+        )
+        assert lifted["consequence"] == "more_open"
+        assert "does not protect this bucket" in lifted["message"]

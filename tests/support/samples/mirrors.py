@@ -25,6 +25,7 @@ from sos.catalog.schema.mirroring.mirrors import (
     MirrorRecord,
     MirrorRound,
     MirrorSource,
+    RecordMirrorContact,
     ReportMirror,
     SharedObject,
     SourceState,
@@ -159,6 +160,7 @@ MIRROR_COMMANDS = {
     ),
     "hand_over_denies": replace(PROMOTE, handover=replace(_HANDOVER, inherited_denies=(b"d",))),
     "report_mirror": ReportMirror(bucket="bucket", mirror_id=2, base=_STATE, finding="code"),
+    "record_mirror_contact": RecordMirrorContact(bucket="bucket", mirror_id=2, contact_ms=5),
     "begin_round": BeginRound(bucket="bucket", mirror_id=2, follows=1, state=_STATE),
     "stage_changes": StageChanges(
         bucket="bucket", round_id=9, deleted=("a",), shared=(shared("b", 1),), cursor=b"b"
@@ -173,6 +175,7 @@ _HELD = HeldBody(2, identity(1), "key")
 MIRROR_ROWS = {
     "mirror": (MIRRORS, "bucket", _RECORD),
     "guarded_mirror": (MIRRORS, "bucket", _GUARDED),
+    "contacted_mirror": (MIRRORS, "bucket", replace(_RECORD, contact_ms=5, resumed_revision=3)),
     "inherited_denies": (INHERITED_DENIES, "bucket", InheritedDenies((b"d",))),
     "deleted_holders": (DELETED_HOLDERS, "", DeletedHolders((holder_digest("user Alice"),))),
     "mirror_body": (HELD_BODIES, _HELD, _HELD),

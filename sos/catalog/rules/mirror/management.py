@@ -12,10 +12,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.base.features import LEVEL_PROTECTION
+from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.bucket import name_refusal
 from sos.catalog.rules.history.snapshots import add_snapshot, begin_history
-from sos.catalog.rules.leading_slash import slash_obstacle
+from sos.catalog.rules.leading_slash import promotion_slash_obstacle
 from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.mirror.reads import existing_bucket, is_applying
 from sos.catalog.rules.mirror.settings import (
@@ -141,6 +141,8 @@ def decide_change_mirror(view: CatalogView, command: ChangeMirror, position: Pos
         return Decision(refusal)
     if command.source is not None or command.is_paused is False:
         mirror = mirror.without_finding()
+    if mirror.is_paused and command.is_paused is False and view.level() >= LEVEL_TRUSTED_TIME:
+        mirror = replace(mirror, resumed_revision=mirror.revision + 1)
     mirror = replace(
         mirror,
         source=command.source or mirror.source,
@@ -211,7 +213,9 @@ def _has_slash_obstacle(view: CatalogView, bucket: BucketRecord, handover: Hando
         changes.get(setting, view.setting(bucket.bucket_id, setting))
         for setting in (BucketSetting.LEADING_SLASH, BucketSetting.POLICY)
     )
-    return slash_setting is not None and slash_obstacle(view, bucket, policy) is not None
+    if slash_setting is None:
+        return False
+    return promotion_slash_obstacle(view, bucket, policy, view.level()) is not None
 
 
 def _hand_over(bucket: BucketRecord, handover: Handover, position: Position) -> list[Write]:

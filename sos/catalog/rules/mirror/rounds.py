@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch
 from sos.catalog.rules.history.tasks import size_refusal, start_switch
 from sos.catalog.rules.mirror.applying import end_round
@@ -30,7 +31,9 @@ from sos.catalog.schema.mirroring.mirrors import (
     CommitRound,
     MirrorRecord,
     MirrorRound,
+    RecordMirrorContact,
     ReportMirror,
+    SourceState,
 )
 from sos.catalog.schema.model import ANONYMOUS, BucketRecord, Versioning
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
@@ -53,7 +56,25 @@ def decide_report_mirror(view: CatalogView, command: ReportMirror, position: Pos
         finding=command.finding,
         detail=command.detail,
     )
+    if new and mirror.bucket != ALL_BUCKETS and mirror.round is None:
+        reported = _with_contact(view, reported, new)
     return Decision(Done(), _update(view, mirror, reported, position, stops=command.is_stopped))
+
+
+@rule_for(RecordMirrorContact)
+def decide_record_mirror_contact(
+    view: CatalogView, command: RecordMirrorContact, position: Position
+) -> Decision:
+    mirror = view.get(MIRRORS, command.bucket)
+    if mirror is None or mirror.mirror_id != command.mirror_id:
+        return Decision(Rejection.NO_SUCH_MIRROR)
+    contacted = replace(mirror, contact_ms=command.contact_ms)
+    return Decision(Done(), [PutRow(MIRRORS, mirror.bucket, contacted)])
+
+
+def _with_contact(view: CatalogView, mirror: MirrorRecord, newest: SourceState) -> MirrorRecord:
+    is_recorded = view.level() >= LEVEL_TRUSTED_TIME
+    return replace(mirror, contact_ms=newest.seen_ms) if is_recorded else mirror
 
 
 def _update(
@@ -91,7 +112,7 @@ def decide_begin_round(view: CatalogView, command: BeginRound, position: Positio
         return Decision(Rejection.SOURCE_DIVERGED)
     writes = discard_round(mirror)
     opened = MirrorRound(round_id=position.number, state=state, is_full=command.is_full)
-    begun = replace(mirror, round=opened)
+    begun = _with_contact(view, replace(mirror, round=opened), state)
     staging = BucketRecord(
         name=begun.staging,
         created_ms=mirror.created_ms,

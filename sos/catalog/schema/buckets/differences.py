@@ -20,6 +20,8 @@ class Consequence(Enum):
 
 # The aspect of notes on the users and keys that cannot be compared with a mirror's source.
 RIGHTS_NOTE: Final = "uncompared_rights"
+# The source has had time to change the rights that were compared. This fails `--strict`.
+OUTDATED_RIGHTS: Final = "outdated_rights"
 AspectDifference = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
 
 

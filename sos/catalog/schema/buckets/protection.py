@@ -42,6 +42,7 @@ class BucketProtection:
     unknown: tuple[str, ...] = ()  # The names of the aspects that could not be read.
     # Only for a mirror: the encoded ``FailoverFacts``. Older releases ignore this field.
     failover: bytes = b""
+    sessions: bytes = b""  # Likewise the ``SessionRights``, which 0.8.0 neither sends nor keeps.
 
     @classmethod
     def of_settings(
@@ -84,7 +85,8 @@ class BucketProtection:
         return dict(self.accounts).get(self.owner_id, "")
 
     def pack(self) -> bytes:
-        return pack(_LAYOUT.encoder(2 if self.failover else 1)(self))
+        version = 3 if self.sessions else 2 if self.failover else 1
+        return pack(_LAYOUT.encoder(version)(self))
 
     @classmethod
     def unpack(cls, data: bytes) -> BucketProtection:
@@ -96,4 +98,6 @@ class BucketProtection:
 
 
 _FIELDS: Final = " ".join(field.name for field in fields(BucketProtection))
-_LAYOUT: Final = Layout(BucketProtection, _FIELDS.replace("failover", "v2: failover") + " ...")
+_LAYOUT: Final = Layout(
+    BucketProtection, _FIELDS.replace("failover sessions", "v2: failover v3: sessions ...")
+)

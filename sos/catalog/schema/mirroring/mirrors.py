@@ -11,6 +11,7 @@ from sos.base.values import value
 from sos.catalog.schema.fields import (
     ORIGIN_BYTES,
     SINCE_V2,
+    SINCE_V3,
     BucketName,
     ObjectKey,
     Tags,
@@ -31,6 +32,7 @@ CA_CHARS_MAX: Final = 16_384
 STAGED_MAX: Final = 256  # The keys that one command stages or sweeps.
 HISTORY_DEFAULT_S: Final = 86_400
 HISTORY_STOPPED_S: Final = 30 * 86_400
+RIGHTS_LAG_MS_MAX: Final = 300_000  # How much older than the last contact current rights can be.
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
 ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
 STAGING_PREFIX: Final = "~/"
@@ -137,6 +139,25 @@ class MirrorRecord:
     access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
     # The access settings that ``SOURCE`` has set aside. Only their Denies apply.
     former_access: tuple[tuple[BucketSetting, bytes], ...] = field(default=(), metadata=SINCE_V2)
+    # By the target's clock, a time at which the source answered. It moves with each new state, and
+    # otherwise only once, when the rights become outdated. 0 if it was not recorded.
+    contact_ms: int = field(default=0, metadata=SINCE_V3)
+    resumed_revision: int = field(default=0, metadata=SINCE_V3)  # The last that ended a pause.
+
+    @property
+    def was_paused(self) -> bool:
+        """Whether the mirror is paused, or has received no state since a pause."""
+        newest = self.states[-1].revision if self.states else 0
+        return self.is_paused or newest < self.resumed_revision
+
+    @property
+    def has_outdated_rights(self) -> bool:
+        """Whether the source went on answering, as in a long round, but sent no newer state."""
+        return self.contact_ms > 0 and self.predates(self.contact_ms)
+
+    def predates(self, time_ms: int) -> bool:
+        """Whether the newest state is too old for that time. So it is after a clock went back."""
+        return bool(self.states) and abs(time_ms - self.states[-1].seen_ms) > RIGHTS_LAG_MS_MAX
 
     def without_finding(self) -> MirrorRecord:
         return replace(self, finding="", detail="", is_stopped=False)
@@ -223,6 +244,15 @@ class ReportMirror:
 
 
 @value()
+class RecordMirrorContact:
+    """Store ``MirrorRecord.contact_ms``."""
+
+    bucket: BucketName
+    mirror_id: int
+    contact_ms: int
+
+
+@value()
 class BeginRound:
     """Open a round in place of any other. ``follows`` is the position of the base, if any."""
 
@@ -280,6 +310,7 @@ MirrorCommand = (
     | ChangeMirror
     | EndMirror
     | ReportMirror
+    | RecordMirrorContact
     | BeginRound
     | StageChanges
     | CommitRound

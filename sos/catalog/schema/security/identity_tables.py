@@ -64,7 +64,10 @@ SEAL_NUMBERS: Final = b"seal "
 
 
 class DeletedHolders(NamedTuple):
-    """The ``holder_digest`` of an account's last deleted users, roles and keys, oldest first."""
+    """The ``holder_digest`` of an account's last deleted users, roles and keys, oldest first.
+
+    From level 21 on, the root account's row also has the ``issuer_digest`` of deleted issuers.
+    """
 
     digests: tuple[bytes, ...] = ()
 
@@ -85,6 +88,11 @@ def holder_digest(label: str) -> bytes:
     """Identify "user NAME", "role NAME" or "key ID" across clusters. Names ignore case."""
     text = label.encode(errors="surrogatepass") if label.startswith("key ") else folded(label)
     return hashlib.blake2b(text, digest_size=8).digest()
+
+
+def issuer_digest(name: str) -> bytes:
+    """Identify an issuer across clusters, by its URL without the scheme."""
+    return holder_digest(f"issuer {name}")
 
 
 def secret_of(record: AnyRecord | None) -> WrappedKey | None:

@@ -8,8 +8,8 @@ MessagePack arrays of ``sos/service/mirror/messages.py``.
   which are empty or mirrors. On request, also the others that it may know, with the reason, and
   whether it is the root key.
 - ``POST /BUCKET?sos-mirror`` (``mirror``, [``lineage``], [``base``], [``wait-s``], [``lease-s``],
-  [``x-revision``]): A snapshot's number and time, the first differences from ``base``, and the
-  bucket's settings.
+  [``x-revision``], [``x-describe``]): A snapshot's number and time, the first differences from
+  ``base``, and the bucket's settings.
 - ``GET /BUCKET?sos-mirror`` (``mirror``, ``lineage``, ``snapshot``, [``base``], [``cursor``],
   [``limit``], [``bodies``]): A page of differences, or without ``base`` of all objects in key
   order.
@@ -30,6 +30,8 @@ MessagePack arrays of ``sos/service/mirror/messages.py``.
   If that differs from the argument, the wait ends, and the answer describes the protection and the
   bucket's users. Users do not change the digest, so a target sends ``none`` once a minute, and for
   ``sos mirror wait``.
+- With ``x-describe=1``, the source only describes the protection and the users. It takes no
+  snapshot, and the answer's snapshot is 0. Releases before 0.9.0 ignore the argument.
 - 0.6.0 ignores arguments that start with ``x-``, and an answer has newer fields only on request.
 - A page ends after 1,000 keys or about 4 MiB, and can be empty. It includes bodies of up to 16 KiB,
   unless ``bodies`` is 0 or the key had the same body at ``base``. It also omits a shared body above
@@ -81,6 +83,7 @@ class MirrorOperation(SnapshotOperation):
 class OpenMirrorRound(MirrorOperation):
     wait_s: int = 0
     lease_s: int = LEASE_S_MAX
+    only_describes: int = 0
 
 
 @value()
@@ -124,6 +127,7 @@ _ARGUMENTS: Final[Arguments] = {
     "snapshot": ("snapshot", number_parser(1)),
     "start": ("start", number_parser()),
     "wait-s": ("wait_s", number_parser(most=WAIT_S_MAX)),
+    "x-describe": ("only_describes", number_parser(most=1)),
     "x-revision": ("revision", parse_key_argument),  # 0.6.0 ignores only names with this prefix.
 }
 
@@ -132,7 +136,10 @@ def _declare(operation: type[MirrorOperation], route: str) -> None:
     declare_route(_ARGUMENTS, operation, route, MIRROR_BUCKET, task="mirror a bucket")
 
 
-_declare(OpenMirrorRound, "POST sos-mirror mirror [lineage] [base] [wait-s] [lease-s] [x-revision]")
+_declare(
+    OpenMirrorRound,
+    "POST sos-mirror mirror [lineage] [base] [wait-s] [lease-s] [x-revision] [x-describe]",
+)
 _declare(GetMirrorPage, "GET sos-mirror mirror lineage snapshot [base] [cursor] [limit] [bodies]")
 _declare(GetMirrorBody, "GET sos-mirror-body mirror lineage snapshot key [start]")
 _declare(GetMirrorDigest, "GET sos-mirror-digest mirror lineage snapshot key [start]")

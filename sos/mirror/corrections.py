@@ -1,0 +1,154 @@
+"""Finds the commands that leave a user or role no more rights than it has at a mirror's source.
+
+A correction is applied to a copy of the record and compared again before it is offered.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.security.identities import IdentityRecord
+from sos.iam.access_levels import Access
+from sos.iam.bucket_grants import POLICY_NAME, covers, stored_grants, write_grants
+from sos.iam.results import ALL_BUCKETS, BucketGrant
+from sos.mirror.rule_comparison import RuleComparison
+from sos.s3.access.holders import IdentityHolder
+from sos.s3.access.policy.model import Effect
+from sos.s3.access.policy.patterns import WILDCARD
+from sos.s3.access.sign_on_groups import policy_names
+from sos.service.mirror.messages import Layers
+
+_PREFIXES_MAX: Final = 8
+_LEVELS: Final[tuple[Access, ...]] = ("write", "deploy", "read")
+
+
+class Correction(NamedTuple):
+    commands: list[str]
+    result: IdentityRecord  # The record after the commands.
+    is_local: bool  # Whether the rights in other buckets stay as they are.
+
+
+def command(words: Iterable[str], *names: str) -> str:
+    """Return a command line that a shell passes on unchanged."""
+    separator = ["--"] if any(name.startswith("-") for name in names) else []
+    return shlex.join(["sos", *words, *separator, *names])
+
+
+def narrowing(
+    comparison: RuleComparison, record: IdentityRecord, there: Layers
+) -> Correction | None:
+    """Remove each origin of excess rights, and grant what fits. None if that is not enough."""
+    return _Narrowing(comparison, record, there).correction()
+
+
+class _Narrowing:
+    def __init__(self, comparison: RuleComparison, record: IdentityRecord, there: Layers) -> None:
+        self._comparison = comparison
+        self._record = record
+        self._there = there
+        self._here = self._layers(record)
+        self._denies = tuple(rule for rule in self._here[0] if rule.is_deny)
+        self._bare = replace(record, inline_policies=(), attached_policies=(), groups=())
+        self._result = record
+        self._commands: list[str] = []
+        self._is_local = True
+
+    def correction(self) -> Correction | None:
+        grants = stored_grants(self._record)  # None if their policy was edited by hand.
+        self._remove_policies(keeps_grants=grants is not None)
+        if grants is not None:
+            self._replace_grants(set(grants))
+        if not self._commands or self._comparison.only_here(
+            self._layers(self._result), self._there
+        ):
+            return None
+        return Correction(self._commands, self._result, self._is_local)
+
+    def _remove_policies(self, *, keeps_grants: bool) -> None:
+        record = self._record
+        reader = IdentityReader(self._comparison.rows)
+        kind = record.kind.name.lower()
+        for policy in record.inline_policies:
+            if keeps_grants and policy[0].lower() == POLICY_NAME:
+                continue
+            if self._is_removable(replace(self._bare, inline_policies=(policy,))):
+                kept = tuple(row for row in self._result.inline_policies if row != policy)
+                self._result = replace(self._result, inline_policies=kept)
+                self._add_command([kind, "delete-policy"], record.name, policy[0])
+        for policy_id, name in policy_names(reader, record.attached_policies).items():
+            if self._is_removable(replace(self._bare, attached_policies=(policy_id,))):
+                attached = _without(self._result.attached_policies, policy_id)
+                self._result = replace(self._result, attached_policies=attached)
+                self._add_command([kind, "detach"], record.name, name)
+        for group in filter(None, map(reader.identity, record.groups)):
+            if self._is_removable(replace(self._bare, groups=(group.unique_id,))):
+                groups = _without(self._result.groups, group.unique_id)
+                self._result = replace(self._result, groups=groups)
+                self._add_command(["group", "remove-user"], group.name, record.name)
+        self._is_local = not self._commands
+
+    def _replace_grants(self, grants: set[BucketGrant]) -> None:
+        bucket = self._comparison.bucket.name
+        kind = self._record.kind.name.lower()
+        for name in (bucket, ALL_BUCKETS):
+            named = {grant for grant in grants if grant.bucket == name}
+            if named and self._exceeds(_with_grants(self._bare, named), self._there):
+                grants -= named
+                self._is_local &= name == bucket
+                self._add_command([kind, "remove-access", "--bucket", name], self._record.name)
+        self._result = _with_grants(self._result, grants)
+        for grant in self._candidates():
+            alone = _with_grants(self._bare, {grant})
+            if any(covers(held, grant) for held in grants):
+                continue
+            if not self._exceeds(alone, self._layers(self._result)):
+                continue  # Another policy already allows it.
+            if not (self._exceeds(alone, self._there) or self._exceeds(alone, self._here)):
+                grants.add(grant)
+                self._result = _with_grants(self._result, grants)
+                flags = ["--bucket", bucket, "--access", grant.access]
+                flags += [f"--prefix={grant.prefix}"] if grant.prefix else []
+                self._add_command([kind, "add-access", *flags], self._record.name)
+
+    def _candidates(self) -> Iterator[BucketGrant]:
+        """Yield grants on the bucket and on the prefixes of the source's rules, widest first."""
+        rules = (rule for layer in self._there[:1] for rule in layer if not rule.is_deny)
+        starts = {key[:-1] for rule in rules for key in rule.keys if key.endswith("*")}
+        prefixes = {text for text in starts if text.isprintable() and not WILDCARD.search(text)}
+        for prefix in sorted({"", *prefixes})[: _PREFIXES_MAX + 1]:
+            for access in _LEVELS:
+                if not (prefix and access == "deploy"):
+                    yield BucketGrant(self._comparison.bucket.name, prefix, access)
+
+    def _is_removable(self, part: IdentityRecord) -> bool:
+        """The removal of a Deny could open this bucket or another one."""
+        policies = IdentityHolder(part).principal(self._comparison.rows).policies or ()
+        has_deny = any(
+            row.effect is Effect.DENY for policy in policies for row in policy.statements
+        )
+        return not has_deny and self._exceeds(part, self._there)
+
+    def _exceeds(self, part: IdentityRecord, limit: Layers) -> bool:
+        """Whether a part of the record's policies allows more, under all the record's Denies."""
+        (rules,) = self._layers(part)
+        return bool(self._comparison.only_here((rules + self._denies,), limit))
+
+    def _layers(self, record: IdentityRecord) -> Layers:
+        return self._comparison.here(IdentityHolder(record))
+
+    def _add_command(self, words: list[str], *names: str) -> None:
+        self._commands.append(command([*words, *self._comparison.account_flags], *names))
+
+
+def _without(unique_ids: tuple[str, ...], removed: str) -> tuple[str, ...]:
+    return tuple(unique_id for unique_id in unique_ids if unique_id != removed)
+
+
+def _with_grants(record: IdentityRecord, grants: set[BucketGrant]) -> IdentityRecord:
+    others = tuple(row for row in record.inline_policies if row[0].lower() != POLICY_NAME)
+    written = ((POLICY_NAME, write_grants(grants)),) if grants else ()
+    return replace(record, inline_policies=others + written)

@@ -1,0 +1,155 @@
+"""Asks a mirror's source for its present rights, and says how old the stored ones are otherwise.
+
+The answer is only compared, and is never stored or applied: a mirror is paused because its source
+may be damaged. All ages are differences between times of this cluster's clock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
+from sos.base.limits import MIB
+from sos.base.text.durations import approximate_duration
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.buckets.differences import (
+    OUTDATED_RIGHTS,
+    RIGHTS_NOTE,
+    AspectDifference,
+    Consequence,
+)
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource, SourceState
+from sos.mirror.client import MirrorError, SourceClient
+from sos.mirror.findings import Finding
+from sos.mirror.source_state import state_of
+from sos.service.mirror.messages import Round
+
+_FETCH_S_MAX: Final = 5.0  # For all mirrors of a request together.
+_REQUESTS_MAX: Final = 4  # To one source.
+_BYTES_MAX: Final = 32 * MIB  # The core holds all answers until it has compared them.
+_LEASE_S: Final = 60
+
+
+@dataclass(frozen=True, slots=True)
+class FetchFailure:
+    cause: str
+    has_answered: bool = False  # Whether the source is up, and has refused the request.
+
+
+Fetched = SourceState | FetchFailure
+
+
+async def fetch_rights(
+    mirrors: Sequence[tuple[MirrorRecord, str]], master_keys: KeyWrapper, clock: Clock
+) -> dict[int, Fetched]:
+    """Return a result for each mirror's id, within a few seconds whatever the sources do.
+
+    Each mirror comes with its ``mirror_name``, and has a state.
+    """
+    fetch = _Fetch(master_keys, clock)
+    by_source: dict[MirrorSource, list[tuple[MirrorRecord, str]]] = {}
+    # If the time does not suffice for all, those with the oldest rights are asked first.
+    for mirror, name in sorted(mirrors, key=lambda pair: _urgency(pair[0])):
+        by_source.setdefault(mirror.source, []).append((mirror, name))
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_FETCH_S_MAX):
+            await asyncio.gather(*(fetch.from_source(*item) for item in by_source.items()))
+    late = FetchFailure(f"the source did not answer within {_FETCH_S_MAX:.0f} s")
+    return {mirror.mirror_id: fetch.results.get(mirror.mirror_id, late) for mirror, _ in mirrors}
+
+
+def _urgency(mirror: MirrorRecord) -> tuple[bool, int]:
+    return not mirror.was_paused, mirror.states[-1].seen_ms
+
+
+class _Fetch:
+    def __init__(self, master_keys: KeyWrapper, clock: Clock) -> None:
+        self.results: dict[int, Fetched] = {}
+        self._master_keys = master_keys
+        self._clock = clock
+        self._size_bytes = 0
+
+    async def from_source(
+        self, source: MirrorSource, mirrors: list[tuple[MirrorRecord, str]]
+    ) -> None:
+        try:
+            client = SourceClient(source, self._master_keys, self._clock)
+        except MasterKeyUnavailable as error:
+            self.results |= {mirror.mirror_id: FetchFailure(str(error)) for mirror, _ in mirrors}
+            return
+        waiting = iter(mirrors)
+
+        async def work() -> None:
+            for mirror, name in waiting:
+                try:
+                    await self._fetch(client, mirror, name)
+                except MirrorError as error:
+                    has_answered = client.answered_s is not None
+                    self.results[mirror.mirror_id] = FetchFailure(str(error), has_answered)
+
+        async with client:
+            await asyncio.gather(*(work() for _ in range(_REQUESTS_MAX)))
+
+    async def _fetch(self, client: SourceClient, mirror: MirrorRecord, name: str) -> None:
+        if self._size_bytes > _BYTES_MAX:
+            raise MirrorError("too many mirrors were named at once")
+        # A source before 0.9.0 ignores x-describe and takes a snapshot. Under another name, that
+        # leaves the snapshots of the mirror itself as they are.
+        lease = f"{name}-rights"
+        arguments: dict[str, str | int] = {
+            "mirror": lease,
+            "lineage": mirror.states[-1].lineage.decode(),
+            "lease-s": _LEASE_S,
+            "x-revision": "none",
+            "x-describe": 1,
+        }
+        offer = await client.call(Round, "POST", mirror.bucket, arguments)
+        if offer.revision and offer.description is None:
+            raise MirrorError("the source did not describe the bucket")
+        state = state_of(offer, mirror, self._clock.wall_ms())
+        self._size_bytes += sum(len(document) for _, document in state.settings)
+        self.results[mirror.mirror_id] = state
+        if offer.snapshot:
+            with suppress(MirrorError):  # The lease then expires.
+                await client.release(mirror.bucket, lease)
+
+
+def rights_age_s(mirror: MirrorRecord, now_ms: int) -> int | None:
+    """Return the age of the stored rights. None if there are none, or if the clock went back."""
+    if not mirror.states or not 0 < mirror.states[-1].seen_ms <= now_ms + 1000:
+        return None
+    return max(0, now_ms - mirror.states[-1].seen_ms) // 1000
+
+
+def age_difference(
+    mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int
+) -> AspectDifference | None:
+    """Say that the stored rights were compared. Without ``failure``, the source was not asked."""
+    gap = _gap(mirror, failure, now_ms)
+    if failure is None and not gap:
+        return None  # The mirror's lag says how old they are.
+    age_s = rights_age_s(mirror, now_ms)
+    age = "of unknown age" if age_s is None else f"{approximate_duration(age_s)} old"
+    text = f"The last known rights of the source are {age}, or up to a minute older."
+    if failure:
+        text += f" Its present rights could not be fetched: {failure.cause}."
+    text += f" {gap}" if gap else ""
+    text += " Later revocations are unknown, so what they removed may still work here."
+    return OUTDATED_RIGHTS if failure and gap else RIGHTS_NOTE, Consequence.OTHER, text
+
+
+def _gap(mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int) -> str:
+    """Return why the source probably had time to change its rights unseen, or ""."""
+    if mirror.was_paused:
+        return "The mirror was paused since then."
+    is_old = mirror.predates(now_ms)
+    if mirror.has_outdated_rights or (failure and failure.has_answered and is_old):
+        return "The source still answered over five minutes later."
+    is_waiting = mirror.round is None and mirror.finding in ("", Finding.SOURCE_UNAVAILABLE)
+    if not mirror.contact_ms and is_old and not is_waiting:  # It is recorded from level 21 on.
+        return "The source may have answered for over five minutes afterwards."
+    return ""

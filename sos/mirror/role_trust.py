@@ -1,0 +1,116 @@
+"""Compares who may assume the roles that have access to a mirror's bucket."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.buckets.differences import AspectDifference
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, ProviderRecord
+from sos.catalog.schema.security.identity_tables import holder_digest
+from sos.mirror.corrections import command
+from sos.mirror.rule_comparison import NO_SESSIONS, RuleComparison, more_open, stricter, uncompared
+from sos.s3.access.holders import Holder, IdentityHolder
+from sos.s3.access.policy.binding import find_account
+from sos.s3.access.policy.model import Effect
+from sos.s3.access.principal import principal_of
+from sos.s3.protection.excess_rights import excess_actions
+from sos.s3.protection.session_rights import (
+    ASSUME_ROLE,
+    Trustee,
+    TrustReader,
+    trust_policy,
+    trustee_digest,
+)
+from sos.service.mirror.messages import Layers, RoleTrust
+
+
+def trust_differences(
+    comparison: RuleComparison, holders: Sequence[Holder]
+) -> Iterator[AspectDifference]:
+    """Compare the roles that both sites have. Any other role is reported as a whole."""
+    sessions = comparison.sessions
+    sent = {trust.digest: trust for trust in sessions.roles} if sessions else {}
+    reader = TrustReader(comparison.rows, holders)
+    unknown = []
+    for holder in holders:
+        if not isinstance(holder, IdentityHolder) or holder.identity.kind is not IdentityKind.ROLE:
+            continue
+        digest = holder_digest(holder.label)
+        if not holder.is_enabled or digest not in comparison.originals:
+            continue
+        if not (abilities := comparison.abilities(comparison.here(holder))):
+            continue
+        role = holder.identity
+        trustees = reader.trustees(role) if digest in sent else None
+        if trustees is None:
+            unknown.append(role.name)
+            continue
+        yield from _differences(comparison, role, abilities, trustees, sent[digest])
+        if _trusts_other_account(comparison, role):
+            yield uncompared(f"The role {role.name} trusts other accounts, which are not compared.")
+    if unknown:
+        cause = "There are too many users or roles" if sessions else NO_SESSIONS
+        yield uncompared(
+            f"{cause}, so it is unknown whether the same callers may assume these roles there: "
+            f"{', '.join(unknown)}. Compare `sos role show` at both sites."
+        )
+
+
+def _differences(
+    comparison: RuleComparison,
+    role: IdentityRecord,
+    abilities: str,
+    trustees: list[tuple[Trustee, Layers]],
+    sent: RoleTrust,
+) -> Iterator[AspectDifference]:
+    assert comparison.sessions is not None
+    there = {trustee.digest: trustee.layers for trustee in sent.trustees}
+    known = {*comparison.originals, *comparison.former, *comparison.sessions.issuers}
+    wider: list[str] = []
+    local: list[str] = []
+    narrower: list[str] = []
+    for trustee, layers in trustees:
+        digest = trustee_digest(trustee)
+        original = there.get(digest, ())
+        if excess_actions(layers, original) != 0:
+            (wider if digest in known else local).append(_name(trustee))
+        elif excess_actions(original, layers) != 0:
+            narrower.append(_name(trustee))
+    text = f"The role {role.name} can {abilities} here, and these can assume it"
+    account = comparison.account_flags
+    editing = command(["role", "set", *account, "--trust", "FILE"], role.name)
+    showing = command(["role", "show", *account], role.name)
+    advice = f"Correct its trust policy with `{editing}`, or revoke or narrow these callers."
+    if wider:
+        yield more_open(f"{text} where they cannot at the source: {', '.join(wider)}. {advice}")
+    if local:
+        yield uncompared(f"{text}, but the source does not list them: {', '.join(local)}.")
+    missing = there.keys() - {trustee_digest(trustee) for trustee, _ in trustees}
+    if missing:
+        narrower.append(f"{len(missing):,} user(s), key(s) or issuer(s) without that right here")
+    if narrower:
+        yield stricter(
+            f"These can assume the role {role.name} at the source where they cannot here: "
+            f"{', '.join(narrower)}. Compare `{showing}` at both sites."
+        )
+
+
+def _name(trustee: Trustee) -> str:
+    return f"tokens of {trustee.url}" if isinstance(trustee, ProviderRecord) else trustee.label
+
+
+def _trusts_other_account(comparison: RuleComparison, role: IdentityRecord) -> bool:
+    reader = IdentityReader(comparison.rows)
+    own = principal_of(role.account, comparison.rows.formation().owner_id)
+    for statement in trust_policy(role).covering(ASSUME_ROLE):
+        if statement.effect is Effect.DENY:
+            continue
+        if statement.principals is None or statement.is_not_principals:
+            return True
+        for name in statement.principals - own.names:
+            identity = reader.identity(name)
+            account = identity.account if identity else find_account(comparison.rows, name)
+            if account not in (None, role.account):
+                return True
+    return False

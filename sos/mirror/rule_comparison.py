@@ -1,0 +1,111 @@
+"""Compares the rules of this cluster's holders with rules that a mirror's source has sent.
+
+Both sides are evaluated with the bucket policy that this cluster will have, because the differences
+between the two bucket policies have their own report.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sos.catalog.schema.buckets.differences import RIGHTS_NOTE, AspectDifference, Consequence
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.mirroring.mirrors import SourceState
+from sos.catalog.schema.model import NOBODY, BucketSetting
+from sos.s3.access.actions import DELETE, GET, LIST, PUT
+from sos.s3.access.holders import Holder
+from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.access.principal import principal_of
+from sos.s3.protection.excess_rights import excess_actions
+from sos.s3.protection.identity_rights import COMPARED_ACTIONS, RuleReader, slashless_layers
+from sos.s3.protection.mirrors import (
+    MirrorProtection,
+    failover_facts,
+    protection_of,
+    session_rights_of,
+)
+from sos.service.mirror.messages import Layers, Rule, SourceRights
+
+NO_SESSIONS: Final = (
+    "A site ran a release before 0.9.0, or the mirror's key may not list the source's issuers"
+)
+_VERBS: Final = {LIST: "list", GET: "read", PUT: "write", DELETE: "delete"}
+_ACTIONS_SHOWN_MAX: Final = 3
+
+
+class RuleComparison:
+    """``result`` is the protection of the bucket here. ``state`` has the source's ``rights``."""
+
+    def __init__(
+        self,
+        sides: MirrorProtection,
+        result: BucketProtection,
+        state: SourceState,
+        rights: SourceRights,
+    ) -> None:
+        self.rows = sides.rows
+        self.bucket = sides.bucket
+        self.rights = rights
+        self.sessions = session_rights_of(state)
+        self.originals = {holder.digest: holder for holder in rights.holders}
+        # The digests of what the source has had: it lists them as revoked, or it once listed them.
+        self.former = {*rights.revoked, *failover_facts(state).overlap.holders}
+        self.account_flags = ["--account", result.owner_name] if sides.bucket.owner else []
+        self._drops_slash_here = BucketSetting.LEADING_SLASH in result.documents
+        source = protection_of(state, result.bucket)
+        self.drops_slash_there = BucketSetting.LEADING_SLASH in source.documents
+        self.reader = RuleReader(
+            sides.rows, sides.bucket, rights.actions, drops_leading_slash=self._drops_slash_here
+        )
+        stored = result.documents.get(BucketSetting.POLICY)
+        self.policy = parse_bucket_policy(stored, result.bucket) if stored else None
+        self.public = (self.reader.of_bucket(self.policy, principal_of(NOBODY, "")),)
+
+    def here(self, holder: Holder) -> Layers:
+        principal = self.reader.principal(holder)
+        of_bucket = self.reader.of_bucket(self.policy, principal)
+        return _joined(self.reader.layers(holder, principal), of_bucket)
+
+    def there(self, holder: Holder, sent: Layers) -> Layers:
+        """Return the layers that the source has ``sent`` for its namesake of ``holder``."""
+        if self.drops_slash_there and self.sessions is None:
+            sent = slashless_layers(sent)
+        return _joined(sent, self.reader.of_bucket(self.policy, self.reader.principal(holder)))
+
+    def only_here(self, here: Layers, there: Layers) -> str:
+        """Return verbs for what only ``here`` allows, or ""."""
+        return self._verbs(excess_actions(here, there, has_slash_keys=not self._drops_slash_here))
+
+    def only_there(self, here: Layers, there: Layers) -> str:
+        return self._verbs(excess_actions(there, here, has_slash_keys=not self.drops_slash_there))
+
+    def abilities(self, here: Layers) -> str:
+        """Return verbs for what ``here`` allows beyond the rights of anonymous callers, or ""."""
+        return self.only_here(here, self.public)
+
+    def _verbs(self, mask: int | None) -> str:
+        if mask is None:
+            return "perhaps act (it has too many rules to compare)"
+        found = {action for bit, action in enumerate(self.rights.actions) if mask >> bit & 1}
+        verbs = [verb for action, verb in _VERBS.items() if action in found]
+        actions = sorted(found.intersection(COMPARED_ACTIONS))
+        if verbs or not actions:
+            return ", ".join(verbs)
+        rest = " and more" if actions[_ACTIONS_SHOWN_MAX:] else ""
+        return f"use {', '.join(actions[:_ACTIONS_SHOWN_MAX])}{rest}"
+
+
+def _joined(layers: Layers, of_bucket: tuple[Rule, ...]) -> Layers:
+    return (layers[0] + of_bucket, *layers[1:]) if layers else ()
+
+
+def more_open(message: str) -> AspectDifference:
+    return "identities", Consequence.MORE_OPEN, message
+
+
+def stricter(message: str) -> AspectDifference:
+    return "identities", Consequence.STRICTER, message
+
+
+def uncompared(message: str) -> AspectDifference:
+    return RIGHTS_NOTE, Consequence.OTHER, message

@@ -1,0 +1,118 @@
+"""A failover compares the source's present rights, or says how old its knowledge is."""
+
+import pytest
+
+from tests.integration.mirror.test_commands import follow, new_key, put, rows
+from tests.integration.mirror.test_protection import differences, planned, put_policy
+from tests.integration.mirror.test_rights import (
+    BUCKET,
+    NOTE,
+    OPEN,
+    create_writer,
+    deny_agent,
+    named,
+    succeed,
+)
+from tests.support.cluster.mirrors import listing, two_sites
+from tests.support.cluster.operator import error_code, run_json
+
+OUTDATED = ("outdated_rights", "other")
+DRY_RUN = ("promote", BUCKET, "--dry-run", "--strict", "--timeout", "1s")
+
+
+@pytest.fixture
+def clock(tmp_path):
+    """The offset of the target's clock, in seconds."""
+    path = tmp_path / "offset"
+    path.write_text("0")
+    return path
+
+
+@pytest.fixture
+def sites(tmp_path, clock):
+    with two_sites(tmp_path, target_environment={"SOS_TEST_CLOCK_FILE": str(clock)}) as started:
+        started.source_s3.create_bucket(Bucket=BUCKET)
+        put(started, BUCKET, "key")
+        yield started
+
+
+def restart(cluster):
+    cluster.stop_node(cluster.nodes[0])
+    cluster.start()
+
+
+def test_paused_mirror_learns_of_revocations_and_takes_nothing_else(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    for node in (source, target):
+        create_writer(node, "app")
+    follow(sites, BUCKET)
+    rows(sites, "pause", BUCKET)
+    assert differences(sites, *DRY_RUN) == {}
+
+    succeed(source, "user", "key", "delete", "app", "KEYOFAPP", "--yes")
+    put_policy(sites.source_s3, BUCKET, deny_agent("Later"))
+    put(sites, BUCKET, "damage")
+    snapshots = run_json(source, "snapshot", "list", BUCKET)
+    found = differences(sites, *DRY_RUN, exit_code=1)
+    assert found.keys() == {OPEN, ("policy", "more_open")}
+    assert named(found[OPEN]) == {"KEYOFAPP"}
+    assert differences(sites, "verify", BUCKET, exit_code=1)[OPEN] == found[OPEN]
+    assert run_json(source, "snapshot", "list", BUCKET) == snapshots
+    assert "was paused" in str(planned(sites, BUCKET))  # The console's request fetches nothing.
+
+    assert differences(sites, "promote", BUCKET, "--yes") == found
+    assert listing(sites.target_s3, BUCKET).keys() == {"key"}
+    assert error_code(sites.target_s3.get_bucket_policy, Bucket=BUCKET) == "NoSuchBucketPolicy"
+
+
+def test_pause_fails_strict_until_the_source_has_answered_again(sites):
+    follow(sites, BUCKET)
+    rows(sites, "pause", BUCKET)
+    sites.link.cut()
+    assert "was paused" in differences(sites, *DRY_RUN, exit_code=1)[OUTDATED]
+    rows(sites, "resume", BUCKET)
+    restart(sites.target)
+    assert "was paused" in differences(sites, *DRY_RUN, exit_code=1)[OUTDATED]
+    sites.link.heal()
+    rows(sites, "wait", BUCKET)
+    sites.link.cut()
+    assert differences(sites, *DRY_RUN).keys() == {NOTE}
+
+
+def test_source_that_hangs_delays_a_promotion_only_briefly(sites, clock):
+    clock.write_text("-3600")  # The source's clock is an hour ahead throughout.
+    follow(sites, BUCKET)
+    with sites.source.paused(sites.source.nodes[0]):
+        sites.link.cut()  # No answer is under way when the clock moves.
+        sites.target.wait(lambda: rows(sites, "list")[0]["error"], "the mirror notices the loss")
+        restart(sites.target)
+        sites.link.heal()
+        clock.write_text("3600")
+        (row,) = rows(sites, "promote", BUCKET, "--yes", "--strict", "--timeout", "1s")
+    (note,) = row["protection_differences"]
+    assert (note["aspect"], note["consequence"]) == NOTE
+    assert "did not answer" in note["message"]
+    assert 7200 <= row["rights_age_s"] < 7500
+    clock.write_text("0")
+    sites.target_s3.put_object(Bucket=BUCKET, Key="new")
+
+
+def test_source_that_refused_the_mirror_for_long_fails_strict_also_once_it_is_lost(sites, clock):
+    (source,) = sites.source.nodes
+    key = new_key(sites, "--policy", "SOSMirrorAccess")
+    follow(sites, BUCKET, key=key)
+    (user,) = run_json(source, "user", "list")
+    succeed(source, "user", "disable", user["UserName"])
+    sites.target.wait(lambda: rows(sites, "list")[0]["error"], "the source refuses the key")
+    assert "does not accept the access key" in differences(sites, *DRY_RUN)[NOTE]
+
+    clock.write_text("600")
+    assert "still answered" in differences(sites, *DRY_RUN, exit_code=1)[OUTDATED]
+    sites.target.wait(lambda: "still answered" in str(planned(sites, BUCKET)), "it is recorded")
+    sites.link.cut()
+    restart(sites.target)
+    found = differences(
+        sites, "promote", BUCKET, "--yes", "--strict", "--timeout", "1s", exit_code=1
+    )
+    assert "still answered" in found[OUTDATED]
+    sites.target_s3.put_object(Bucket=BUCKET, Key="new")
