@@ -338,6 +338,7 @@ def promote(
     """Make a mirror writable, and put the source's settings, rules and locks into effect.
 
     The source may be up or gone. It is not made read-only, so stop its writers first.
+    If the source answers, its present rights are compared, even if the mirror is paused.
     """
     rows = client.catch_up(timeout_s)
     warn_of_skipped(client.rows())

@@ -2,6 +2,7 @@
 
 import pytest
 
+from sos.base.limits import KIB, MIB
 from tests.integration.mirror.test_commands import follow, new_key, put, rows
 from tests.integration.mirror.test_protection import differences, planned, put_policy
 from tests.integration.mirror.test_rights import (
@@ -116,3 +117,25 @@ def test_source_that_refused_the_mirror_for_long_fails_strict_also_once_it_is_lo
     )
     assert "still answered" in found[OUTDATED]
     sites.target_s3.put_object(Bucket=BUCKET, Key="new")
+
+
+def test_next_leader_knows_that_a_long_round_outlasted_the_rights(tmp_path, clock):
+    environment = {"SOS_TEST_CLOCK_FILE": str(clock)}
+    with two_sites(tmp_path, target_count=3, target_environment=environment) as sites:
+        sites.source_s3.create_bucket(Bucket=BUCKET)
+        follow(sites, BUCKET)
+        rows(sites, "set", BUCKET, "--bandwidth", "32KiB")
+        rows(sites, "wait", BUCKET)
+        received_bytes = sites.link.received_bytes
+        put(sites, BUCKET, "large", bytes(16 * MIB))
+        sites.target.wait(lambda: sites.link.received_bytes > received_bytes + 64 * KIB, "a round")
+        clock.write_text("600")
+        sites.target.wait(lambda: "still answered" in str(planned(sites, BUCKET)), "it is recorded")
+        assert differences(sites, *DRY_RUN) == {}
+
+        sites.link.cut()
+        leader = sites.target.leader()
+        sites.target.stop_node(leader)
+        other = next(node for node in sites.target.nodes if node is not leader)
+        sites.target.leader()
+        assert "still answered" in differences(sites, *DRY_RUN, exit_code=1, node=other)[OUTDATED]

@@ -135,7 +135,7 @@ def test_a_promotion_without_the_source_keeps_pause_quota_and_encryption(sites, 
 
 
 def planned(sites, bucket):
-    (node,) = sites.target.nodes
+    node = sites.target.nodes[0]
     admin, body = Address(host=node.host, port=node.admin_port), {"bucket": bucket}
     found = request_json(
         admin, "GET", "/mirrors/protection", body=body, root_secret_key=ROOT_SECRET_KEY

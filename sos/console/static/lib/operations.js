@@ -32,7 +32,7 @@
 /** @typedef {{accounts: Array<AccountRow>}} AccountPage */
 /** @typedef {{keys: Array<KeyReply>}} KeyPage */
 /** @typedef {{bucket?: string}} Listing */
-/** @typedef {{access?: string, access_key?: string, adopted_snapshot?: string | null, bandwidth_bytes_per_s?: number, bucket?: string, caught_up?: boolean, changes?: Array<string>, error?: string | null, has_source_settings?: boolean, id?: string, lag_s?: number | null, promotion_warnings?: Array<string>, protection_differences?: Array<Record<string, any>>, reached_ms?: number | null, reached_revision?: number, revision?: number, skipped?: Array<Record<string, any>>, source?: string, staged_bytes?: number, staged_objects?: number, state?: string}} MirrorRow */
+/** @typedef {{access?: string, access_key?: string, adopted_snapshot?: string | null, bandwidth_bytes_per_s?: number, bucket?: string, caught_up?: boolean, changes?: Array<string>, error?: string | null, has_source_settings?: boolean, id?: string, lag_s?: number | null, promotion_warnings?: Array<string>, protection_differences?: Array<Record<string, any>>, reached_ms?: number | null, reached_revision?: number, revision?: number, rights_age_s?: number | null, skipped?: Array<Record<string, any>>, source?: string, staged_bytes?: number, staged_objects?: number, state?: string}} MirrorRow */
 /** @typedef {{busy?: Array<string>, chained?: Array<string>, mirrored_by?: Array<Record<string, any>>, mirrors?: Array<MirrorRow>, refused?: Record<string, string>, uses_root_key?: boolean}} MirrorReply */
 /** @typedef {{}} NoArguments */
 /** @typedef {{name: string, arn: string, origin: string, created: string, buckets: Array<string>, lag_s: number, last_error: string | null, gaps: number, skipped: number, has_auth_token: boolean, never_fires: Array<string>}} WebhookRow */
@@ -43,7 +43,7 @@
 /** @typedef {{lines: Array<string>, can_destroy_history: boolean, policies: Array<string>}} Rights */
 /** @typedef {{results: Array<Record<string, any>>, rights: Record<string, Rights>, denials: Record<string, string>}} OwnResults */
 /** @typedef {{bucket?: string}} Selection */
-/** @typedef {{bucket?: string, allow_namesakes?: boolean, command?: "add" | "promote" | "remove" | "verify"}} Preview */
+/** @typedef {{bucket?: string, allow_namesakes?: boolean, command?: "add" | "promote" | "remove" | "verify", fetch_rights?: boolean}} Preview */
 /** @typedef {{name?: string, force?: boolean}} WebhookRemoval */
 /** @typedef {{name: string, buckets: Array<string>}} RemovedWebhook */
 /** @typedef {{access_key: string}} ExistingKey */
