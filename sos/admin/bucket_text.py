@@ -6,6 +6,7 @@ from sos.admin.operations.buckets import BucketRow, FeedRow, SettingRow
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
+from sos.catalog.schema.buckets.differences import describe_readable
 from sos.catalog.schema.buckets.lifecycle import LifecycleRule
 
 _ENCRYPTION = {
@@ -40,7 +41,8 @@ def describe_exposure(row: BucketRow) -> tuple[str, str]:
         return row.exposure, row.exposure_text
     # A node of an older release has examined only the policy and the bucket's ACL.
     if row.is_public:
-        return "public", f"public through {', '.join(row.public_grants)}"
+        readable = describe_readable(row.public_prefixes)
+        return "public", f"public through {', '.join(row.public_grants)}{readable}"
     if row.allows_public_acls:
         return "unchecked", "possibly public through the ACLs of single objects"
     return "private", "private"

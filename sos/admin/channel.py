@@ -27,6 +27,7 @@ _REQUEST_FIELDS: Final = (
     "body",
     "client",
     "scheme",
+    "tls_version",
     "is_from_browser",
     "is_console_call",
 )

@@ -173,13 +173,15 @@ class HttpServer:
     async def _serve_api(self, connection: Connection, raw: web.BaseRequest) -> web.StreamResponse:
         async with asyncio.timeout(self._transfer_s_max):
             body = await raw.read()
+        tls = raw.get_extra_info("ssl_object")
         request = Request(
             method=raw.method,
             path=raw.rel_url.raw_path or "/",
             headers={name.lower(): value for name, value in raw.headers.items()},
             body=body,
             client=connection.host,
-            scheme="http" if raw.get_extra_info("ssl_object") is None else "https",
+            scheme="http" if tls is None else "https",
+            tls_version="" if tls is None else str(tls.version()).removeprefix("TLSv"),
         )
         if self._is_coalesced(request):
             return encode(await self._share(request))

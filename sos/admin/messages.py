@@ -30,6 +30,7 @@ class Request:
     body: bytes
     client: str = ""  # the peer's IP address
     scheme: str = "http"
+    tls_version: str = ""  # as in "1.3"; empty without TLS, and for the console
     is_from_browser: bool = False  # the console has signed it for the browser at ``client``
     is_console_call: bool = False  # see console_calls.py; no HTTP request can set this
 

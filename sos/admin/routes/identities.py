@@ -72,6 +72,7 @@ async def explain_access(call: Call, question: ops.Question) -> ops.AccessDecisi
         action=question.action,
         resource=question.resource,
         context=_parse_context(question.context),
+        minio_compat=call.stores.minio_compat,
     )
     return ops.AccessDecision(*explanation)
 

@@ -41,6 +41,7 @@ from sos.iam.results import IssuerFinding
 from sos.iam.shapes import Paging
 from sos.s3.access.administration import Login
 from sos.s3.access.explain import Explanation, explain
+from sos.s3.access.policy.context import global_keys
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.callers import Callers
 from sos.s3.errors import S3Error
@@ -148,7 +149,7 @@ class Identities:
     ) -> Response:
         """Run an action on the caller's keys, and add the rights of the keys that it lists."""
         callers = Callers(self._member.master_keys.wrapper, self._clock)
-        actor = SignedCaller(login.caller, callers, login.context)
+        actor = SignedCaller(login.caller, callers, global_keys(login.context))
         changes: list[RecordChange] = []
         try:
             own = own_step(step, actor, minio_compat=minio_compat)
@@ -210,6 +211,7 @@ class Identities:
         action: str,
         resource: str,
         context: Mapping[str, str],
+        minio_compat: bool,
     ) -> Explanation:
         account_id = await self._keys.find_account(account)
 
@@ -217,6 +219,14 @@ class Identities:
             record = IdentityReader(view).identity_named(account_id, kind, name)
             if record is None:
                 raise NotFound(f"the account {account} has no {kind.name.lower()} {name}")
-            return explain(view, record, action, resource, context, now_ms=self._clock.wall_ms())
+            return explain(
+                view,
+                record,
+                action,
+                resource,
+                context,
+                now_ms=self._clock.wall_ms(),
+                minio_compat=minio_compat,
+            )
 
         return await self.read(decide)

@@ -109,7 +109,7 @@ class ConsoleLogins:
     def _context_of(self, request: Request) -> dict[str, str]:
         """Return the condition keys of the signed S3 request that an admin request stands for."""
         return context_of_stand_in(
-            Sender(request.client, request.scheme, ""),
+            Sender(request.client, request.scheme, request.tls_version),
             request.headers,
             payload_hash=hashlib.sha256(request.body).hexdigest(),
             region=self._region,

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
+from sos.catalog.schema.buckets.differences import describe_readable
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import NOBODY, AccountId, BucketSetting, ObjectRecord
 from sos.catalog.schema.security.signers import NO_KEY
@@ -149,15 +150,11 @@ def _readable(anonymous: RightsSummary, rules: BucketRules, prefixes: Iterable[s
         for prefix in prefixes
         if anonymous.allows("GetObject", Target(rules.name, prefix=prefix), rules, always=False)
     ]
-    if not readable:
-        return ""
-    keys = f"keys that start with {' or '.join(map(repr, readable))}"
     is_certain = all(
         anonymous.allows("GetObject", Target(rules.name, prefix=prefix), rules, always=True)
         for prefix in readable
     )
-    exception = "" if is_certain else ", except where a Deny applies"
-    return f": everyone can read {'all objects' if '' in readable else keys}{exception}"
+    return describe_readable(readable) + ("" if is_certain else ", except where a Deny applies")
 
 
 def _object_findings(objects: ObjectAcls) -> Iterator[Exposure]:

@@ -17,6 +17,7 @@ from sos.cli.commands import sos
 from sos.config.loader import load
 from sos.net.tls import tls_context
 from tests.support.cluster.admin_https import DOMAIN, TOKEN, https_node
+from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import s3_client
@@ -361,3 +362,22 @@ def test_node_with_a_full_disk_answers_over_https(served):
                 doctor = thread.submit(run, "doctor", "--admin", address, *flags)
                 until(lambda done=doctor.done: server.answer() or done(), "the command ends", 20)
             assert expected in doctor.result()[1]
+
+
+@pytest.mark.parametrize(("below", "code"), [("1.2", 0), ("1.4", 1)])
+def test_deny_sees_the_tls_version_of_a_command(served, below, code):
+    name = f"tls-{code}"
+    port = ("--admin", served.url, "--admin-ca", served.ca)
+    create = ("user", "create", name, "--policy", "SOSAdministrator", "--json", *port)
+    _, output = run(*create, SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY)
+    pair, _ = json.JSONDecoder().raw_decode(output, output.index("{"))  # Notes may surround it.
+    s3 = s3_client(served.node)
+    s3.create_bucket(Bucket=name)
+    outdated = {"NumericLessThanIfExists": {"s3:TlsVersion": below}}
+    deny = allow("s3:ListBucket", f"arn:aws:s3:::{name}", Effect="Deny", Condition=outdated)
+    s3.put_bucket_policy(Bucket=name, Policy=policy(deny | {"Principal": "*"}))
+    key = {"AWS_ACCESS_KEY_ID": pair["access_key"], "AWS_SECRET_ACCESS_KEY": pair["secret_key"]}
+
+    found, output = run("bucket", "show", name, *port, **key)
+
+    assert (found, "the bucket policy denies it" in output) == (code, bool(code)), output

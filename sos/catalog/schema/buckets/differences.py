@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Final
 
@@ -59,6 +59,12 @@ class ProtectionDifference:
             "consequence": self.consequence.value,
             "message": self.message,
         }
+
+
+def describe_readable(prefixes: Sequence[str]) -> str:
+    """Return a clause on the prefixes that `sos bucket public` has opened, or "" for none."""
+    keys = f"keys that start with {' or '.join(map(repr, prefixes))}"
+    return f": everyone can read {'all objects' if '' in prefixes else keys}" if prefixes else ""
 
 
 def in_bucket(bucket: str, found: Iterable[AspectDifference]) -> list[ProtectionDifference]:
