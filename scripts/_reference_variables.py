@@ -31,6 +31,9 @@ OTHER_VARIABLES = {
         "The AWS profile, and its files. See also the variables for "
         "[other S3 stores](../operating/migration.md#connecting-to-other-s3-stores)."
     ),
+    "AWS_ENDPOINT_URL_STS AWS_WEB_IDENTITY_TOKEN_FILE AWS_ROLE_ARN AWS_ROLE_SESSION_NAME": (
+        "The [role of a profile](command-line.md#profiles-and-roles), and where to assume it."
+    ),
     "HOME USERPROFILE": "Where commands look for `.aws/`.",
     "HTTP_PROXY HTTPS_PROXY NO_PROXY": "The proxy for other S3 stores. Lower-case names win.",
     "SSL_CERT_FILE": "Replaces the system's file of certificate authorities.",

@@ -238,11 +238,13 @@ def send_signed(
     """
     with closing(_Connection(address, method, timeout_s)) as connection:
         challenge, nonce = connection.challenge(), secrets.token_hex(RANDOM_BYTES)
-        with source(challenge) as secret:
+        endpoint = AdminEndpoint.of(address)
+        with source(challenge) as given:
+            secret = endpoint.renewed(given)
             proof = RequestSignature.of(
                 secret, challenge=challenge, nonce=nonce, method=method, path=path, body=payload
             )
-            headers = proof.headers | AdminEndpoint.of(address).signers.get(secret, {})
+            headers = proof.headers | endpoint.signers.get(secret, {})
             try:
                 status, body = connection.request(method, path, payload, headers)
             except AdminUnreachable as error:

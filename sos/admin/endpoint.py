@@ -34,7 +34,8 @@ class AdminEndpoint(Address):
     # For a secret that is not root's, the headers that name its access key.
     signers: Mapping[str, dict[str, str]] = field(default_factory=dict, repr=False, compare=False)
     signer_origin: str = field(default=KEY_VARIABLES, repr=False, compare=False)  # for messages
-    # Returns one more secret to try after ``secrets``, or raises StartRefused.
+    # Returns one more secret to try after ``secrets``, or raises StartRefused. That secret may be
+    # temporary, so its current value also replaces any secret of ``signers`` in a request.
     last_secret: Callable[[], str] | None = field(default=None, repr=False, compare=False)
     # Clients call this with their method and timeout before they connect. It raises AdminRefused if
     # the wrong cluster answers, and AdminUnreachable if none does.
@@ -46,6 +47,10 @@ class AdminEndpoint(Address):
         if isinstance(address, AdminEndpoint):
             return address
         return cls(host=address.host, port=address.port)
+
+    def renewed(self, secret: str) -> str:
+        """Return ``secret``, or its successor if it has been renewed. Raises: StartRefused."""
+        return self.last_secret() if self.last_secret and secret in self.signers else secret
 
     @property
     def authority(self) -> str:

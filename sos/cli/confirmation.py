@@ -41,8 +41,6 @@ def confirm(
         return
     if not is_required and not _is_interactive(context):
         return
-    if place is None:
-        current_target().refuse_conflict()
     if (text := question if isinstance(question, str) else question()) is None:
         return
     click.echo(for_terminal(f"This command changes {place or current_target().describe()}."))

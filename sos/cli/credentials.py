@@ -21,7 +21,7 @@ from sos.base.errors import ConfigProblems, StartRefused
 from sos.cli.minio.variables import Variables, root_login
 from sos.cli.options import DIRECTORY, CommandFailed, fail
 from sos.cli.target.directories import default_directory, node_directory
-from sos.cli.target.profile import ProfileKey, may_use_profile
+from sos.cli.target.profile import ProfileKey, may_use_aws_variables, own_profile_flag, profile_flag
 from sos.config import root_keys_file
 from sos.config.addresses_file import read_addresses
 from sos.config.assembly import read_cluster_key
@@ -47,8 +47,11 @@ def data_option(function: Function) -> Function:
 
 
 def has_root_secret(data: str | None) -> bool:
-    """Whether the command was given a root secret key, or a directory to read it from."""
-    return data is not None or bool(environment_root_secret())
+    """Whether the command was given a root secret key, or a directory to read it from.
+
+    ``--profile`` overrides both.
+    """
+    return not own_profile_flag() and (data is not None or bool(environment_root_secret()))
 
 
 def own_signer() -> dict[str, dict[str, str]]:
@@ -62,7 +65,9 @@ def own_signer() -> dict[str, dict[str, str]]:
         os.environ.get(f"AWS_{name}", "").strip()
         for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN")
     )
-    if not (is_admin_given and access_key and secret and secret.isprintable()):
+    if own_profile_flag() or not (
+        is_admin_given and access_key and secret and secret.isprintable()
+    ):
         return {}
     return {secret: signer_headers(access_key, token)}
 
@@ -85,16 +90,23 @@ def signing_secret(data: str | None) -> str:
         try:
             return profile.secret()
         except StartRefused as error:
+            if profile.is_flag:
+                fail(str(error), 2)
             alternative = f". AWS_PROFILE provides no key: {error}"
-    elif may_use_profile():
-        alternative += ", or SOS_ADMIN and AWS_PROFILE"
-    elif os.environ.get("AWS_PROFILE"):
+    elif may_use_aws_variables():
+        alternative += ", or SOS_ADMIN and AWS_PROFILE, or give --profile"
+    elif os.environ.get("AWS_PROFILE") or profile_flag():
         alternative += ". For this command, AWS_PROFILE names the other store"
     return root_secret(data, alternative)
 
 
 def root_secret(data: str | None, alternative: str = "") -> str:
-    """Return the root secret key. Raises: CommandFailed, if there is none."""
+    """Return the root secret key. Raises: CommandFailed, if there is none.
+
+    With ``--profile``, this is the profile's key. The node refuses it unless it is the root key.
+    """
+    if own_profile_flag():
+        return signing_secret(data)
     if data is not None:
         return _stored_secret(node_directory(data))
     secret = environment_root_secret()

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final, TypeVar
+import asyncio
+import functools
+import os
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeVar, cast
 
 import click
+from click.core import ParameterSource
 
 from sos.cli.options import TRIMMED
+from sos.cli.target.profile import profile_flag, profile_option
+from sos.tools.transfer.s3_profiles import chosen_profile, read_profile
 
 _Command = TypeVar("_Command", bound=Callable[..., object])
 
+_KEY_PARAMETERS: Final = ("access_key", "secret_key", "session_token")
 _OPTIONS: Final = (
     click.option(
         "--access-key",
@@ -46,7 +53,40 @@ _OPTIONS: Final = (
 
 
 def signing_options(command: _Command) -> _Command:
-    """Add ``--access-key``, ``--secret-key``, ``--session-token`` and ``--region``."""
+    """Add the flags for the keys and the region. ``--profile`` can provide all of them."""
+
+    @functools.wraps(command)
+    def with_profile(**flags: object) -> object:
+        is_chosen = chosen_profile(os.environ) and flags["endpoints"] and not flags["access_key"]
+        if profile_flag() or is_chosen:
+            flags |= _from_profile(flags)
+        return command(**flags)
+
+    decorated = profile_option(with_profile)
     for option in reversed(_OPTIONS):
-        command = option(command)
-    return command
+        decorated = option(decorated)
+    return cast(_Command, decorated)
+
+
+def _from_profile(flags: Mapping[str, Any]) -> dict[str, str]:
+    """Load the keys once, so that no renewal disturbs a measurement. Raises: StartRefused."""
+    from sos.tools.transfer.s3_settings import key_source, region_of
+
+    context = click.get_current_context()
+    source = context.get_parameter_source
+    if not flags["endpoints"]:
+        raise click.UsageError("--profile provides only keys: give the endpoints of its store")
+    if any(source(name) is ParameterSource.COMMANDLINE for name in _KEY_PARAMETERS):
+        raise click.UsageError("give either a profile, or the flags for the keys")
+    profile = read_profile(os.environ, profile_flag())
+    store = flags["endpoints"][0]
+    keys = asyncio.run(key_source(os.environ, profile, store, uses_proxy=False).load())
+    for name in _KEY_PARAMETERS:  # The commands drop a token whose key comes from elsewhere.
+        context.set_parameter_source(name, ParameterSource.COMMANDLINE)
+    has_region = source("region") is ParameterSource.COMMANDLINE
+    return {
+        "access_key": keys.credentials.access_key,
+        "secret_key": keys.credentials.secret_key,
+        "session_token": keys.session_token,
+        "region": flags["region"] if has_region else region_of(os.environ, profile),
+    }

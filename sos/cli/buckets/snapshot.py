@@ -96,8 +96,7 @@ _keep_encryption_option = click.option(
 def snapshot() -> None:
     """Keep, compare and return to past states of a bucket.
 
-    A change is refused if AWS_ENDPOINT_URL, SOS_ADMIN and SOS_DATA name different clusters. See
-    also `sos bucket history` and `sos bucket fork`.
+    See also `sos bucket history` and `sos bucket fork`.
     """
 
 

@@ -19,6 +19,7 @@ from sos.base.errors import SosError
 from sos.base.timing.backoff import Backoff
 from sos.cli.options import fail
 from sos.cli.progress import LiveLine
+from sos.cli.target.profile import profile_flag
 from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import RETRY
 from sos.host.shell import join_words
@@ -58,7 +59,6 @@ class SnapshotApi:
 
     def change(self, method: str, resource: str, arguments: JsonObject) -> JsonObject:
         """Send a write, unless the store would mistake it for CreateBucket or DeleteBucket."""
-        current_target().refuse_conflict()
         try:
             self.overview()
         except S3Refused as error:
@@ -68,8 +68,6 @@ class SnapshotApi:
 
     def setting(self, method: str, resource: str, body: bytes = b"") -> Reply:
         """Read, write or delete one of S3's bucket settings, such as ``lifecycle``."""
-        if method != "GET":
-            current_target().refuse_conflict()
         query = [(name, "") for name in resource.split("&")]
         request = self._client.request(method, self.bucket, query=query, body=body)
         return self._runner.run(request)
@@ -142,6 +140,8 @@ def command_line(*words: str, flags: tuple[str, ...] = ("endpoint", *_ADMIN_FLAG
     for flag in flags:
         if value := click.get_current_context().params[flag]:
             line += [f"--{flag.replace('_', '-')}", value]
+    if flags and (profile := profile_flag()):
+        line += ["--profile", profile]
     return join_words(line)
 
 
@@ -154,7 +154,7 @@ def admin_command_line(*words: str) -> str:
     is_known = bool(target.admin_flags or target.data_flag)
     if not is_known and not click.get_current_context().params["endpoint"]:
         is_known = target.is_admin_given or bool(target.directory)
-    if is_known and not target.conflict:
+    if is_known and not target.agreement.conflict:
         return command_line(*words, flags=_ADMIN_FLAGS)
     return command_line(*words, "--admin", "HOST:PORT", flags=())
 

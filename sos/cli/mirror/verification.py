@@ -107,6 +107,7 @@ class _Verification:
 
     def _compare(self, scope: str | list[str]) -> Comparison:
         arguments = [self._client.bucket, scope, self._is_deep]
+        secret = root_secret(self._client.data)
 
         async def attempt(bulk: BulkClient) -> Comparison:
             try:
@@ -117,7 +118,7 @@ class _Verification:
                 raise
 
         async def call() -> Comparison:
-            async with BulkClient(self._client.admin, root_secret(self._client.data)) as bulk:
+            async with BulkClient(self._client.admin, secret) as bulk:
                 return await bulk.retrying(lambda: attempt(bulk))
 
         comparison = run_tool(call())

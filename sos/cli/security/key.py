@@ -41,7 +41,13 @@ from sos.base.errors import SosError
 from sos.base.text.times import format_iso_time, parse_iso_time
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import cluster_key, data_option, environment_root_secret, seal_for_node
+from sos.cli.credentials import (
+    cluster_key,
+    data_option,
+    environment_root_secret,
+    seal_for_node,
+    signing_secret,
+)
 from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
 from sos.cli.repetition import one_value_option
@@ -49,6 +55,7 @@ from sos.cli.replies import ask, checked, list_all
 from sos.cli.rights import fetch_rights_and_note, rights_text
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
+from sos.cli.target.profile import own_profile_flag
 from sos.cli.target.resolver import current_target
 from sos.cli.text import TEXT_FILE, columns, read_secret
 from sos.cli.verbs import Verbs
@@ -438,6 +445,8 @@ def _credentials(data: str | None, key_file: str | None) -> dict[str, SecretSour
 
     The root secret is last: if it has leaked, an eavesdropper can unseal the response.
     """
+    if profile := own_profile_flag():
+        return {f"the key of the AWS profile {profile!r}": fixed_secret(signing_secret(data))}
     found: dict[str, SecretSource] = {}
     if data is not None:
         found["the data directory"] = partial(placed_secret, data)

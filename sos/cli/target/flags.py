@@ -9,6 +9,8 @@ import click
 
 from sos.cli.credentials import data_option
 from sos.cli.options import FILE, TRIMMED, Function
+from sos.cli.target.effects import effect_of
+from sos.cli.target.profile import may_use_aws_variables, own_profile_flag, profile_option
 from sos.cli.target.resolver import Target
 from sos.config.model import ADMIN_DEFAULT
 
@@ -37,8 +39,8 @@ def endpoint_options(function: Function) -> Function:
         "--endpoint",
         metavar="URL",
         type=TRIMMED,
-        help="The S3 endpoint of any node. [default: that of --admin, --data, AWS_ENDPOINT_URL, "
-        "SOS_ADMIN or SOS_DATA]",
+        help="The S3 endpoint of any node. [default: that of --profile, --admin, --data, "
+        "AWS_ENDPOINT_URL, AWS_PROFILE, SOS_ADMIN or SOS_DATA]",
     )(_with_target(data_option(function), None, "The command uses that node's S3 port."))
 
 
@@ -71,18 +73,25 @@ def _with_target(
         help="The bearer token with which to read the status under --admin-auth all. "
         "[default: SOS_ADMIN_TOKEN_FILE, else SOS_ADMIN_TOKEN]",
     )
+    @profile_option
     @functools.wraps(function)
     def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
         given = flags.pop(name)
         # An unset shell variable names no S3 port. Scripts do pass one to `sos status`.
         if flags.get("data") == "" and not given and not parameter:
             raise click.UsageError("--data is empty: give --data DIR, or leave it out")
-        target = click.get_current_context().obj = Target(
+        context = click.get_current_context()
+        target = context.obj = Target(
             admin_flags=(given,) if isinstance(given, str) else given or (),
             data_flag=flags.get("data") if parameter else flags.pop("data"),
             ca=flags.pop("admin_ca"),
             token_file=flags.pop("admin_token_file"),
             uses_sos_data=uses_sos_data,
+            # Beside an admin port, --endpoint names the store of a backup.
+            endpoint_flag=None if parameter else flags["endpoint"],
+            profile_flag=own_profile_flag(),
+            uses_aws_variables=may_use_aws_variables(),
+            effect=effect_of(context),
         )
         if parameter:
             flags[parameter] = target.admins if is_repeatable else target.admins[0]

@@ -1,62 +1,115 @@
-"""The key of an AWS profile, with which an administrator signs admin requests.
+"""``--profile``, and the key of an AWS profile with which an administrator signs admin requests.
 
-AWS_PROFILE is often set for another store. The profile is therefore read only when a request needs
-a signature and no other credential provides one.
+AWS_PROFILE is often set for another store. Its key is therefore loaded only when a request needs a
+signature and no other credential provides one.
 """
 
 from __future__ import annotations
 
 import os
-from typing import Final
+import threading
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from sos.admin.signing import signer_headers
 from sos.base.errors import StartRefused
-from sos.tools.transfer.s3_profiles import chosen_profile, read_profile
+from sos.cli.options import TRIMMED, Function
+from sos.host.imports import preload
+from sos.tools.transfer.s3_profiles import chosen_profile, has_key_variables, read_profile
 
-_COMMANDS_WITH_OTHER_STORE: Final = ("backup", "restore", "import", "mirror")
+if TYPE_CHECKING:
+    from sos.tools.transfer.s3_keys import KeyCache, KeySource
+
+_FLAG: Final = "sos.profile"
+_COMMANDS_WITH_OTHER_STORE: Final = ("backup", "restore", "import")
+# The variables hold the source's key, and a mirror never takes that key from a profile.
+_MIRROR: Final = "mirror"
+
+
+def profile_option(function: Function) -> Function:
+    """Add ``--profile``. The command does not receive it, but may call ``profile_flag``."""
+
+    def remember(context: click.Context, _option: click.Parameter, name: str | None) -> None:
+        if name == "":  # An unset shell variable must not select the default profile.
+            raise click.UsageError("--profile is empty: give --profile NAME, or leave it out")
+        context.meta[_FLAG] = name
+
+    return click.option(
+        "--profile",
+        metavar="NAME",
+        type=TRIMMED,
+        expose_value=False,
+        callback=remember,
+        help="Take the key and the S3 endpoint from this AWS profile. For backup, restore and "
+        "import, it names the other store. [default: AWS_PROFILE]",
+    )(function)
+
+
+def profile_flag() -> str:
+    """Return the running command's ``--profile``, or ""."""
+    context = click.get_current_context(silent=True)
+    return (context.meta.get(_FLAG) or "") if context else ""
+
+
+def own_profile_flag() -> str:
+    """Like ``profile_flag``, but only if the profile stands for the command's own cluster."""
+    return "" if _top_command() in _COMMANDS_WITH_OTHER_STORE else profile_flag()
+
+
+def may_use_aws_variables() -> bool:
+    """Whether AWS_PROFILE and the endpoint variables stand for the command's own cluster."""
+    return _top_command() not in (*_COMMANDS_WITH_OTHER_STORE, _MIRROR)
+
+
+def _top_command() -> str | None:
+    context = click.get_current_context(silent=True)
+    return context.find_root().invoked_subcommand if context else None
 
 
 class ProfileKey:
-    """The key of the profile that AWS_PROFILE names. It is loaded at most once."""
+    """The key of an AWS profile. It is loaded at first use, and again before it expires."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, *, is_flag: bool) -> None:
         self.origin = f"the AWS profile {name!r}"
-        # For ``AdminEndpoint.signers``. It is empty until ``secret`` has succeeded.
+        self.is_flag = is_flag
+        # For ``AdminEndpoint.signers``. It has every secret that ``secret`` has returned.
         self.signers: dict[str, dict[str, str]] = {}
+        self._flag = name if is_flag else ""
+        self._cache: KeyCache | None = None
+        self._loading = threading.Lock()
 
     def secret(self) -> str:
-        """Return the secret key. Raises: StartRefused."""
-        if not self.signers:
-            import asyncio  # Most commands need neither import.
+        """Return the current secret key. Raises: StartRefused."""
+        import asyncio  # Most commands need none of these imports.
 
-            from sos.tools.transfer.s3_keys import choose_key_source
+        with self._loading:
+            if self._cache is None:
+                source = self._source()
+                from sos.tools.transfer.s3_keys import KeyCache
 
-            source = choose_key_source(os.environ, read_profile(os.environ), "the admin port")
-            keys = asyncio.run(source.load())
+                self._cache = KeyCache(source)
+            keys = asyncio.run(self._cache.current())
             headers = signer_headers(keys.credentials.access_key, keys.session_token)
             self.signers[keys.credentials.secret_key] = headers
-        return next(iter(self.signers))
+            return keys.credentials.secret_key
 
     def needs_program(self) -> bool:
         """Whether ``secret`` may start a ``credential_process``, which can prompt or hang."""
         try:
-            return not self.signers and bool(read_profile(os.environ).get("credential_process"))
+            return not self.signers and self._source().runs_program
         except StartRefused:
             return False
 
+    def _source(self) -> KeySource:
+        preload(["sos.tools.transfer.s3_settings"])
+        from sos.tools.transfer.s3_settings import key_source
 
-def may_use_profile() -> bool:
-    """Whether AWS_PROFILE can stand for this cluster in the running command."""
-    context = click.get_current_context(silent=True)
-    if context is None:
-        return False
-    return context.find_root().invoked_subcommand not in _COMMANDS_WITH_OTHER_STORE
+        profile = read_profile(os.environ, self._flag)
+        return key_source(os.environ, profile, "the admin port", uses_proxy=False)
 
 
 def chosen_profile_key() -> ProfileKey | None:
-    """Return the profile's key, if it applies. As in the AWS CLI, key variables override it."""
+    """Return the key of AWS_PROFILE, if any. As in the AWS CLI, key variables override it."""
     name = chosen_profile(os.environ)
-    has_variables = bool(os.environ.get("AWS_ACCESS_KEY_ID", "").strip())
-    return ProfileKey(name) if name and not has_variables and may_use_profile() else None
+    return ProfileKey(name, is_flag=False) if name and not has_key_variables(os.environ) else None

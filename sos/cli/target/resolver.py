@@ -1,7 +1,8 @@
 """Turns a command's flags and variables into the cluster that the command acts on.
 
 A restored copy has the root key of its original, so a valid signature does not identify a cluster.
-If a data directory selects the node, the cluster ids are therefore compared before any request.
+Before the first request to either port, the clusters that the sources name are therefore compared.
+If a flag names a cluster, the variables do not count, except for one that provides the port.
 """
 
 from __future__ import annotations
@@ -10,10 +11,11 @@ import math
 import os
 import re
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 from click.core import ParameterSource
@@ -24,20 +26,33 @@ from sos.admin.client import (
     AdminUnreachable,
     CredentialRefused,
     for_terminal,
-    not_a_node,
-    send_request,
 )
 from sos.admin.endpoint import KEY_VARIABLES, AdminEndpoint, client_context, pinned_context
-from sos.admin.operations.public import STATUS_PATH
+from sos.base.errors import StartRefused
 from sos.cli.credentials import available_secrets, own_signer
-from sos.cli.options import fail, warn
+from sos.cli.options import CommandFailed, fail, warn
 from sos.cli.target import directories
+from sos.cli.target.agreement import Agreement
+from sos.cli.target.effects import Effect
 from sos.cli.target.profile import ProfileKey, chosen_profile_key
+from sos.cli.target.sources import (
+    Cluster,
+    Source,
+    admin_source,
+    directory_source,
+    identify_admin,
+    read_cluster_id,
+)
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.admin_token import read_token
 from sos.config.model import ADMIN_DEFAULT
 from sos.config.parsers import parse_token
+from sos.host.imports import preload
 from sos.net.address import parse_address, split_scheme
+from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, applicable_profile, s3_endpoints
+
+if TYPE_CHECKING:
+    from sos.tools.transfer.s3_settings import S3Settings
 
 _RECHECK_S: Final = 5.0  # Another cluster can take over the address while a command waits.
 
@@ -51,10 +66,17 @@ class Target:
     ca: str | None
     token_file: str | None
     uses_sos_data: bool
-    # ``s3_settings`` records which S3 port it chose, and any variable that names another cluster.
-    s3_description: str = field(default="", init=False)
-    conflict: str = field(default="", init=False)
+    endpoint_flag: str | None = None
+    profile_flag: str = ""
+    uses_aws_variables: bool = False
+    effect: Effect = Effect.NONE
+    s3_description: str = field(default="", init=False)  # ``s3_settings`` records its choice.
+    _is_compared: bool = field(default=False, init=False)
     _checked_s: float = field(default=-math.inf, init=False)
+
+    @cached_property
+    def agreement(self) -> Agreement:
+        return Agreement(self.effect)
 
     @cached_property
     def directory(self) -> str | None:
@@ -77,34 +99,154 @@ class Target:
     @cached_property
     def profile(self) -> ProfileKey | None:
         """Like the key variables, AWS_PROFILE counts only if an admin port is named."""
-        return chosen_profile_key() if self.is_admin_given else None
+        if self.profile_flag:
+            return ProfileKey(self.profile_flag, is_flag=True)
+        return chosen_profile_key() if self.is_admin_given and self.uses_aws_variables else None
 
     @cached_property
     def admins(self) -> tuple[AdminEndpoint, ...]:
-        """The admin ports. There are several only if ``--admin`` was repeated."""
-        if self.admin_flags:
-            return tuple(map(self._endpoint, self.admin_flags))
-        if "SOS_ADMIN" in os.environ:
-            endpoint = self._endpoint(os.environ["SOS_ADMIN"])
-            if self.data_flag:
-                return (replace(endpoint, check=partial(self._check_override, endpoint)),)
-            return (endpoint,)
-        if not self.directory:
-            advice = "for a node at another address, give --data DIR, or set SOS_DATA or SOS_ADMIN"
-            return (replace(self._endpoint(str(ADMIN_DEFAULT)), advice=advice),)
-        address, why_default = self._address_of(self.directory)
-        endpoint = self._endpoint(address)
-        return (replace(endpoint, check=partial(self._check_cluster, endpoint, why_default)),)
+        """The admin ports. There are several only if ``--admin`` was repeated.
 
-    def refuse_conflict(self) -> None:
-        """Call this before a change. Raises: CommandFailed if two clusters were named."""
-        if self.conflict:
-            fail(f"{self.conflict}, so nothing was changed: unset one, or give only --admin", 2)
+        Raises: CommandFailed, for a change while the sources name different clusters.
+        """
+        ports = self._choose_admins()
+        self.compare(ports[0][0])
+        return tuple(
+            replace(endpoint, check=partial(self._check_port, source, endpoint))
+            for source, endpoint in ports
+        )
+
+    def compare(self, used: Source) -> None:
+        """Compare the sources, once for both ports. Raises: CommandFailed."""
+        if self._is_compared or self.effect is Effect.NONE:
+            return
+        self._is_compared = True
+        flags = self._flag_sources()
+        # A directory that has only keys does not say which cluster is meant.
+        names_cluster = used in flags or any(
+            source.origin != "--data" or isinstance(self.agreement.probe(source), Cluster)
+            for source in flags
+        )
+        self.agreement.compare(used, flags if names_cluster else self._variable_sources())
+
+    @cached_property
+    def aws_sources(self) -> list[Source]:
+        """The S3 ports of ``--profile``, else of the AWS variables. The first takes precedence."""
+        if not (self.uses_aws_variables or self.profile_flag):
+            return []
+        named = s3_endpoints(os.environ, self._aws_profile)
+        if not self.uses_aws_variables:
+            named = [endpoint for endpoint in named if endpoint.origin == "--profile"]
+        return list(filter(None, map(self.s3_source, named)))
+
+    def s3_source(
+        self, named: NamedEndpoint, settings: Callable[[], S3Settings] | None = None
+    ) -> Source | None:
+        """Without ``settings``, the AWS variables and the profile provide the endpoint's keys."""
+        preload(["sos.cli.target.aws_sources"])
+        from sos.cli.target.aws_sources import s3_source
+
+        return s3_source(
+            named, self._aws_profile, settings or partial(self.aws_settings, named.url)
+        )
+
+    def aws_settings(self, url: str | None) -> S3Settings:
+        """Return the settings that the AWS variables and the profile give. Raises: StartRefused."""
+        from sos.tools.transfer.s3_settings import settings_from_environment
+
+        flag = self.profile_flag
+        return settings_from_environment(url, os.environ, profile_flag=flag, uses_proxy=False)
+
+    def admin_source(self, origin: str, text: str) -> Source:
+        return admin_source(origin, self._endpoint(text))
+
+    def directory_source(self) -> Source:
+        """The source of ``directory``, which must exist."""
+        assert self.directory is not None
+        if self.data_flag:
+            return directory_source("--data", self.directory)
+        has_variable = self.uses_sos_data and os.environ.get("SOS_DATA", "").strip()
+        return directory_source("SOS_DATA" if has_variable else "the local node", self.directory)
 
     def describe(self) -> str:
         """Name the cluster for a question."""
         admin = None if self.s3_description else self.admins[0]
         return describe_cluster(cluster_at(admin), admin) if admin else self.s3_description
+
+    @cached_property
+    def _aws_profile(self) -> Profile:
+        try:
+            return applicable_profile(os.environ, self.profile_flag)
+        except StartRefused as error:
+            if self.profile_flag:
+                fail(str(error), 2)
+            return Profile("default")  # A profile that cannot be read names nothing.
+
+    def _flag_sources(self) -> list[Source]:
+        found = [self.admin_source("--admin", text) for text in self.admin_flags]
+        if self.data_flag:
+            found.append(self.directory_source())
+        if self.endpoint_flag:
+            found += filter(None, [self.s3_source(NamedEndpoint("--endpoint", self.endpoint_flag))])
+        if self.profile_flag:
+            found += (source for source in self.aws_sources if source.origin == "--profile")
+        return found
+
+    def _variable_sources(self) -> list[Source]:
+        found = []
+        if text := os.environ.get("SOS_ADMIN"):
+            with suppress(click.ClickException):  # A malformed variable names nothing.
+                found.append(self.admin_source("SOS_ADMIN", text))
+        if os.environ.get("SOS_DATA", "").strip() and (data := directories.default_directory()):
+            found.append(directory_source("SOS_DATA", data))
+        return found + self.aws_sources
+
+    def _choose_admins(self) -> list[tuple[Source, AdminEndpoint]]:
+        if self.admin_flags:
+            return [self._port("--admin", self._endpoint(text)) for text in self.admin_flags]
+        if "SOS_ADMIN" in os.environ:
+            source, endpoint = self._port("SOS_ADMIN", self._endpoint(os.environ["SOS_ADMIN"]))
+            if not self._is_overridden(source):
+                return [(source, endpoint)]
+            warn(for_terminal(f"{source} is ignored, because --data belongs to another cluster"))
+        if not self.directory:
+            advice = "for a node at another address, give --data DIR, or set SOS_DATA or SOS_ADMIN"
+            endpoint = replace(self._endpoint(str(ADMIN_DEFAULT)), advice=advice)
+            return [self._port("the default address", endpoint)]
+        address, why_default = self._address_of(self.directory)
+        endpoint = self._endpoint(address)
+        checked = replace(endpoint, check=partial(self._check_cluster, endpoint, why_default))
+        source = self.directory_source()
+        if directories.cluster_of(self.directory) is None:  # Only the node can name its cluster.
+            source = admin_source(source.origin, endpoint)
+        return [(source, checked)]
+
+    @staticmethod
+    def _port(origin: str, endpoint: AdminEndpoint) -> tuple[Source, AdminEndpoint]:
+        return admin_source(origin, endpoint), endpoint
+
+    def _is_overridden(self, variable: Source) -> bool:
+        """Whether ``--data`` names another cluster. Within one, SOS_ADMIN chooses the member."""
+        if not self.data_flag or self.effect is Effect.NONE:
+            return False
+        own = self.agreement.probe(self.directory_source())
+        if not isinstance(own, Cluster):
+            return False
+        found = self.agreement.identify(variable)
+        return isinstance(found, Cluster) and found.name != own.name
+
+    def _check_port(
+        self, source: Source, endpoint: AdminEndpoint, method: str, timeout_s: float
+    ) -> None:
+        """Identify a node that gave no answer during the comparison. Raises: AdminRefused."""
+        if endpoint.check is not None:
+            endpoint.check(method, timeout_s)
+        if self.agreement.needs(source):
+            try:
+                found = identify_admin(replace(endpoint, check=None), timeout_s)
+                self.agreement.add(source, found)
+            except CommandFailed as error:
+                raise AdminRefused(error.message) from error
 
     def _address_of(self, data: str) -> tuple[str, str]:
         """Return the address that a directory stands for, and the reason if it is the default."""
@@ -139,19 +281,6 @@ class Target:
         if found:
             self._checked_s = time.monotonic()
 
-    def _check_override(self, endpoint: AdminEndpoint, method: str, timeout_s: float) -> None:
-        """Raise AdminRefused before a change if SOS_ADMIN and ``--data`` name two clusters."""
-        assert self.directory is not None
-        if self._checked_s == -math.inf and (own := directories.cluster_of(self.directory)):
-            found, self._checked_s = cluster_at(endpoint, timeout_s), time.monotonic()
-            if found not in (None, own):
-                selected = describe_cluster(found, endpoint)
-                self.conflict = f"SOS_ADMIN selects {selected}, not that of --data"
-                if method == "GET":
-                    warn(self.conflict)
-        if self.conflict and method != "GET":
-            raise AdminRefused(f"{self.conflict}: unset SOS_ADMIN, or give --admin")
-
     def _endpoint(self, text: str) -> AdminEndpoint:
         try:
             scheme, rest = split_scheme(text)
@@ -170,7 +299,7 @@ class Target:
         if may_pin and self.node and directories.is_admin_port(self.node, address):
             with suppress(ValueError):  # The node has no certificate, or this user cannot read it.
                 tls = pinned_context(self.node.admin_certificate)
-        secrets = available_secrets(self.directory)
+        secrets = () if self.profile_flag else available_secrets(self.directory)
         signers = {own: headers for own, headers in own_signer().items() if own not in secrets}
         return AdminEndpoint(
             host=address.host,
@@ -205,17 +334,9 @@ def cluster_at(admin: AdminEndpoint, timeout_s: float = RESPONSE_S_MAX) -> str |
     Such a node also refuses every change.
     """
     try:
-        response = send_request(admin, "GET", STATUS_PATH, timeout_s=timeout_s)
+        return read_cluster_id(admin, timeout_s)
     except CredentialRefused:
         return None
-    if response.status == 429 or response.status >= 500:
-        raise AdminUnreachable(response.describe(admin))
-    if not response.field("node"):
-        raise not_a_node(admin)
-    cluster_id: str | None = response.field("cluster_id")
-    if cluster_id is not None and not re.fullmatch("([0-9a-f]{2})+", str(cluster_id)):
-        raise not_a_node(admin)
-    return cluster_id
 
 
 def describe_cluster(cluster_id: str | None, address: object) -> str:

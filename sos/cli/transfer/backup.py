@@ -20,6 +20,7 @@ from sos.cli.options import TRIMMED, fail
 from sos.cli.progress import TransferProgress
 from sos.cli.quantities import Count, Timespan
 from sos.cli.repetition import one_value_option
+from sos.cli.target.profile import profile_option
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
 from sos.cli.transfer.backup_options import destination_options, open_repository, read_passphrase
@@ -49,6 +50,7 @@ backup.add_command(create)
 @backup.command("list")
 @click.argument("location", metavar="DEST", type=TRIMMED)
 @destination_options
+@profile_option
 @click.option("--json", "as_json", is_flag=True, help="Print the backups as JSON.")
 def list_backups(
     location: str, endpoint: str | None, passphrase_file: str | None, as_json: bool
@@ -133,6 +135,7 @@ def _as_json(manifest: Manifest) -> dict[str, Any]:
 @click.argument("location", metavar="DEST", type=TRIMMED)
 @click.option("--backup", "backup_id", metavar="ID", type=TRIMMED, help="Verify only this backup.")
 @destination_options
+@profile_option
 @click.option("--json", "as_json", is_flag=True, help="Print the findings as JSON.")
 def verify(
     location: str,
@@ -246,6 +249,7 @@ def _advice(result: Verification) -> str:
     help="How long to wait for a backup, restore or verification that uses DEST.",
 )
 @destination_options
+@profile_option
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @yes_option
 def prune(

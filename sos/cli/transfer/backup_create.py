@@ -16,6 +16,7 @@ from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.progress import TransferProgress
 from sos.cli.quantities import SIZE_LIMIT
 from sos.cli.target.flags import admins_option
+from sos.cli.target.profile import profile_flag
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_options import (
     PASSPHRASE_VARIABLE,
@@ -71,7 +72,9 @@ def create(
     )
 
     async def back_up() -> BackupResult:
-        async with open_destination(location, endpoint=endpoint) as destination:
+        async with open_destination(
+            location, endpoint=endpoint, profile=profile_flag()
+        ) as destination:
             with TransferProgress() as meter:
                 return await create_backup(destination, request, meter, warn)
 

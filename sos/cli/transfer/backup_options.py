@@ -11,6 +11,7 @@ import click
 from sos.base.text.text_input import decode_text
 from sos.cli.credentials import from_environment
 from sos.cli.options import TRIMMED, UserPath, fail, warn
+from sos.cli.target.profile import profile_flag
 from sos.host.filesystem.user_files import read_file
 from sos.tools.backup.memory import shortage_warning
 from sos.tools.backup.repository import Repository
@@ -34,7 +35,7 @@ def destination_options(function: Function) -> Function:
         metavar="URL",
         type=TRIMMED,
         help="The S3 store of an s3:// location. Its keys come from AWS_ACCESS_KEY_ID and "
-        "AWS_SECRET_ACCESS_KEY, or from AWS_PROFILE. [default: AWS_ENDPOINT_URL]",
+        "AWS_SECRET_ACCESS_KEY, or from the profile. [default: AWS_ENDPOINT_URL]",
     )(function)
 
 
@@ -66,5 +67,5 @@ async def open_repository(
 ) -> AsyncIterator[Repository]:
     """Open the existing backups that a command's arguments name."""
     warn_if_memory_is_short()
-    async with open_destination(location, endpoint=endpoint) as destination:
+    async with open_destination(location, endpoint=endpoint, profile=profile_flag()) as destination:
         yield await Repository.open(destination, passphrase)

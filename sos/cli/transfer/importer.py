@@ -24,6 +24,7 @@ from sos.cli.quantities import Count
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import list_all
 from sos.cli.target.flags import admin_option
+from sos.cli.target.profile import profile_flag
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
 from sos.config.drive_paths import expand_paths
@@ -152,7 +153,7 @@ def import_buckets(
 ) -> None:
     """Copy buckets from an S3 store or from disk, with their versions and settings.
 
-    An endpoint's keys are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For MinIO's
+    An endpoint's keys are read from the AWS variables or the profile. For MinIO's
     drives, MINIO_ROOT_USER names the root user, and MINIO_KMS_SECRET_KEY decrypts identities.
     A second run copies only the difference, and never overwrites what clients wrote to SOS. The
     command ends with a comparison of both sides and a report, and exits with 1 if anything was not
@@ -247,10 +248,14 @@ def _open_source(
     if any("://" in source for source in sources):
         if len(sources) > 1:
             raise click.UsageError("--from takes one endpoint, or only directories")
-        settings = settings_from_environment(trim(sources[0]), os.environ)
+        settings = settings_from_environment(
+            trim(sources[0]), os.environ, profile_flag=profile_flag()
+        )
         if has_identities:  # MinIO's admin API has no host name of its own.
             settings = replace(settings, is_virtual_hosted=False)
         return open_endpoint(settings)
+    if profile_flag():
+        raise click.UsageError("--profile has the source's keys, so it needs an endpoint in --from")
     paths = [Path(os.fsdecode(DIRECTORY(path))) for path in expand_paths(sources)]
     for path in paths:
         if not os.path.isdir(path) or not os.access(path, os.R_OK | os.X_OK):

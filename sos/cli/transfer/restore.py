@@ -23,6 +23,7 @@ from sos.cli.protection import namesakes_option, report_differences, strict_opti
 from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import container_directory, default_directory
 from sos.cli.target.flags import restore_admin_option
+from sos.cli.target.profile import profile_flag
 from sos.cli.target.resolver import current_target
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_options import destination_options, read_passphrase
@@ -262,7 +263,7 @@ def restore(
 
     async def run(on_omission: OnOmission | None) -> _Result:
         async with (
-            open_destination(source, endpoint=endpoint) as destination,
+            open_destination(source, endpoint=endpoint, profile=profile_flag()) as destination,
             hold_lock(destination, LockKind.READ, on_wait=partial(click.echo, err=True)),
         ):
             repository = await Repository.open(destination, passphrase)

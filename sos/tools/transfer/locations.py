@@ -26,9 +26,13 @@ _ANY_URL: Final = re.compile(r"s3:|[a-z][a-z0-9+.-]+:/", re.IGNORECASE)
 
 @asynccontextmanager
 async def open_destination(
-    location: str, *, endpoint: str | None = None, environ: Mapping[str, str] = os.environ
+    location: str,
+    *,
+    endpoint: str | None = None,
+    profile: str = "",
+    environ: Mapping[str, str] = os.environ,
 ) -> AsyncIterator[Destination]:
-    """Open a directory or ``s3://BUCKET[/PREFIX]``. ``endpoint`` is the value of ``--endpoint``.
+    """Open a directory or ``s3://BUCKET[/PREFIX]``. ``endpoint`` and ``profile`` are the flags.
 
     Nothing is read or written yet. The first ``put`` creates a missing directory, but no bucket.
 
@@ -41,9 +45,10 @@ async def open_destination(
                 f"{location!r} is not a backup location: give a directory or s3://BUCKET/PREFIX,"
                 " and the address of an S3 store with --endpoint"
             )
-        if endpoint:
+        if endpoint or profile:
             raise StartRefused(
-                f"--endpoint does not apply to the directory {location!r}: write s3://BUCKET/PREFIX"
+                f"{'--endpoint' if endpoint else '--profile'} does not apply to the directory"
+                f" {location!r}: write s3://BUCKET/PREFIX"
             )
         # Backups below a bare mount point are refused for reading too, because they are not the
         # ones that the user means.
@@ -56,5 +61,6 @@ async def open_destination(
         raise StartRefused(
             f"the prefix of an S3 location must be text of at most {_PREFIX_BYTES_MAX} bytes"
         )
-    async with S3Client(settings_from_environment(endpoint, environ)) as client:
+    settings = settings_from_environment(endpoint, environ, profile_flag=profile)
+    async with S3Client(settings) as client:
         yield S3Destination(client, bucket, f"{prefix}/" if prefix else "")

@@ -31,9 +31,9 @@ from sos.tools.transfer.s3_keys import KeyCache, Keys
 from sos.tools.transfer.s3_replies import (
     CredentialsExpired,
     Reply,
-    S3ClientError,
     S3Refused,
     S3Unreachable,
+    read_reply,
 )
 from sos.tools.transfer.s3_settings import REGION_NAME, S3Settings
 
@@ -141,7 +141,7 @@ class S3Client:
         backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
         while True:
             try:
-                reply = await _read_reply(await self._send(request), reply_bytes_max)
+                reply = await read_reply(await self._send(request), reply_bytes_max)
                 may_be_object = method == "GET" and key
                 if not may_be_object and reply.is_error_document:
                     raise self._refusal(request, reply)
@@ -255,7 +255,7 @@ class S3Client:
             if 200 <= response.status < 300:
                 self._has_answered = self._has_succeeded = True
                 return response
-            refusal = self._refusal(request, await _read_reply(response, _ERROR_BYTES_MAX))
+            refusal = self._refusal(request, await read_reply(response, _ERROR_BYTES_MAX))
             self._check_route(request, refusal)
             self._has_answered = True
             is_elsewhere = refusal.region != region and REGION_NAME.fullmatch(refusal.region)
@@ -378,26 +378,6 @@ class Download:
     raw_headers: Sequence[tuple[bytes, bytes]]
     size: int | None  # None if the store sent no Content-Length.
     chunks: AsyncIterator[bytes]
-
-
-async def _read_reply(response: aiohttp.ClientResponse, bytes_max: int) -> Reply:
-    chunks, size = [], 0
-    try:
-        while chunk := await response.content.readany():
-            size += len(chunk)
-            if size > bytes_max:
-                raise S3ClientError(
-                    f"{response.method} {response.url}: the reply exceeds {bytes_max} bytes"
-                )
-            chunks.append(chunk)
-    finally:
-        response.release()
-    return Reply(
-        status=response.status,
-        headers=response.headers,
-        raw_headers=response.raw_headers,
-        body=b"".join(chunks),
-    )
 
 
 def _is_gzip(response: aiohttp.ClientResponse) -> bool:

@@ -1,14 +1,13 @@
 """The keys for an S3 store: where they come from, and their renewal during a long run.
 
-Keys come from variables, a profile or a profile's ``credential_process``. No source uses the
-network, so SOS contacts neither STS nor an instance metadata service.
+The sources here use no network: variables, a profile's files and its ``credential_process``.
+``s3_roles`` adds roles, and ``s3_key_choice`` selects one source.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-import shlex
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -23,7 +22,7 @@ from sos.base.text.text_input import trim
 from sos.base.timing.clock import SystemClock
 from sos.host.shell import split_words
 from sos.s3.auth.signer import Credentials
-from sos.tools.transfer.s3_profiles import Profile, chosen_profile, read_profile
+from sos.tools.transfer.s3_profiles import ACCESS_KEY_SETTING, Profile, chosen_profile, read_profile
 from sos.tools.transfer.s3_replies import CredentialsExpired
 
 _PROCESS_S_MAX: Final = 120.0  # The program may ask for a one-time password.
@@ -31,8 +30,6 @@ _OUTPUT_BYTES_MAX: Final = 64 * 1024
 _RENEW_EARLY_S: Final = 300.0
 _RENEW_INTERVAL_S: Final = 60.0
 _VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
-_UNSUPPORTED_SETTINGS: Final = ("role_arn", "sso_session", "sso_start_url", "login_session")
-_EXPORT: Final = "credential_process = aws configure export-credentials"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,39 +45,10 @@ class KeySource(Protocol):
     """A place that supplies keys, and perhaps newer ones later."""
 
     origin: str  # Names the keys in a message.
+    runs_program: bool  # Whether ``load`` starts a program, which can prompt or hang.
 
     async def load(self) -> Keys:
         """Return the current keys. Raises: StartRefused."""
-
-
-def has_key_variables(environ: Mapping[str, str]) -> bool:
-    """Whether the environment has a key. It then takes precedence over a profile's keys."""
-    return bool(trim(environ.get("AWS_ACCESS_KEY_ID", "")))
-
-
-def choose_key_source(environ: Mapping[str, str], profile: Profile, endpoint: str) -> KeySource:
-    """Choose in the order of the AWS CLI. Raises: StartRefused."""
-    if has_key_variables(environ):
-        return _Variables(environ)
-    for setting in _UNSUPPORTED_SETTINGS:
-        # Keys in such a profile belong to another identity than the one that the user means.
-        if profile.get(setting) and (
-            setting == "role_arn" or not profile.get("credential_process")
-        ):
-            raise StartRefused(
-                f"the AWS profile {profile.name!r} has {setting}, which SOS does not support: set"
-                f" AWS_PROFILE to a new profile with `{_EXPORT} --profile"
-                f" {shlex.quote(profile.name)}`"
-            )
-    if profile.get("aws_access_key_id"):
-        return _ProfileFiles(environ, profile)
-    if profile.get("credential_process"):
-        return _Process(environ, profile)
-    raise StartRefused(
-        f"no keys for {endpoint} are given, and the AWS profile {profile.name!r} has none: set"
-        " AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE. For the role of an instance"
-        " or a pod, see `sos help profiles`"
-    )
 
 
 class KeyCache:
@@ -123,9 +91,13 @@ class KeyCache:
             self._loaded_s = time.monotonic()
 
 
-class _Variables:
+class VariableKeys:
+    """The keys in the environment, which cannot be renewed."""
+
+    runs_program = False
+
     def __init__(self, environ: Mapping[str, str]) -> None:
-        self._keys = _checked({name: environ.get(name, "") for name in _VARIABLES})
+        self._keys = checked_keys({name: environ.get(name, "") for name in _VARIABLES})
         self.origin = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         if self._keys.session_token:
             self.origin += " with AWS_SESSION_TOKEN"
@@ -136,17 +108,24 @@ class _Variables:
         return self._keys
 
 
-class _ProfileFiles:
+class StoredKeys:
     """Reads the files each time, because another program may have stored newer keys in them."""
+
+    runs_program = False
 
     def __init__(self, environ: Mapping[str, str], profile: Profile) -> None:
         self._environ = environ
+        self._name = profile.name
         self.origin = f"the keys of the AWS profile {profile.name!r}"
 
     async def load(self) -> Keys:
-        profile = read_profile(self._environ)
-        values = {name.lower(): profile.get(name.lower()) for name in _VARIABLES}
-        return _checked(values, f" in the AWS profile {profile.name!r}")
+        profile = read_profile(self._environ, self._name)
+        in_credentials = profile.in_credentials
+        section = in_credentials if in_credentials.get(ACCESS_KEY_SETTING) else profile.in_config
+        values = {name.lower(): section.get(name.lower(), "") for name in _VARIABLES}
+        if older_spelling := section.get("aws_security_token"):
+            values["aws_session_token"] = older_spelling
+        return checked_keys(values, f" in the AWS profile {profile.name!r}")
 
 
 class _ProcessOutput(msgspec.Struct, rename="pascal"):
@@ -159,8 +138,10 @@ class _ProcessOutput(msgspec.Struct, rename="pascal"):
     expiration: datetime | None = None
 
 
-class _Process:
+class ProcessKeys:
     """Runs ``credential_process`` without a shell. It shares standard input and standard error."""
+
+    runs_program = True
 
     def __init__(self, environ: Mapping[str, str], profile: Profile) -> None:
         self._environ = environ
@@ -184,7 +165,7 @@ class _Process:
             "SessionToken": output.session_token or "",
         }
         expires_s = output.expiration.timestamp() if output.expiration else math.inf
-        return _checked(values, f" from {self._name}", expires_s)
+        return checked_keys(values, f" from {self._name}", expires_s)
 
     async def _run(self) -> bytes:
         process = await asyncio.create_subprocess_exec(
@@ -207,7 +188,7 @@ class _Process:
                 await asyncio.wait_for(process.communicate(), timeout=1)
 
 
-def _checked(values: Mapping[str, str], place: str = "", expires_s: float = math.inf) -> Keys:
+def checked_keys(values: Mapping[str, str], place: str = "", expires_s: float = math.inf) -> Keys:
     """``values`` has the access key, the secret key and the token, under the source's names."""
     for name, value in values.items():
         if not trim(value).isprintable():

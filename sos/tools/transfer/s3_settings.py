@@ -6,7 +6,6 @@ import os
 import re
 import ssl
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote
@@ -16,9 +15,11 @@ from yarl import URL
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import trim
 from sos.net.trust import verifying_context
-from sos.tools.transfer.s3_keys import KeySource, choose_key_source, has_key_variables
-from sos.tools.transfer.s3_profiles import Profile, chosen_profile, read_profile
+from sos.tools.transfer.s3_key_choice import choose_key_source
+from sos.tools.transfer.s3_keys import KeySource
+from sos.tools.transfer.s3_profiles import Profile, applicable_profile, s3_endpoints, sts_endpoint
 from sos.tools.transfer.s3_proxy import Proxy, choose_proxy
+from sos.tools.transfer.s3_roles import StsSettings
 
 DEFAULT_REGION: Final = "us-east-1"
 REGION_NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
@@ -68,56 +69,94 @@ class NoEndpoint(StartRefused):
 
 
 def settings_from_environment(
-    endpoint: str | None, environ: Mapping[str, str], *, uses_proxy: bool = True
+    endpoint: str | None,
+    environ: Mapping[str, str],
+    *,
+    profile_flag: str = "",
+    uses_proxy: bool = True,
 ) -> S3Settings:
-    """``endpoint`` overrides the variables, which override the profile. Raises: StartRefused."""
-    profile = _applicable_profile(environ)
-
-    def setting(name: str, *variables: str) -> str:
-        given = (trim(environ.get(variable, "")) for variable in variables)
-        return next(filter(None, given), profile.get(name))
-
-    endpoint = endpoint or setting("endpoint_url", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
+    """The flags override the variables, which override AWS_PROFILE. Raises: StartRefused."""
+    profile = applicable_profile(environ, profile_flag)
+    endpoint = endpoint or next((named.url for named in s3_endpoints(environ, profile)), "")
     if not endpoint:
         raise NoEndpoint(
             f"no S3 endpoint is given: pass --endpoint or set AWS_ENDPOINT_URL; {_ENDPOINT_FORM}"
         )
-    endpoint = _parse_endpoint(endpoint)
+    endpoint = parse_endpoint(endpoint)
     url = URL(endpoint)
-    region = setting("region", "AWS_REGION", "AWS_DEFAULT_REGION") or DEFAULT_REGION
-    if not REGION_NAME.fullmatch(region):
-        raise StartRefused(
-            f"{region!r} is not a region: correct AWS_REGION, AWS_DEFAULT_REGION or the profile"
-        )
-    style = setting("addressing_style", "AWS_S3_ADDRESSING_STYLE").lower()
+    region = region_of(environ, profile)
+    style = _setting(environ, profile, "addressing_style", "AWS_S3_ADDRESSING_STYLE").lower()
     if style not in ("", "auto", "path", "virtual"):
         raise StartRefused(
             f"{style!r} is not an addressing style: set AWS_S3_ADDRESSING_STYLE or the profile's"
             " addressing_style to path or virtual"
         )
-    bundle = setting("ca_bundle", "AWS_CA_BUNDLE")
     proxy = choose_proxy(url, environ) if uses_proxy else None
     return S3Settings(
         endpoint=endpoint,
-        keys=choose_key_source(environ, profile, endpoint),
+        keys=key_source(environ, profile, endpoint, uses_proxy=uses_proxy),
         region=region,
-        tls=_load_authorities(bundle) if bundle or proxy or url.scheme == "https" else None,
+        tls=tls_for(url, environ, profile, proxy),
         proxy=proxy,
         is_virtual_hosted=style == "virtual" and not _IP_ADDRESS.fullmatch(url.raw_host or ""),
     )
 
 
-def _applicable_profile(environ: Mapping[str, str]) -> Profile:
-    if not has_key_variables(environ):
-        return read_profile(environ)
-    # Keys in variables need no file, and the default profile probably describes another store.
-    if chosen_profile(environ) or environ.get("AWS_CONFIG_FILE"):
-        with suppress(StartRefused):
-            return read_profile(environ)
-    return Profile("default")
+def key_source(
+    environ: Mapping[str, str], profile: Profile, store: str, *, uses_proxy: bool
+) -> KeySource:
+    """Choose the keys for ``store``, an S3 endpoint or a name. Raises: StartRefused."""
+
+    def find_sts() -> StsSettings:
+        region = region_of(environ, profile)
+        endpoint = sts_endpoint(environ, profile)
+        # Without an endpoint, boto3 asks AWS. A token that is meant for another store must not
+        # go there, and AWS's answer would be of no use.
+        if not endpoint and not is_aws(store):
+            raise StartRefused(
+                f"the AWS profile {profile.name!r} assumes a role, but no STS endpoint is given:"
+                " set its endpoint_url, AWS_ENDPOINT_URL or AWS_ENDPOINT_URL_STS. For SOS, that is"
+                " the S3 port"
+            )
+        url = URL(parse_endpoint(endpoint or f"https://sts.{region}.amazonaws.com"))
+        proxy = choose_proxy(url, environ) if uses_proxy else None
+        return StsSettings(
+            url=url, region=region, tls=tls_for(url, environ, profile, proxy), proxy=proxy
+        )
+
+    return choose_key_source(environ, profile, store, find_sts)
 
 
-def _parse_endpoint(text: str) -> str:
+def is_aws(endpoint: str) -> bool:
+    """Whether the host of ``endpoint`` is Amazon S3."""
+    return _AWS_HOST.fullmatch(endpoint.partition("://")[2].rstrip("/")) is not None
+
+
+def region_of(environ: Mapping[str, str], profile: Profile) -> str:
+    """Return the region to sign for. Raises: StartRefused."""
+    region = _setting(environ, profile, "region", "AWS_REGION", "AWS_DEFAULT_REGION")
+    if region and not REGION_NAME.fullmatch(region):
+        raise StartRefused(
+            f"{region!r} is not a region: correct AWS_REGION, AWS_DEFAULT_REGION or the profile"
+        )
+    return region or DEFAULT_REGION
+
+
+def tls_for(
+    url: URL, environ: Mapping[str, str], profile: Profile, proxy: Proxy | None = None
+) -> ssl.SSLContext | None:
+    """Return the trusted authorities, or None if no connection uses TLS. Raises: StartRefused."""
+    bundle = _setting(environ, profile, "ca_bundle", "AWS_CA_BUNDLE")
+    return _load_authorities(bundle) if bundle or proxy or url.scheme == "https" else None
+
+
+def _setting(environ: Mapping[str, str], profile: Profile, name: str, *variables: str) -> str:
+    given = (trim(environ.get(variable, "")) for variable in variables)
+    return next(filter(None, given), profile.get(name))
+
+
+def parse_endpoint(text: str) -> str:
+    """Return ``SCHEME://HOST[:PORT][/PATH]``. Raises: StartRefused."""
     if "@" in text:  # The text may hold a secret, so the message does not quote it.
         raise StartRefused(
             "the S3 endpoint must not contain keys: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"

@@ -96,7 +96,8 @@ def test_flags_and_more_specific_variables_override_the_directory(usual, other):
     assert buckets(SOS_ADMIN=admin, **variables) == ["usual"]
     assert buckets(f"--data {usual.data}", SOS_DATA=other.data) == ["usual"]
     assert buckets(f"--data {other.data}", **variables) == ["photos"]
-    assert "console" not in run(f"status --data {other.data}", SOS_ADMIN=admin).stdout
+    assert buckets(f"--data {other.data}", SOS_ADMIN=admin) == ["photos"]
+    assert "console" not in run(f"status --data {other.data} --admin {admin}").stdout
 
 
 def test_a_directory_without_an_address_means_the_default_with_a_warning(usual, tmp_path):

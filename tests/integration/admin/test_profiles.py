@@ -1,14 +1,23 @@
-"""Admin commands sign with the key of an AWS profile."""
+"""Admin commands sign with the key or the role of an AWS profile."""
 
 import json
+import os
+import re
 
+import click
 import pytest
 
+from sos.admin.client import perform
+from sos.admin.operations.declaration import Page
+from sos.admin.operations.keys import LIST_KEYS
+from sos.base.errors import SosError
+from sos.cli.target.resolver import Target
 from tests.support.cluster import shell
-from tests.support.cluster.identity import allow
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.identity import allow, aws_client, create_role, create_user, trust
+from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import run_json
 from tests.support.console_client import ConsoleClient
+from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
 
 TOKEN = "a-token-that-only-reads-the-state-0123456789"
 CONFIG = """
@@ -112,3 +121,122 @@ def test_refusal_of_a_valid_key_starts_with_its_cause(run):
     assert "needs the permission" in cause
     assert "AWS" not in cause
     assert "signed with the AWS profile 'reader'" in advice
+
+
+def test_flag_overrides_the_keys_of_variables_and_of_the_directory(run, node):
+    root = {"AWS_ACCESS_KEY_ID": ROOT_ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": ROOT_SECRET_KEY}
+    run("bucket create flagged", "alice")
+    for flags, variables in (
+        ("", root),
+        ("", {"SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}),
+        ("", {"SOS_DATA": node.data}),
+        (f"--data {node.data}", {}),
+    ):
+        for line in (
+            "key list",
+            "snapshot create flagged no",
+            "key rotate-root",
+            "member remove n9",
+        ):
+            done = run(f"{line} {flags} --profile reader", "alice", **variables)
+            assert done.code != 0
+            assert re.search("403|was refused|root key|permission", done.err), (line, done.err)
+    assert run("mirror list --profile alice", "foreign").code == 0
+    assert run("key list --profile alice", "", names_admin=False).code == 0
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("status --profile missing", "'missing' is missing"),
+        ("key list --profile ''", "--profile is empty"),
+        ("key list --profile keyless", "'keyless' has none"),
+        ("backup list . --profile alice", "--profile does not apply to the directory"),
+        ("import --from . --profile alice", "needs an endpoint in --from"),
+        ("prove --local --profile alice", "give the endpoints"),
+        ("bench http://127.0.0.1:1 --access-key a --profile alice", "either a profile, or"),
+    ],
+)
+def test_flag_that_cannot_apply_is_refused(run, line, message):
+    done = run(line, "alice", SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY)
+    assert (done.code, message in done.err) == (2, True), done
+
+
+@pytest.fixture(scope="module")
+def guide_config(node, tmp_path_factory):
+    """The role profiles of the guide, with what they refer to, and a third role behind them."""
+    folder = tmp_path_factory.mktemp("roles")
+    iam = aws_client(node, "iam")
+    everything = allow(["s3:*", "sts:AssumeRole"])
+    bob, key = create_user(iam, "guide-bob")
+    reader = create_role(iam, "reader", trust({"AWS": bob}), everything)
+    has_id = {"StringEquals": {"sts:ExternalId": "agreed"}}
+    (folder / "trust.json").write_text(trust({"AWS": reader}, Condition=has_id))
+    trust_flag = ("--trust", str(folder / "trust.json"))
+    run_json(node, "role", "create", "chief", *trust_flag, "--policy", "SOSAdministrator")
+    chief = reader.replace("/reader", "/chief")
+    with LoopbackIssuer(algorithm="ES256") as issuer:
+        created = iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=[AUDIENCE])
+        federated = {"Federated": created["OpenIDConnectProviderArn"]}
+        is_job = {"StringEquals": {f"{issuer.host}:sub": "job"}}
+        trusted = trust(federated, "sts:AssumeRoleWithWebIdentity", Condition=is_job)
+        create_role(iam, "loader", trusted, everything)
+        (folder / "token").write_text(issuer.token() + "\n")
+        guide = (REPOSITORY / "docs/guides/single-sign-on.md").read_text()
+        config = "".join(re.findall(r"```ini\n(\[profile .*?)```", guide, re.DOTALL))
+        for printed, real in (
+            ("123456789012", bob.split(":")[4]),
+            ("/var/run/secrets/sos", str(folder)),
+            ("http://127.0.0.1:9000", node.endpoint),
+        ):
+            assert printed in config
+            config = config.replace(printed, real)
+        (folder / "config").write_text(
+            f"{config}[profile bob]\naws_access_key_id = {key['AccessKeyId']}\n"
+            f"aws_secret_access_key = {key['SecretAccessKey']}\n"
+            f"[profile chief]\nrole_arn = {chief}\nsource_profile = reader\nexternal_id = agreed\n"
+            f"duration_seconds = 900\nrole_session_name = dana\nendpoint_url = {node.endpoint}\n"
+        )
+        yield folder / "config"
+
+
+@pytest.mark.parametrize("role", ["reader", "loader", "chief"])
+def test_role_profiles_of_the_guide_work_for_both_sides(node, guide_config, role):
+    def run_line(line, **variables):
+        done = shell.run(
+            line, default_port=node.admin_port, AWS_CONFIG_FILE=guide_config, **variables
+        )
+        assert done.code == 0, done
+        return done.out
+
+    run_json(node, "bucket", "create", role)
+    run_line(f"snapshot create {role} by-variable", AWS_PROFILE=role)
+    assert "by-variable" in run_line(f"snapshot list {role} --profile {role}")
+    location = f"s3://{role}/backups --profile {role}"
+    backup = run_line(f"backup create {location} --no-encryption --json", SOS_DATA=node.data)
+    assert json.loads(backup)["id"] in run_line(f"backup list {location}")
+    if role == "chief":
+        assert "guide-bob" in run_line("user list --profile chief")
+        load = "--operation head --seconds 0.1 --connections 1"
+        run_line(f"bench {node.endpoint} {load} --profile chief")
+
+
+def test_long_admin_command_continues_with_a_renewed_session(node, guide_config, monkeypatch):
+    """A command such as `sos trace` gets its secret once, and uses it for hours."""
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(guide_config))
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", os.devnull)
+    flags = {"data_flag": None, "ca": None, "token_file": None, "uses_sos_data": False}
+    target = Target(admin_flags=(f":{node.admin_port}",), profile_flag="chief", **flags)
+    with click.Context(click.Command("trace")):
+        (admin,) = target.admins
+    secret = target.profile.secret()
+    perform(admin, secret, LIST_KEYS, Page())
+
+    run_json(node, "session", "rotate-seal", "--end-sessions", "--yes")
+    with pytest.raises(SosError):
+        perform(admin, secret, LIST_KEYS, Page())
+    monkeypatch.setattr("sos.tools.transfer.s3_keys._RENEW_INTERVAL_S", 0)
+    monkeypatch.setattr("sos.tools.transfer.s3_keys._RENEW_EARLY_S", 3600)
+    assert perform(admin, secret, LIST_KEYS, Page()).document["keys"]

@@ -114,15 +114,17 @@ def test_a_stopped_member_still_provides_the_keys_of_its_own_cluster(sites, tmp_
     assert "is used" in sites.run(f"bucket show photos --data {tmp_path}").err
 
 
-def test_sos_admin_overrides_the_directory_with_a_warning(sites):
-    line = f"bucket list --data {sites.original.data}"
-    assert "not that of --data" in sites.run(line, SOS_ADMIN=sites.copy.admin_address).err
+def test_the_directory_overrides_sos_admin_of_another_cluster_with_a_warning(sites):
+    line = f"status --json --data {sites.original.data}"
+    done = sites.run(line, SOS_ADMIN=sites.copy.admin_address)
+    assert "is ignored, because --data belongs to another cluster" in done.err
+    assert json.loads(done.out)["cluster_id"] == json.loads(sites.run(line).out)["cluster_id"]
     assert sites.run(line, SOS_ADMIN=f":{sites.original.admin_port}").err == ""
 
 
 def test_a_stale_sos_admin_never_changes_another_cluster_than_that_of_the_directory(sites):
     line = f"bucket create stray --data {sites.root / 'unstarted'}"
-    assert "unset SOS_ADMIN" in sites.run(line, 1, SOS_ADMIN=f":{sites.original.admin_port}").err
+    assert "does not belong" in sites.run(line, 1, SOS_ADMIN=f":{sites.original.admin_port}").err
     assert "stray" not in sites.run("bucket list", **SECRET).out
 
 
@@ -149,13 +151,14 @@ def test_a_change_is_refused_while_two_clusters_are_named(sites):
         ("", {"SOS_ADMIN": admin, **aws_variables(original.endpoint)}),
         ("", {"SOS_DATA": sites.root / "unstarted", **aws_variables(original.endpoint)}),
         ("", {"SOS_DATA": original.data, **limited}),
-        (f"--data {original.data}", {"SOS_ADMIN": admin}),
+        (f"--data {original.data} --admin {admin}", {}),
         (f"--endpoint {original.endpoint} --admin {admin}", SECRET),
     ):
         for line in (
             "snapshot create photos torn",
             "bucket history photos --off",
             "bucket fork photos forked",
+            *(() if "--endpoint" in flags else ["bucket delete photos --force"]),
         ):
             assert "different clusters" in sites.run(f"{line} {flags}", 2, **variables).err
     assert holders(sites, "torn") == []

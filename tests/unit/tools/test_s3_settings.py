@@ -62,7 +62,7 @@ def test_profile_supplies_what_the_variables_lack(aws, encoding):
         ("[profile p]\nregion = r", "no keys"),
         ("[profile p]\naws_access_key_id = a", "incomplete"),
         ("[profile p]\naddressing_style = dns", "path or virtual"),
-        ("[profile p]\nrole_arn = r\naws_access_key_id = a", "export-credentials --profile p"),
+        ("[profile p]\nrole_arn = r\naws_access_key_id = a", "one of source_profile"),
         ("[profile p]\nsso_session = s", "export-credentials --profile p"),
         ("[profile p]\ncredential_process = /missing hidden", "cannot run"),
         ("[profile p]\ncredential_process = 'hidden", "cannot run"),

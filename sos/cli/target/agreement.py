@@ -1,0 +1,113 @@
+"""The one rule for sources that name different clusters: a change is refused, and a read warns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from sos.admin.client import AdminUnreachable, for_terminal
+from sos.base.errors import SosError
+from sos.cli.options import CommandFailed, fail, warn
+from sos.cli.target.effects import Effect
+from sos.cli.target.sources import Cluster, Finding, Source, probe_all
+
+# The longest delay that silent endpoints add to a command. A change can afford more certainty.
+READ_WAIT_S: Final = 1.0
+CHANGE_WAIT_S: Final = 3.0
+
+
+class Agreement:
+    """What the sources of one command name. Each source is examined at most once."""
+
+    def __init__(self, effect: Effect) -> None:
+        self.conflict = ""  # Only a read continues after this is set.
+        self._is_change = effect is Effect.CHANGE
+        self._wait_s = CHANGE_WAIT_S if self._is_change else READ_WAIT_S
+        self._probed: dict[Source, Cluster | Finding] = {}
+        self._asked: set[Source] = set()
+        self._compared: list[Source] = []  # The command uses the first one.
+
+    def probe(self, source: Source) -> Cluster | Finding:
+        """Return what the source reveals without a credential."""
+        self._probe([source])
+        return self._probed[source]
+
+    def identify(self, source: Source) -> Cluster | Finding:
+        """Like ``probe``, but ask with the source's credentials if the cluster is hidden."""
+        if self.probe(source) is Finding.HIDDEN and source not in self._asked:
+            self._asked.add(source)
+            try:
+                self._probed[source] = source.ask(self._wait_s)
+            except AdminUnreachable:
+                self._probed[source] = Finding.SILENT
+            except SosError:
+                self._probed[source] = Finding.NOTHING
+        return self._probed[source]
+
+    def compare(self, used: Source, others: Iterable[Source]) -> None:
+        """Compare the source that provides the port with the others. Raises: CommandFailed."""
+        self._compared = list(dict.fromkeys([used, *others]))
+        if len(self._compared) == 1:
+            return
+        self._probe(self._compared)
+        unrelated = (Finding.NOTHING, Finding.OTHER_STORE)
+        candidates = [source for source in self._compared if self._probed[source] not in unrelated]
+        if candidates in ([], [used]):
+            return
+        doubts = (Finding.HIDDEN, Finding.SILENT) if self._is_change else (Finding.HIDDEN,)
+        for source in candidates:
+            if self.identify(source) in doubts and source != used:
+                warn(for_terminal(f"{used} is used, and cannot be compared with {source}"))
+        self._judge()
+
+    def needs(self, source: Source) -> bool:
+        """Whether the source has named no cluster yet, and could contradict one that has.
+
+        A node that was slow or stopped during ``compare`` may answer the command's request. The
+        caller therefore identifies its port with the usual timeout, and calls ``add``.
+        """
+        is_open = source in self._compared and not self.conflict
+        return is_open and source not in (named := self._named()) and bool(named)
+
+    def add(self, source: Source, found: Cluster | Finding) -> None:
+        """Compare an answer that came late. Raises: CommandFailed."""
+        self._probed[source] = found
+        try:
+            self._judge()
+        except CommandFailed:
+            self._probed[source] = Finding.NOTHING  # A caller that retries is then refused again.
+            raise
+
+    def cluster_id(self) -> str | None:
+        """Return the id of the used source's cluster, if any source has revealed it."""
+        named = self._named()
+        if not self._compared or (own := named.get(self._compared[0])) is None:
+            return None
+        ids = (cluster.cluster_id for cluster in named.values() if cluster.name == own.name)
+        return next(filter(None, ids), None)
+
+    def _probe(self, sources: list[Source]) -> None:
+        new = [source for source in sources if source not in self._probed]
+        self._probed |= probe_all(new, self._wait_s)
+
+    def _named(self) -> dict[Source, Cluster]:
+        answers = ((source, self._probed.get(source)) for source in self._compared)
+        return {source: found for source, found in answers if isinstance(found, Cluster)}
+
+    def _judge(self) -> None:
+        named = self._named()
+        if self.conflict or len({cluster.name for cluster in named.values()}) < 2:
+            return
+        first, *rest = named
+        second = next(source for source in rest if named[source].name != named[first].name)
+        conflict = for_terminal(f"{first} and {second} name different clusters")
+        if self._is_change:
+            has_flag = any(source.origin.startswith("--") for source in (first, second))
+            step = (
+                "give flags of one cluster only, with its --admin"
+                if has_flag
+                else "unset one, or choose with --admin or --data"
+            )
+            fail(f"{conflict}, so nothing was changed: {step}", 2)
+        self.conflict = conflict
+        warn(f"{conflict}; {self._compared[0].origin} is used")

@@ -1,0 +1,149 @@
+"""Finds out which cluster a flag, a variable or a profile names.
+
+A source often names another kind of store, or a machine that is switched off. Each endpoint is
+therefore probed first: all at once, without any credential, and for a short time. Only a server
+that has answered as SOS is then asked with a key, and only if it hides its cluster.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+import ssl
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import Future, wait
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+from threading import Thread
+from typing import Final, NamedTuple
+
+from sos.admin.client import (
+    AdminUnreachable,
+    CredentialRefused,
+    not_a_node,
+    send_request,
+)
+from sos.admin.endpoint import AdminEndpoint
+from sos.admin.operations.public import STATUS_PATH
+from sos.cli.target.directories import cluster_of
+from sos.service.cluster_names import public_name
+
+_CONNECT_S_MAX: Final = 1.0
+_ID: Final = re.compile("([0-9a-f]{2})+")
+
+
+class Finding(enum.Enum):
+    NOTHING = enum.auto()  # No server, a server of an unknown kind, or no cluster yet.
+    SILENT = enum.auto()  # A server accepts connections, but has not answered in time.
+    OTHER_STORE = enum.auto()
+    HIDDEN = enum.auto()  # It may be SOS, but names its cluster only to a valid credential.
+
+
+class Cluster(NamedTuple):
+    name: str  # The S3 port reveals only this.
+    cluster_id: str | None = None
+
+    @classmethod
+    def with_id(cls, cluster_id: str) -> Cluster:
+        return cls(public_name(bytes.fromhex(cluster_id)), cluster_id)
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """A flag, a variable or a profile, with the endpoint or directory that it names."""
+
+    origin: str
+    place: str
+    # The answer, or a function of a timeout that sends no credential and may run in any thread.
+    probe: Cluster | Finding | Callable[[float], Cluster | Finding] = field(compare=False)
+    # Uses credentials, after the probe's HIDDEN. Raises: SosError.
+    ask: Callable[[float], Cluster | Finding] = field(
+        default=lambda _: Finding.HIDDEN, compare=False
+    )
+
+    def __str__(self) -> str:
+        return f"{self.origin} ({self.place})"
+
+
+def directory_source(origin: str, data: str) -> Source:
+    own = cluster_of(data) or ""
+    return Source(origin, data, Cluster.with_id(own) if _ID.fullmatch(own) else Finding.NOTHING)
+
+
+def admin_source(origin: str, admin: AdminEndpoint) -> Source:
+    def probe(timeout_s: float) -> Finding:
+        headers = get_headers(admin.host, admin.port, admin.tls, STATUS_PATH, timeout_s)
+        return headers if isinstance(headers, Finding) else Finding.HIDDEN
+
+    return Source(origin, str(admin), probe, partial(identify_admin, admin))
+
+
+def identify_admin(admin: AdminEndpoint, timeout_s: float) -> Cluster | Finding:
+    """Raises: AdminUnreachable, AdminRefused."""
+    try:
+        cluster_id = read_cluster_id(admin, timeout_s)
+    except CredentialRefused:
+        return Finding.HIDDEN
+    return Cluster.with_id(cluster_id) if cluster_id else Finding.NOTHING
+
+
+def read_cluster_id(admin: AdminEndpoint, timeout_s: float) -> str | None:
+    """Return None if the node has no cluster yet. Raises: AdminUnreachable, AdminRefused."""
+    response = send_request(admin, "GET", STATUS_PATH, timeout_s=timeout_s)
+    if response.status == 429 or response.status >= 500:
+        raise AdminUnreachable(response.describe(admin))
+    if not response.field("node"):
+        raise not_a_node(admin)
+    cluster_id: str | None = response.field("cluster_id")
+    if cluster_id is not None and not _ID.fullmatch(str(cluster_id)):
+        raise not_a_node(admin)
+    return cluster_id
+
+
+def get_headers(
+    host: str, port: int, tls: ssl.SSLContext | None, path: str, timeout_s: float
+) -> Mapping[str, str] | Finding:
+    """Send an anonymous GET, and return the response's headers with lower-case names."""
+    # Unlike aiohttp, this client resolves the name in the calling thread, which can be abandoned.
+    from http import client
+
+    connection = client.HTTPConnection(host, port, timeout=_CONNECT_S_MAX)
+    with closing(connection):
+        try:
+            connection.connect()
+        except (OSError, ValueError):
+            return Finding.NOTHING
+        try:
+            connection.sock.settimeout(timeout_s)
+            if tls is not None:  # The handshake needs the server's CPU, so it gets the longer wait.
+                connection.sock = tls.wrap_socket(connection.sock, server_hostname=host)
+            connection.request("GET", path, headers={"User-Agent": "sos"})
+            with connection.getresponse() as response:
+                return {name.lower(): text for name, text in response.getheaders()}
+        except TimeoutError:
+            return Finding.SILENT
+        except (OSError, ValueError, client.HTTPException):
+            return Finding.NOTHING
+
+
+def probe_all(sources: Iterable[Source], timeout_s: float) -> dict[Source, Cluster | Finding]:
+    """Probe the sources concurrently, for at most ``timeout_s`` in all."""
+
+    def run(probe: Callable[[float], Cluster | Finding], result: Future[Cluster | Finding]) -> None:
+        try:
+            result.set_result(probe(timeout_s))
+        except Exception as error:  # noqa: BLE001 - the caller raises it
+            result.set_exception(error)
+
+    results: dict[Source, Future[Cluster | Finding]] = {source: Future() for source in sources}
+    for source, result in results.items():
+        if isinstance(source.probe, Cluster | Finding):
+            result.set_result(source.probe)
+        else:  # A pool would wait on exit for a thread that hangs in a name lookup.
+            Thread(target=run, args=(source.probe, result), daemon=True).start()
+    wait(results.values(), timeout_s)
+    return {
+        source: result.result() if result.done() else Finding.SILENT
+        for source, result in results.items()
+    }
