@@ -165,3 +165,16 @@ def test_callers_that_lost_a_role_at_the_source_are_more_open(sites, issuer):  #
     )
     assert error_code(there) == "AccessDenied"
     assert here()["Credentials"]
+
+
+def test_groups_that_do_not_fit_into_a_round_are_unknown(sites, issuer):  # noqa: F811
+    (source,) = sites.source.nodes
+    folders = [f"arn:aws:s3:::{BUCKET}/{number}{'x' * 900}/*" for number in range(6)]
+    document = policy(allow("s3:GetObject", folders))
+    aws_client(source, "iam").create_policy(PolicyName="long", PolicyDocument=document)
+    for number in range(30):
+        map_group(source, issuer, f"group-{number}", "long")
+    follow(sites, BUCKET)
+    found = differences(sites, "promote", BUCKET, "--dry-run")
+    assert "too many sign-on groups" in found[NOTE]
+    assert OPEN not in found  # A group that was left out is not taken for an unmapped one.

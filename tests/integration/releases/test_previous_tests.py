@@ -31,6 +31,17 @@ EXCEPTIONS = {
     "compat/test_recipes.py": "It tests the manual, with other projects' programs.",
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
+    "integration/mirror/test_protection.py::"
+    "test_a_promotion_without_the_source_keeps_pause_quota_and_encryption": (
+        "A promotion without the source now notes the age of the source's rights."
+    ),
+    "integration/mirror/test_rights.py::"
+    "test_every_check_names_what_was_revoked_and_its_commands_correct_it": (
+        "A promotion without the source now notes the age of the source's rights."
+    ),
+    "integration/moves/test_leading_slash.py::test_each_move_carries_the_setting_or_reports_it": (
+        "An identity's Deny no longer keeps a promoted mirror from dropping leading slashes."
+    ),
     "integration/transfer/test_import_minio.py": "It needs MinIO.",
     "integration/transfer/test_import_stores.py": "It needs MinIO, Garage and SeaweedFS.",
 }

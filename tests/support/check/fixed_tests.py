@@ -184,6 +184,12 @@ FEATURES: Final = {
         "integration/mirror/test_rights.py::test_rights_are_compared_by_effect_in_both_directions",
         fault="integration/mirror/test_pull.py::test_a_new_leader_continues_the_first_copy",
     ),
+    "rights in a failover": Feature(
+        quick="unit/catalog/test_mirror_rights.py integration/mirror/test_sessions.py::"
+        "test_groups_that_the_source_unmapped_or_narrowed_are_more_open",
+        fault="integration/mirror/test_present_rights.py::"
+        "test_next_leader_knows_that_a_long_round_outlasted_the_rights",
+    ),
     "backup and restore": Feature(
         quick="integration/transfer/test_backup.py::test_documented_backup_and_restore",
         fault="integration/transfer/test_export.py::*_the_leader_is_killed",
