@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from sos.cluster.disks.requests import NodeDisks
     from sos.cluster.local_member import LocalMember
     from sos.cluster.master_keys.rotation import MasterKeyRotation
+    from sos.config.model import OverlookedAuthority
 
 
 class NotInCluster(Exception):
@@ -59,6 +60,7 @@ class Stores:
     serves_iam_api: bool = True  # ``--s3-iam-api``
     minio_compat: bool = False  # ``--s3-compat minio``
     is_single_process: bool = False
+    overlooked_authority: OverlookedAuthority | None = None
 
 
 class AdminBackend(Protocol):

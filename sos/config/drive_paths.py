@@ -14,6 +14,7 @@ RECORD_NAME: Final = "drives.json"
 STORE_NAME: Final = ".sos"  # The data directory inside a converted MinIO volume.
 CONVERSION_NAME: Final = ".conversion"  # The conversion's own files, inside that directory.
 CONVERSION_RECORD: Final = f"{CONVERSION_NAME}/record"
+CONVERSION_LOSSES: Final = f"{CONVERSION_NAME}/losses.jsonl"  # Written at the conversion's end.
 UNFINISHED_CONVERSION: Final = f"{CONVERSION_NAME}/unfinished"
 CONVERTED_ELSEWHERE: Final = ".sos-converted"  # On a drive of MinIO whose store is on other drives.
 INSIDE_RESTORE: Final = "SOS_INSIDE_RESTORE"  # Set only for the store that `sos restore` runs.

@@ -748,6 +748,14 @@ class DeclaredIssuer:
 
 
 @value()
+class OverlookedAuthority:
+    """A service, such as LDAP, that overruled MinIO's keys unknown to the store's conversion."""
+
+    variable: str
+    spares_root: bool  # MinIO still accepted the root's service accounts.
+
+
+@value()
 class Provisioning:
     """What a node writes to the catalog before it serves S3, besides its configured root pair."""
 
@@ -759,6 +767,7 @@ class Provisioning:
     issuers: tuple[DeclaredIssuer, ...] = ()
     kept_webhooks: tuple[str, ...] = ()  # Their variables are invalid, so they stay as they are.
     applies_issuers: bool = False  # An existing store has opted in to ``issuers``.
+    overlooked: OverlookedAuthority | None = None  # Only `sos doctor` uses this.
 
 
 @value()

@@ -22,6 +22,7 @@ from sos.admin.operations.public import (
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
+from sos.admin.stores.converted_keys import converted_key_findings
 from sos.admin.stores.space_findings import space_findings
 from sos.base.features import LEVEL_PROTECTION
 from sos.cluster.reporting.status import leader_rows
@@ -100,6 +101,8 @@ async def list_findings(call: Call, _: NoArguments) -> Response:
     member = call.stores.member
     has_level = member.consensus.feature_gate.supported_level() >= LEVEL_PROTECTION
     findings = await protection_findings(member.store.view, has_level=has_level)
+    if overlooked := call.stores.overlooked_authority:
+        findings += await converted_key_findings(member, overlooked)
     is_converted = await asyncio.to_thread(os.path.exists, member.data / CONVERSION_RECORD)
     rows = leader_rows(member) or []
     findings += await space_findings(member.store.view, rows, is_converted=is_converted)

@@ -23,7 +23,8 @@ from sos.config.drive_paths import store_of
 from sos.tools.conversion import state
 from sos.tools.conversion.cleanup import Cleanup, ConvertedStore
 from sos.tools.conversion.request import Request
-from sos.tools.conversion.source import MinioWatch, RunningStore
+from sos.tools.conversion.source import RunningStore
+from sos.tools.conversion.watch import MinioWatch
 from sos.tools.transfer.runner import arm_failpoints
 
 assert sys.platform == "linux"
@@ -33,7 +34,7 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
     def show_kept(path: Path, reason: str) -> None:
         click.echo(printable(f"{'would keep' if dry_run else 'kept'} {path}: {reason}"))
 
-    MinioWatch(request.sources)
+    MinioWatch(request)
     store = _find_store(request)
     cleanup = Cleanup(request, store, show_kept, dry_run=dry_run)
     if not dry_run:

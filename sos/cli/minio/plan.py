@@ -34,9 +34,10 @@ from sos.tools.conversion.findings import Fate, Finding, Findings, Subject, temp
 from sos.tools.conversion.obstacles import conversion_obstacles
 from sos.tools.conversion.request import Request
 from sos.tools.conversion.review import compare_volume, judge_writes
-from sos.tools.conversion.source import MinioWatch, Source
+from sos.tools.conversion.source import Source
 from sos.tools.conversion.start import Action, Route, keeping_folders
 from sos.tools.conversion.survey import Survey
+from sos.tools.conversion.watch import MinioWatch
 from sos.tools.importer.local_store import refuse_running_minio
 from sos.tools.transfer.runner import Interrupted
 
@@ -134,7 +135,7 @@ def _review(
 
 def _may_be_running(request: Request) -> bool:
     try:
-        return MinioWatch(request.sources).doubt_s() > 0
+        return MinioWatch(request).doubt_s() > 0
     except StartRefused:
         return True
 

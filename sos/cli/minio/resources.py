@@ -13,10 +13,11 @@ from urllib.parse import quote
 from sos.admin.operations.webhooks import NewWebhook
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.text.text_input import split_list
-from sos.cli.minio.variables import Variables, parse_switch
+from sos.cli.minio.variables import Variables
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.drive_paths import has_store
 from sos.config.model import DeclaredIssuer, DeclaredWebhook
+from sos.minio.settings import parse_switch
 
 # The actions on the bucket and on its objects that `mc anonymous set` allows to everyone.
 _DOWNLOAD: Final = (["ListBucket"], ["GetObject"])

@@ -32,6 +32,7 @@ from sos.tools.conversion.request import Request
 from sos.tools.conversion.start import (
     Action,
     Route,
+    carried_settings,
     choose_route,
     follow_route,
     inspect_stores,
@@ -122,6 +123,15 @@ def read_start(
                 findings = inspect_stores(route, inspector)
                 data = next(iter(findings))
                 data = layout.most_intact(findings, layout.recorded_layout(findings))
+        if route and route.is_inner:
+
+            def has_master_key() -> bool:
+                return bool(translate(flags, data, deepcopy(variables)).secrets.master_key)
+
+            with objections.noting():
+                carried = carried_settings(route, request, inspector, has_master_key)
+                request = replace(request, carried_settings=carried)
+                variables.add_defaults(carried)
         used = deepcopy(variables)
         config = translate(flags, data, used)
     objections.add(

@@ -18,6 +18,7 @@ from sos.config import parsers
 from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load_draft
 from sos.config.model import Config, Provisioning
+from sos.minio.settings import protection_advice
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}
 # How messages name the source of a translated setting.
@@ -201,7 +202,7 @@ def data_directories(volumes: Sequence[str], variables: Variables) -> list[str]:
 
 def _root_settings(variables: Variables) -> dict[str, str]:
     if variables.switch("API_ROOT_ACCESS") is False:
-        variables.refuse("API_ROOT_ACCESS", "give the root user a long random password")
+        variables.refuse("API_ROOT_ACCESS", protection_advice("API_ROOT_ACCESS", "off"))
     user, password = root_login(variables)
     if bool(user) != bool(password):
         if not variables.has_unreadable_file:

@@ -14,20 +14,10 @@ from sos.config.environment_file import doubtful_lines, parse_assignments
 from sos.config.loader import is_service_variable
 from sos.config.secret_files import read_secret_file
 from sos.host.filesystem.user_files import read_file
+from sos.minio.settings import parse_switch, protection_advice
 
-_ON: Final = ("on", "true", "t", "yes", "1", "enabled")
-_OFF: Final = ("off", "false", "f", "no", "0", "disabled")
 _MASTER_KEY_BYTES: Final = 32
 _SECRETS_DIRECTORY: Final = "/run/secrets"
-# Ignoring these variables would weaken security. Each pattern has the advice for its refusal.
-_PROTECTIONS: Final = {
-    r"KMS_": "SOS has no external KMS; set MINIO_KMS_SECRET_KEY=NAME:BASE64",
-    r"SSE_": "set MINIO_KMS_SECRET_KEY and MINIO_KMS_AUTO_ENCRYPTION",
-    r"POLICY_(PLUGIN|OPA)_|IAM_OPA_": "only SOS's own policies decide access; see `sos policy`",
-    r"AUDIT_([A-Z]+_ENABLE|LOGGER_)": "collect the request log from standard error",
-    r"NOTIFY_WEBHOOK_CLIENT_": "webhooks get no client certificate; use an AUTH_TOKEN",
-    r"WORM$": "create buckets with object lock",
-}
 # What replaces a variable that is ignored with a warning.
 _ALTERNATIVES: Final = {
     r"IDENTITY_OPENID_REDIRECT_URI": "the redirect URI is the console's address, up to /console/",
@@ -68,6 +58,10 @@ class Variables:
             if text and name not in self.others and not is_service_variable(name, text)
         }
         self._has_default_secrets = self.switch("DEFAULT_SECRETS")
+
+    def add_defaults(self, defaults: Mapping[str, str]) -> None:
+        """Add values that count as variables, unless those are set."""
+        self.unused = {**defaults, **self.unused}
 
     def take(self, *names: str) -> str:
         """Return the first of ``names`` that is set, and mark them all as used."""
@@ -144,9 +138,8 @@ class Variables:
         for warning in self.absent_files:
             self.drop(warning)
         for name, text in self.unused.items():
-            advice = _matching(_PROTECTIONS, name)
-            if advice and text.strip("\"' ").lower() not in _OFF:
-                self.refuse(name, advice[0])
+            if advice := protection_advice(name, text):
+                self.refuse(name, advice)
             else:
                 ignored = f"MINIO_{name} has no equivalent in SOS, and is ignored"
                 self.drop(": ".join([ignored, *_matching(_ALTERNATIVES, name)]))
@@ -164,14 +157,6 @@ class Variables:
             f"MINIO_{name} has no equivalent in SOS, and ignoring it would weaken security. "
             f"Remove it: {advice}"
         )
-
-
-def parse_switch(text: str) -> bool | None:
-    """Return None for a blank text. Raises: ValueError."""
-    word = text.strip("\"' \t\r\n").lower()
-    if word and word not in _ON + _OFF:
-        raise ValueError("expected on or off")
-    return word in _ON if word else None
 
 
 def _matching(advice: Mapping[str, str], name: str) -> list[str]:

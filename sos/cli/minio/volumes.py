@@ -54,6 +54,7 @@ def make_request(
         kms_key=kms_key(variables),
         progress=_progress,
         minio_variables=minio_variables,
+        carried_settings={},  # A start adds them once it has read the drives.
         **switches,
     )
 

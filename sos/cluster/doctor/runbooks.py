@@ -62,6 +62,7 @@ class Runbook(Enum):
     MIRROR_SECRET = "source-secret-is-stored-in-clear"  # noqa: S105 - not a password
     MISTYPED_DENY = "deny-can-never-match"
     WIDE_TRUST = "trust-policy-is-too-wide"
+    CONVERTED_KEYS = "converted-keys-were-locked-out"
     PROTECTION_UNCHECKED = "protection-was-not-checked"
     WEBHOOK_BEHIND = "webhook-is-behind"
     WEBHOOK_GAP = "webhook-missed-events"

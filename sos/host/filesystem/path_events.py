@@ -1,20 +1,23 @@
-"""Reports changes of a directory: new folders, or that it was emptied, moved or unmounted."""
+"""Reports events of a path: new folders, that it was emptied, moved or unmounted, or opened."""
 
 from __future__ import annotations
 
 import asyncio
 import ctypes
+import errno
 import os
 import select
 import struct
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 # IN_MOVED_FROM, IN_DELETE, IN_DELETE_SELF and IN_MOVE_SELF of inotify(7).
 _REMOVALS: Final = 0x40 | 0x200 | 0x400 | 0x800
 _ARRIVALS: Final = 0x80 | 0x100  # IN_MOVED_TO and IN_CREATE
+_OPENING: Final = 0x20  # IN_OPEN
 _FOLDER_OR_OVERFLOW: Final = 0x40000000 | 0x4000  # IN_ISDIR and IN_Q_OVERFLOW
 _EVENT: Final = struct.Struct("iIII")  # The watch, the mask, a cookie and the length of the name.
 _POLL_S: Final = 1.0  # A failed file system and a renamed parent cause no event.
@@ -82,3 +85,26 @@ def folder_events(path: str) -> Iterator[asyncio.Event]:
             loop.add_reader(inotify, read)
             stack.callback(loop.remove_reader, inotify)
         yield changed
+
+
+@contextmanager
+def file_openings(paths: Iterable[Path]) -> Iterator[Callable[[], bool]]:
+    """Yield a function that says whether any process of this host has opened one of the files.
+
+    Raises: OSError if inotify is not available.
+    """
+    if sys.platform != "linux":
+        raise OSError(errno.ENOSYS, "only Linux has inotify")
+    libc = ctypes.CDLL(None, use_errno=True)
+
+    def checked(result: int) -> int:
+        if result < 0:
+            raise OSError(ctypes.get_errno(), f"inotify: {os.strerror(ctypes.get_errno())}")
+        return result
+
+    with open(checked(libc.inotify_init1(os.O_CLOEXEC)), "rb", buffering=0) as inotify:
+        for path in paths:
+            checked(libc.inotify_add_watch(inotify.fileno(), os.fsencode(path), _OPENING))
+        events = select.poll()
+        events.register(inotify, select.POLLIN)
+        yield lambda: bool(events.poll(0))

@@ -103,6 +103,7 @@ class CoreAdminBackend:
         indexer = cache(_new_indexer)
         exemptions = Exemptions(member)
         self._stop_checks = StopChecks(member, self.status)
+        provisioning = self._config.provisioning
         self._stores = Stores(
             member=member,
             master_key=replica.master_key,
@@ -122,6 +123,7 @@ class CoreAdminBackend:
             is_single_process=self._config.node.single_process,
             serves_iam_api=self._config.s3.iam_api,
             minio_compat=self._config.s3.compat == "minio",
+            overlooked_authority=provisioning.overlooked if provisioning else None,
         )
 
     async def is_ready(self) -> bool:

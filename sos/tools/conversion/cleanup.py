@@ -37,8 +37,9 @@ from sos.tools.conversion.findings import temporary_files
 from sos.tools.conversion.manifest import Manifest
 from sos.tools.conversion.request import Request, say
 from sos.tools.conversion.review import read_digests, review_volume
-from sos.tools.conversion.source import MinioWatch, RunningStore, Source, record_conversion
+from sos.tools.conversion.source import RunningStore, Source, record_conversion
 from sos.tools.conversion.survey import STALE
+from sos.tools.conversion.watch import MinioWatch
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.runner import run_until_signal
 
@@ -79,15 +80,15 @@ class Cleanup:
         *,
         dry_run: bool,
     ) -> None:
-        self._request = request
         self._store = store
         self._on_kept = on_kept
         self._dry_run = dry_run
         self._totals = Totals()
         self._manifest = Manifest()
-        self._watch = MinioWatch(request.sources)
+        self._watch = MinioWatch(request)
         self._watched_at = 0.0
         self._record = state.newest_record({path: state.read_state(path) for path in store.volumes})
+        self._request = replace(request, carried_settings=self._record.settings)
         self._has_uncarried_key = False
         self._source: Source | None = None  # None once too few of MinIO's drives are left.
         self._why_unreadable = ""
@@ -133,6 +134,8 @@ class Cleanup:
             if not any(self._watch.activity_ns):
                 say("these drives have no volume of MinIO. If it is elsewhere, add --convert-from")
             is_all_carried = self._gather_evidence()
+            if not self._dry_run and (is_all_carried or not self._manifest.is_empty):
+                self._watch.rule_out_reads()
             self._save(replace(self._record, has_cleanup_begun=True, is_all_carried=is_all_carried))
             if not (self._dry_run or self._request.is_in_place):
                 for source in filter(state.last_activity_ns, self._request.sources):

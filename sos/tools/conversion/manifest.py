@@ -108,6 +108,10 @@ class Manifest:
         if os.fstat(file.fileno()).st_size:
             self._maps.append(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._maps
+
     def has_version(self, bucket: str, version: LocalVersion) -> bool:
         return self._has(_of_version(bucket, version))
 

@@ -31,14 +31,21 @@ def conversion_obstacles(
 def _outdated_copy(
     request: Request, survey: Survey, record: Record, activity_ns: Sequence[int]
 ) -> Iterator[str]:
-    """An import never replaces a setting or a secret, so it cannot catch up with MinIO."""
+    """An import never replaces a setting or a secret, and never deletes a key."""
     has_run = record.revision and not record.has_seen(activity_ns)
     if has_run and (changes := survey.digests.changes()):
-        yield (
-            f"MinIO has written since the conversion began: {changes}. Set the unfinished copy "
-            f"aside with {set_aside(request)}, and start again. If space is short, move it to "
-            "another disk."
+        cause = f"MinIO has written since the conversion began: {changes}"
+    elif record.revision and survey.authority not in ("", record.authority):
+        cause = (
+            f"The conversion began without {survey.authority}, so its copy may hold keys that "
+            "MinIO did not accept"
         )
+    else:
+        return
+    yield (
+        f"{cause}. Set the unfinished copy aside with {set_aside(request)}, and start again. If "
+        "space is short, move it to another disk."
+    )
 
 
 def unaccepted_losses(request: Request, findings: Findings) -> Iterator[str]:

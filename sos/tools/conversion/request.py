@@ -28,6 +28,8 @@ class Request:
     root_login: str = field(default="", repr=False)  # USER:PASSWORD, which decrypts old files.
     # The MINIO_* variables that are set, also in the environment file, named without that prefix.
     minio_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    # The keys of MinIO's stored configuration that the store applies, named like those variables.
+    carried_settings: Mapping[str, str] = field(default_factory=dict, repr=False)
     accept_loss: bool = False
     accept_lost_settings: bool = False
     ignore_minio_writes: bool = False

@@ -15,8 +15,9 @@ import msgspec
 from sos.base.errors import SosError, StartRefused
 from sos.minio.volume.drives import is_ordinary_bucket
 from sos.tools.conversion.request import Request, say
-from sos.tools.conversion.source import MinioWatch, Source
+from sos.tools.conversion.source import Source
 from sos.tools.conversion.state import Record
+from sos.tools.conversion.watch import MinioWatch
 from sos.tools.importer.listing import Unlisted
 from sos.tools.importer.local_store import unfinished_uploads
 from sos.tools.importer.local_tree import LocalVersion
@@ -82,7 +83,7 @@ class Digests:
 
 
 def _identities_digest(files: SystemFiles) -> int:
-    """Encrypted files count as they are stored, because a later command may lack their keys."""
+    """A later command may lack MinIO's variables, so encrypted files count as they are stored."""
     export = read_identities(replace(files, kms_key="", root_login=""))
     withheld = {}
     for path in files.list("config/iam/") if export.withheld else ():
@@ -132,7 +133,7 @@ def review_volume(request: Request, record: Record, *, may_start_over: bool) -> 
 
     Raises: StartRefused if MinIO has changed anything, unless the request gives that up.
     """
-    watch = MinioWatch(request.sources)
+    watch = MinioWatch(request)
     reviewed, finding = compare_volume(request, record, watch.activity_ns)
     watch.check()
     if notice := judge_writes(request, record, finding, may_start_over=may_start_over):
@@ -159,7 +160,8 @@ def compare_volume(
             f"MinIO has written since the conversion: {changes}" if changes and is_used else ""
         )
         reviewed = digests.next_record(activity_ns)
-        has_added = any((changes, server_settings(source.files), unfinished_uploads(source.drives)))
+        uncarried = server_settings(source.files, request.minio_variables, record.settings)
+        has_added = any((changes, uncarried, unfinished_uploads(source.drives)))
     return replace(reviewed, is_all_carried=record.is_all_carried and not has_added), finding
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
@@ -14,20 +13,19 @@ from typing import Final, NamedTuple
 from sos.admin.client import perform
 from sos.admin.operations.declaration import Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
-from sos.base.errors import StartRefused
+from sos.base.errors import SosError, StartRefused
 from sos.base.names.bucket_names import is_bucket_name
-from sos.base.timing.clock import SystemClock
+from sos.minio.settings import MinioSettings
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
 from sos.net.address import Address
-from sos.tools.conversion.request import Request, say
-from sos.tools.conversion.state import last_activity_ns
+from sos.tools.conversion.request import Request
 from sos.tools.importer.bucket import Options
 from sos.tools.importer.folder_tree import FolderTree
 from sos.tools.importer.listing import Unlisted
-from sos.tools.importer.local_store import LocalStore, refuse_running_minio
+from sos.tools.importer.local_store import LocalStore
 from sos.tools.importer.local_tree import DriveTree, LocalVersion, Tree
-from sos.tools.importer.minio_system import SystemFiles
+from sos.tools.importer.minio_system import SystemFiles, read_settings
 from sos.tools.importer.report import Report
 from sos.tools.importer.run import run_import
 from sos.tools.transfer.bulk_client import BulkClient
@@ -37,7 +35,6 @@ from sos.tools.transfer.meter import Meter
 IMPORT_OPTIONS: Final = Options(
     account="root", identities=True, minio_policies=True, event_rules=True, drops_leading_slash=True
 )
-_SILENT_S_MAX: Final = 17.0  # An idle MinIO writes to each drive every 15 seconds.
 
 
 class RunningStore(NamedTuple):
@@ -51,6 +48,7 @@ class Source:
     def __init__(self, request: Request, *, is_converted: bool = False) -> None:
         """The drives of a converted volume may have been replaced, removed or added since."""
         self._root_user = request.root_user
+        self._variables = request.minio_variables
         self.drives = [Path(path) for path in request.sources]
         formatted = list(filter(is_drive, self.drives))
         if not formatted:
@@ -70,7 +68,19 @@ class Source:
     def selection(self, buckets: Sequence[str], *, has_objects: bool) -> LocalStore:
         """Return the identities and some buckets, with or without their objects."""
         tree = _Selection(self.tree, self.files, buckets, has_objects=has_objects)
-        return _SurveyedStore(tree, self.drives, self._root_user)
+        return _SurveyedStore(tree, self.drives, self._root_user, self._variables)
+
+
+def effective_settings(request: Request) -> MinioSettings:
+    """Return the settings that MinIO applies on the request's drives.
+
+    If the stored configuration is unreadable, only the variables count. A survey then says so, and
+    withholds every key.
+    """
+    try:
+        return read_settings(Source(request, is_converted=True).files, request.minio_variables)
+    except SosError:
+        return MinioSettings(variables=request.minio_variables)
 
 
 def _open_tree(drives: Sequence[Path], *, allows_missing: bool) -> Tree:
@@ -122,27 +132,3 @@ async def record_conversion(store: RunningStore, buckets: Iterable[str]) -> None
     async with BulkClient(*store) as bulk:
         for bucket in filter(is_bucket_name, buckets):
             await IngestClient(bulk).record_conversion(bucket)
-
-
-class MinioWatch:
-    """Raises StartRefused if MinIO runs on the drives, even in another container."""
-
-    def __init__(self, drives: Sequence[str]) -> None:
-        refuse_running_minio([*map(Path, drives)])
-        self._drives = drives
-        self.activity_ns = tuple(map(last_activity_ns, drives))
-
-    def check(self) -> None:
-        if tuple(map(last_activity_ns, self._drives)) != self.activity_ns:
-            raise StartRefused("MinIO is running on this volume: stop it, and try again")
-
-    def doubt_s(self) -> float:
-        """Return how long an idle MinIO could still stay unnoticed."""
-        return _SILENT_S_MAX - max(SystemClock().wall_ms() / 1000 - max(self.activity_ns) / 1e9, 0)
-
-    def wait_for_silence(self) -> None:
-        """Short work can fall between two writes of an idle MinIO."""
-        if (wait_s := self.doubt_s()) > 0:
-            say(f"waiting {wait_s:.0f} s to make sure that MinIO has stopped")
-            time.sleep(wait_s)
-        self.check()

@@ -13,8 +13,9 @@ from pathlib import Path
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME, create_inner_store
-from sos.config.model import Config
+from sos.config.model import Config, OverlookedAuthority
 from sos.host.platform import require_linux
+from sos.minio.settings import MinioSettings
 from sos.minio.volume.files import find_object
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, as_created
@@ -109,7 +110,8 @@ def follow_route(
         states = state.read_states(request.volumes, inspector)
 
     def load_converted(path: str) -> Config:
-        return keeping_folders(load(path), state.newest_record(states).folders)
+        record = state.newest_record(states)
+        return _with_authority(keeping_folders(load(path), record.folders), request, record)
 
     if stores[1:]:
         inspector.inspect(stores, create_inner_store)  # A store can grow onto empty drives.
@@ -122,6 +124,42 @@ def keeping_folders(config: Config, folders: Sequence[str]) -> Config:
     """Keep the folders of MinIO's buckets from becoming new buckets."""
     assert config.provisioning is not None
     return replace(config, provisioning=replace(config.provisioning, kept_folders=tuple(folders)))
+
+
+def _with_authority(config: Config, request: Request, record: state.Record) -> Config:
+    """Let `sos doctor` name the keys of a conversion that did not read MinIO's variables."""
+    settings = MinioSettings(variables=request.minio_variables)
+    if record.authority is not None or (authority := settings.authority()) is None:
+        return config
+    overlooked = OverlookedAuthority(
+        variable=f"MINIO_{settings.variable_of(authority)}", spares_root=authority.spares_root
+    )
+    assert config.provisioning is not None
+    return replace(config, provisioning=replace(config.provisioning, overlooked=overlooked))
+
+
+def carried_settings(
+    route: Route, request: Request, inspector: Inspector, has_master_key: Callable[[], bool]
+) -> Mapping[str, str]:
+    """Return the keys of MinIO's stored configuration that count as variables of this start.
+
+    The record keeps them unencrypted, so a store with a master key takes no secret from them.
+    Raises: StartRefused.
+    """
+    if route.action is not Action.CONVERT:
+        return route.record.settings
+    with_secrets = not has_master_key()
+
+    def read(_: str) -> dict[str, str]:  # Only the child imports the importer.
+        from sos.tools.conversion.source import effective_settings
+
+        return effective_settings(request).stored_as_variables(with_secrets=with_secrets)
+
+    unanswered = {"": ""}
+    (found,) = inspector.ask([" ".join(request.sources)], read, unanswered).values()
+    if found is unanswered:
+        raise StartRefused("cannot read MinIO's stored configuration: check its drives")
+    return found
 
 
 def needs_conversion(states: Mapping[str, DriveState]) -> bool:

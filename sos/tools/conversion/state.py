@@ -17,6 +17,7 @@ from sos.base.errors import FatalStop, StartRefused
 from sos.base.limits import MIB
 from sos.base.values import value
 from sos.config.drive_paths import (
+    CONVERSION_LOSSES,
     CONVERSION_NAME,
     CONVERSION_RECORD,
     CONVERTED_ELSEWHERE,
@@ -31,7 +32,7 @@ from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, read_record
 
 VERSION_MAP_NAME: Final = "version-ids.jsonl"
-LOSSES_NAME: Final = "losses.jsonl"
+LOSSES_NAME: Final = Path(CONVERSION_LOSSES).name
 MANIFEST_PREFIX: Final = "copied-"  # The id of the cluster that received the copy follows.
 _RECORD_NAME: Final = Path(CONVERSION_RECORD).name
 _README_NAME: Final = "README"
@@ -57,6 +58,9 @@ class Record:
     folders: tuple[str, ...] = ()  # Each folder that has ever been a bucket of MinIO.
     is_all_carried: bool = False  # The conversion lost nothing, and MinIO has added nothing since.
     has_cleanup_begun: bool = False  # From then on, the store holds the only copy.
+    # The subsystem, or "", that overruled MinIO's identities. None in a record of 0.8.0.
+    authority: str | None = None
+    settings: dict[str, str] = field(default_factory=dict, repr=False)  # ``carried_settings``
 
     def has_seen(self, activity_ns: Iterable[int]) -> bool:
         """Whether MinIO has not run since this record was written."""
@@ -138,7 +142,7 @@ def newest_record(states: Mapping[str, DriveState]) -> Record:
 def last_activity_ns(volume: str) -> int:
     """Return when MinIO last ran on the drive, or 0 if the drive is not MinIO's.
 
-    MinIO holds no lock, but it writes to its ``tmp`` folder when it starts, and then regularly.
+    MinIO writes to its ``tmp`` folder when it starts, and then at intervals: see ``watch``.
     """
     system = Path(volume, SYSTEM_BUCKET)
     latest = 0

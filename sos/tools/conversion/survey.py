@@ -18,7 +18,7 @@ from sos.tools.conversion.findings import Fate, Finding, Findings, Subject
 from sos.tools.conversion.manifest import Checklist
 from sos.tools.conversion.request import Request
 from sos.tools.conversion.review import Digests
-from sos.tools.conversion.source import IMPORT_OPTIONS, Source, import_into
+from sos.tools.conversion.source import IMPORT_OPTIONS, Source, effective_settings, import_into
 from sos.tools.conversion.space import DiskNeed, SpaceEstimate
 from sos.tools.conversion.state import Record
 from sos.tools.conversion.store_process import scratch_store
@@ -48,6 +48,9 @@ class Survey:
         self.disk_needs: list[DiskNeed] = []
         self._request = request
         self._source = source
+        self._settings = effective_settings(request)
+        authority = self._settings.authority()
+        self.authority = authority.subsystem if authority else ""
 
     def close(self) -> None:
         self.findings.close()
@@ -76,8 +79,27 @@ class Survey:
             self.add_problems(report.problems())
         for message in unfinished_uploads(self._source.drives):
             self.findings.add(Finding(Fate.LOST, Subject.DATA, "", message))
-        for message in server_settings(self._source.files):
+        self._read_server_settings()
+
+    def _read_server_settings(self) -> None:
+        """Report on the stored configuration. The start itself reports on the variables."""
+        request = self._request
+        if carried := request.carried_settings:
+            message = (
+                "what `mc admin config` has stored for "
+                f"{', '.join(f'MINIO_{name}' for name in sorted(carried))} applies as if these "
+                "variables were set. A backup lacks these values, so also add them to the "
+                "server's variables"
+            )
+            self.findings.add(Finding(Fate.CHANGED, Subject.SETTING, "", message))
+        for message in server_settings(self._source.files, request.minio_variables, carried):
             self.findings.add(Finding(Fate.LOST, Subject.SETTING, "", message))
+        for target, advice in self._settings.stored_protections().items():
+            message = (
+                f"`mc admin` has configured a protection in {str(target)!r} that has no equivalent "
+                f"in SOS, so losing it weakens security: {advice}"
+            )
+            self.findings.add_problem(Problem(Kind.SETTING, "", None, None, message))
 
     def add_problems(self, problems: Iterable[Problem]) -> None:
         for problem in problems:

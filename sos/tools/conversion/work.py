@@ -23,7 +23,6 @@ from sos.tools.conversion.obstacles import conversion_obstacles, unaccepted_loss
 from sos.tools.conversion.request import Request, say
 from sos.tools.conversion.source import (
     IMPORT_OPTIONS,
-    MinioWatch,
     RunningStore,
     Source,
     import_into,
@@ -31,6 +30,7 @@ from sos.tools.conversion.source import (
 )
 from sos.tools.conversion.store_process import ready_store
 from sos.tools.conversion.survey import Survey
+from sos.tools.conversion.watch import MinioWatch
 from sos.tools.importer.report import Report
 from sos.tools.private_store import PrivateStore
 from sos.tools.transfer.runner import arm_failpoints, run_until_signal
@@ -52,7 +52,7 @@ class Conversion:
         self._config = config
         self._port_flags = port_flags
         self._first = min(request.volumes)
-        self._watch = MinioWatch(request.sources)
+        self._watch = MinioWatch(request)
         self._source = Source(request)
         self._shown: Counter[Fate] = Counter()
 
@@ -102,7 +102,11 @@ class Conversion:
             f"{'continuing to convert' if self._record.revision else 'converting'} MinIO's volume: "
             f"{format_count(survey.version_count, 'version')}, {format_bytes(survey.size_bytes)}"
         )
-        record = survey.digests.next_record(self._watch.activity_ns)
+        record = replace(
+            survey.digests.next_record(self._watch.activity_ns),
+            authority=survey.authority,
+            settings=dict(self._request.carried_settings),
+        )
         for volume in volumes:
             state.mark_unfinished(volume)
         for volume in volumes:

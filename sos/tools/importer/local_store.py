@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import product
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from sos.config.drive_paths import (
     has_store,
 )
 from sos.host.process.running import running_programs
+from sos.minio.settings import NO_VARIABLES
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume
 from sos.tools.importer.folder_tree import FolderTree
@@ -43,12 +45,17 @@ from sos.tools.transfer.s3_replies import Reply
 
 @asynccontextmanager
 async def open_directories(
-    paths: Sequence[Path], *, root_key: str = "", kms_key: str = "", root_login: str = ""
+    paths: Sequence[Path],
+    *,
+    root_key: str = "",
+    kms_key: str = "",
+    root_login: str = "",
+    variables: Mapping[str, str] = NO_VARIABLES,
 ) -> AsyncIterator[LocalStore]:
     """``root_key`` names MinIO's root user, which its files do not. Raises: SosError."""
     refuse_running_minio(paths)
     yield await asyncio.to_thread(
-        lambda: LocalStore(open_tree(paths, kms_key, root_login), paths, root_key)
+        lambda: LocalStore(open_tree(paths, kms_key, root_login), paths, root_key, variables)
     )
 
 
@@ -157,7 +164,15 @@ def _conclude_folders(tree: FolderTree, report: Report, *, are_named: bool) -> N
 class LocalStore:
     """A ``SourceStore`` in directories, which it never changes."""
 
-    def __init__(self, tree: Tree, paths: Sequence[Path], root_key: str) -> None:
+    def __init__(
+        self,
+        tree: Tree,
+        paths: Sequence[Path],
+        root_key: str,
+        variables: Mapping[str, str] = NO_VARIABLES,
+    ) -> None:
+        """``variables`` are those of MinIO's server, which decide whether its keys count."""
+        self._variables = variables
         self.name = " ".join(map(str, paths))
         self._paths = paths
         self._root_key = root_key
@@ -202,7 +217,8 @@ class LocalStore:
     async def identities(self) -> tuple[Export, str]:
         if self._tree.system_files is None:
             raise StartRefused(f"{self.name} is no drive of MinIO: leave out --identities")
-        return await asyncio.to_thread(read_identities, self._files), self._root_key
+        read = partial(read_identities, self._files, self._variables, self._root_key)
+        return await asyncio.to_thread(read), self._root_key
 
     async def quota(self, name: str) -> int:
         return (await self._documents(name)).quota_bytes
@@ -211,7 +227,7 @@ class LocalStore:
         return await asyncio.to_thread(effective_documents, self._files, name)
 
     def conclude(self, report: Report, *, are_named: bool) -> None:
-        report.notes += server_settings(self._files)
+        report.notes += server_settings(self._files, self._variables)
         report.notes += unfinished_uploads(self._paths)
         if converted := self.converted_drive:
             message = (

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import json
 import re
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Annotated, Any, Final, Literal, TypeVar
 
@@ -18,6 +19,7 @@ from msgspec import Meta, Struct
 from sos.base.errors import SosError
 from sos.base.timing.clock import SystemClock
 from sos.iam.actions.minio import CANNED_POLICIES
+from sos.minio.settings import NO_VARIABLES, Authority, MinioSettings
 from sos.tools.importer.minio_source import (
     EXTERNAL_CLAIMS,
     Attachment,
@@ -26,7 +28,7 @@ from sos.tools.importer.minio_source import (
     ServiceAccount,
     User,
 )
-from sos.tools.importer.minio_system import SystemFiles, configured_subsystems
+from sos.tools.importer.minio_system import SystemFiles, read_settings
 
 _T = TypeVar("_T")
 
@@ -35,8 +37,6 @@ _REMEDY: Final = (
     "once SOS serves, you can create it again, or start MinIO and import over S3 with --identities"
 )
 _CLAIMS: Final = {"accessKey", "parent", "exp", "sa-policy", "sessionPolicy"}
-# With one of these subsystems, the files do not decide who may do what.
-_AUTHORITIES: Final = {"etcd", "identity_ldap", "policy_opa", "policy_plugin"}
 
 
 class _File(Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
@@ -82,14 +82,18 @@ class _PolicyFile(Struct, frozen=True, rename="pascal", forbid_unknown_fields=Tr
     update_date: str = ""
 
 
-def read_identities(files: SystemFiles) -> Export:
-    """Raises: SosError if the folder cannot be listed."""
-    return _Reader(files).read()
+def read_identities(
+    files: SystemFiles, variables: Mapping[str, str] = NO_VARIABLES, root_user: str = ""
+) -> Export:
+    """``variables`` are those of MinIO. Raises: SosError if the folder cannot be listed."""
+    return _Reader(files, variables, root_user).read()
 
 
 class _Reader:
-    def __init__(self, files: SystemFiles) -> None:
+    def __init__(self, files: SystemFiles, variables: Mapping[str, str], root_user: str) -> None:
         self._files = files
+        self._variables = variables
+        self._root_user = root_user
         self._unread = {path.removeprefix(_FOLDER) for path in files.list(_FOLDER)}
         self._withheld: dict[tuple[str, str], str] = {}
         self._notes: list[str] = []
@@ -129,13 +133,31 @@ class _Reader:
                 self._withhold("file", _FOLDER + path, "SOS does not know what it defines")
             raise SosError(f"SOS does not know the file {_FOLDER + unknown[0]!r}")
         self._files.decode(_FOLDER + "format.json", _File)
-        subsystems = configured_subsystems(self._files)
-        if authorities := _AUTHORITIES & subsystems.keys():
-            raise SosError(f"MinIO is configured with {min(authorities)}")
-        if subsystems.get("api", {}).get("root_access", "on") != "on":
+        settings = read_settings(self._files, self._variables)
+        if authority := settings.authority():
+            self._withhold_overruled(export, authority, settings)
+        if not settings.has_root_access:
             for name, account in export.svcaccts.items():
                 if account.parent not in export.users:
                     self._withhold("service account", name, "MinIO's root_access is off")
+
+    def _withhold_overruled(
+        self, export: Export, authority: Authority, settings: MinioSettings
+    ) -> None:
+        """The remedy names no import over S3, which would give these keys their former rights."""
+        variable = settings.variable_of(authority)
+        reason = (
+            f"MinIO is configured with {authority.subsystem}"
+            f"{f' by MINIO_{variable}' if variable else ''}, and {authority.effect}. So this key"
+            " will not work in SOS; once SOS serves, you can create it again"
+        )
+        entries = [("user", name) for name in export.users]
+        entries += (
+            ("service account", name)
+            for name, account in export.svcaccts.items()
+            if not (authority.spares_root and account.parent == self._root_user)
+        )
+        self._withheld.update(dict.fromkeys(entries, reason))
 
     def _policies(self) -> dict[str, dict[str, Any]]:
         policies = {name: json.loads(text) for name, text in CANNED_POLICIES.items()}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from sos.base.crypto.minio_encryption import decrypt_file
 from sos.base.errors import SosError
+from sos.minio.settings import NO_VARIABLES, MinioSettings, Target
 from sos.tools.importer.minio_source import Quota
 
 _T = TypeVar("_T")
@@ -52,10 +53,6 @@ _VERSIONED: Final = (
 # Remote targets act only through replication rules, which the importer reports.
 _BOOKKEEPING: Final = re.compile(r"Name|.*UpdatedAt|BucketTargetsConfig(Meta)?JSON")
 _UPDATE_TIME: Final = re.compile(rb"<ExpiryUpdatedAt>[^<]*</ExpiryUpdatedAt>")  # GET omits it.
-# The keys that show that a subsystem is in use, each with its default value.
-_DEFAULTS: Final = {"enable": "off", "root_access": "on", "cors_allow_origin": "*"} | dict.fromkeys(
-    ("url", "endpoint", "endpoints", "server_addr", "config_url", "name", "region", "standard"), ""
-)
 _FEATURE_FILES: Final = {"config/tier-config": "tiers", "config/site-repl": "site replication"}
 
 
@@ -175,33 +172,35 @@ class _Pair(Struct, frozen=True):
     value: str
 
 
-def configured_subsystems(files: SystemFiles) -> dict[str, dict[str, str]]:
-    """Return the subsystems of `mc admin config` that are in use. Raises: SosError."""
+def read_settings(files: SystemFiles, variables: Mapping[str, str]) -> MinioSettings:
+    """Return MinIO's variables over what `mc admin config` has stored. Raises: SosError."""
     config = files.decode("config/config.json", dict[str, dict[str, list[_Pair] | None]]) or {}
-    found = {}
-    for subsystem, targets in config.items():
-        for target, pairs in targets.items():
-            values = {pair.key: pair.value for pair in pairs or () if pair.value}
-            if values.get("enable") == "off":
-                continue
-            if target != "_":
-                found[f"{subsystem}:{target}"] = values
-            elif any(values.get(key, default) != default for key, default in _DEFAULTS.items()):
-                found[subsystem] = values
-    return found
+    stored = {
+        Target(subsystem, name): {pair.key: pair.value for pair in pairs or () if pair.value}
+        for subsystem, targets in config.items()
+        for name, pairs in targets.items()
+    }
+    return MinioSettings(stored=stored, variables=variables)
 
 
-def server_settings(files: SystemFiles) -> list[str]:
-    """Return notes that name the server's configuration. Its values can be secrets."""
+def server_settings(
+    files: SystemFiles,
+    variables: Mapping[str, str] = NO_VARIABLES,
+    carried: Mapping[str, str] = NO_VARIABLES,
+) -> list[str]:
+    """Return notes that name the stored configuration, except for the ``carried`` keys.
+
+    The notes show no values, which can be secrets.
+    """
     try:
-        names = set(configured_subsystems(files))
+        settings = read_settings(files, variables)
+        names = set(map(str, settings.stored_in_use(carried)))
         for path in files.list("config/"):
             names.update(name for start, name in _FEATURE_FILES.items() if path.startswith(start))
             # Most defaults differ between releases, so only the history shows that they changed.
             if path.startswith("config/history/"):
                 with suppress(SosError):  # The history can be older than the keys.
-                    command = re.match(rb"([\w:-]+) \w+=", files.decrypt(path) or b"")
-                    names.update([command[1].decode()] if command else [])
+                    names.update(_changed_by(files.decrypt(path) or b"", settings, carried))
         detail = ", ".join(map(repr, sorted(names)))
     except SosError as error:
         detail = str(error)
@@ -210,3 +209,13 @@ def server_settings(files: SystemFiles) -> list[str]:
         " Give SOS the settings that you still need."
     )
     return [note] if detail else []
+
+
+def _changed_by(command: bytes, settings: MinioSettings, carried: Mapping[str, str]) -> list[str]:
+    """Return the target of a past command, if a key that it set has an effect that SOS lacks."""
+    if not (found := re.match(rb"(\w+)(?::([\w-]+))? \w+=", command)):
+        return []
+    target = Target(found[1].decode(), (found[2] or b"_").decode())
+    keys = {key.decode() for key in re.findall(rb" (\w+)=", command)}
+    uncarried = (key for key in keys if target.variable(key) not in carried)
+    return [] if all(settings.is_overridden(target, key) for key in uncarried) else [str(target)]

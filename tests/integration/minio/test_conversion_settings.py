@@ -219,7 +219,7 @@ def filesystem_volume(directory, system_files):
         path = drive / ".minio.sys" / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content if isinstance(content, bytes) else json.dumps(content).encode())
-        os.utime(path, (0, path.stat().st_mtime - 60))
+        os.utime(path, (0, path.stat().st_mtime - 3600))
         if name.startswith("buckets/"):
             (drive / path.parent.name).mkdir(exist_ok=True)
     return Server(directory, [drive])

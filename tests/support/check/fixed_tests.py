@@ -238,6 +238,14 @@ FEATURES: Final = {
         quick="unit/host/test_memory_budgets.py",
         fault="integration/node/test_memory_limit.py",
     ),
+    "MinIO's variables and stored settings": Feature(
+        quick="unit/tools/test_minio_settings.py",
+        fault="integration/minio/test_effective_settings.py::test_interrupted_conversion_*",
+    ),
+    "a MinIO that only serves reads": Feature(
+        quick="unit/tools/test_minio_watch.py",
+        fault="integration/minio/test_reading_minio.py::test_cleanup_*2025*",
+    ),
     "MinIO's encrypted identities and event rules": Feature(
         quick="unit/tools/test_minio_system.py",
         fault="integration/minio/test_conversion_settings.py::test_minios_variables_*2025*",

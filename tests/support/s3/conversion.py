@@ -20,6 +20,7 @@ from tests.support.s3.minio_volumes import (
 )
 
 KEYS = ("reader", "writer", "limited")
+LOCAL_KEYS = {"ann", "of-ann", "of-root"}
 
 
 class Server:
@@ -58,6 +59,11 @@ class Server:
         done = sos("minio", verb, *self.drives, *flags, **self._environment(variables))
         assert "Traceback" not in done.stderr, done.stderr
         return done
+
+    def doctor(self, *flags):
+        """Run `sos doctor` as root, without the server's variables."""
+        admin = f"127.0.0.1:{self.admin_port}"
+        return sos("doctor", "--admin", admin, "--data", self.drives[0], *flags)
 
     @contextmanager
     def process(self, *flags, **variables):
@@ -140,12 +146,17 @@ def sos(*arguments, **variables):
 
 
 def stopped_volume(directory, fill, release=NEWEST, drive_count=1, **options):
-    """Make a volume whose MinIO stopped a minute ago, so that the conversion need not wait."""
+    """Make a volume whose MinIO stopped an hour ago, so that no command needs to wait."""
     written = make_volume(directory, release, drive_count, fill, **options)
+    backdate(directory, 3600)
+    return written
+
+
+def backdate(directory, age_s):
+    """Make MinIO's last writes to the drives below ``directory`` older."""
     for pattern in ("format.json", "tmp", "tmp/*"):
         for path in directory.glob(f"*/.minio.sys/{pattern}"):
-            os.utime(path, (0, path.stat().st_mtime - 60))
-    return written
+            os.utime(path, (0, path.stat().st_mtime - age_s))
 
 
 def minio_files(drives):
@@ -231,3 +242,29 @@ def rights(store):
             outcome(s3.delete_object, Bucket="plain", Key="absent"),
         ]
     return found
+
+
+def mc(store, home, script):
+    """Run a script in which mc knows the server as ``store``."""
+    alias = f"http://{store.access_key}:{store.secret_key}@127.0.0.1:{store.port}"
+    run_script(script, home, {"MC_HOST_store": alias})
+
+
+def fill_with_keys(store, home):
+    fill_small(store)
+    script = f"""
+        mc admin user add store ann ann-secret
+        mc admin policy attach store readonly --user ann
+        mc admin user svcacct add store ann --access-key of-ann --secret-key of-ann-secret
+        mc admin user svcacct add store {store.access_key} \
+            --access-key of-root --secret-key of-root-secret
+    """
+    mc(store, home, script)
+
+
+def working_keys(store):
+    def works(name):
+        s3 = replace(store, access_key=name, secret_key=f"{name}-secret").client()
+        return outcome(s3.get_object, Bucket="photos", Key="cat") == "ok"
+
+    return set(filter(works, LOCAL_KEYS))

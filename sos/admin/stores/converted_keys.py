@@ -1,0 +1,83 @@
+"""The finding of `sos doctor` on keys that a conversion took although MinIO did not accept them."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from typing import Final
+
+from sos.admin.stores.keys import PAGE_ROWS
+from sos.base.reporting.log_text import printable
+from sos.base.timing.clock import SystemClock
+from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.schema.commands import Position
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.tables import CONVERSIONS
+from sos.catalog.store.views import View
+from sos.cluster.doctor.findings import Finding, strict_note
+from sos.cluster.doctor.runbooks import Runbook
+from sos.cluster.local_member import LocalMember
+from sos.config.drive_paths import CONVERSION_LOSSES
+from sos.config.model import OverlookedAuthority
+
+_SHOWN_MAX: Final = 100
+
+
+async def converted_key_findings(
+    member: LocalMember, authority: OverlookedAuthority
+) -> list[Finding]:
+    """Name the usable keys that still have the secret from the conversion.
+
+    No record lists those keys, but they precede the conversion's end, which has two upper bounds.
+    One is the time of its list of losses, which is later on a drive that got a copy. The other is
+    the log entry that recorded the last bucket, which 0.7.0 left to a cleanup.
+    """
+    try:
+        end_ms = await asyncio.to_thread(os.path.getmtime, member.data / CONVERSION_LOSSES) * 1000
+    except OSError:  # A store from a backup has no trace of its conversion.
+        return []
+    with member.store.view() as view:
+        end_number = _last_recorded(view)
+    names: list[str] = []
+    after = ""
+    while True:
+        with member.store.view() as view:
+            page = view.access_keys(after=after, limit=PAGE_ROWS)
+            names += (
+                key.access_key
+                for key in page
+                if 0 < key.incarnation < end_number and key.created_ms <= end_ms
+                if (key.user or not authority.spares_root) and _works(view, key)
+            )
+        if len(page) < PAGE_ROWS:
+            return [_describe(names, authority)] if names else []
+        after = page[-1].access_key
+        await asyncio.sleep(0)
+
+
+def _last_recorded(view: View) -> float:
+    """Return the place in the log, in the unit of a key's ``incarnation``."""
+    rows = view.scan_rows(CONVERSIONS.prefix, CONVERSIONS.prefix)
+    index = max((CONVERSIONS.decode(*row).index for row in rows), default=0)
+    return Position(index=index + 1, ordinal=0).number if index else float("inf")
+
+
+def _works(view: View, key: AccessKeyRecord) -> bool:
+    owner = IdentityReader(view).identity(key.user) if key.user else None
+    is_expired = key.is_expired(SystemClock().wall_ms())
+    return key.is_usable and not is_expired and (owner is None or owner.enabled)
+
+
+def _describe(names: list[str], authority: OverlookedAuthority) -> Finding:
+    listed = ", ".join(map(repr, names[:_SHOWN_MAX]))
+    if names[_SHOWN_MAX:]:
+        listed += f" and {len(names) - _SHOWN_MAX:,} more"
+    what = (
+        f"{authority.variable} is set, so MinIO did not accept the keys in its files, but an "
+        f"earlier release has converted them, and they work: {listed}"
+    )
+    do = (
+        "run `sos user disable NAME` or `sos key delete KEY` for each one that must not work. If "
+        f"the rest may work, restart without {authority.variable}, which SOS does not use"
+    )
+    return strict_note(Runbook.CONVERTED_KEYS, printable(what), do)

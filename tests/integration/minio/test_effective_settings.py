@@ -1,0 +1,144 @@
+"""A conversion follows the settings that the real MinIO applies, wherever they are set."""
+
+import json
+import shlex
+
+import pytest
+
+from tests.support.cluster.objects import until
+from tests.support.cluster.webhooks import Receiver
+from tests.support.s3.conversion import (
+    LOCAL_KEYS,
+    Server,
+    fill_with_keys,
+    mc,
+    stopped_volume,
+    working_keys,
+)
+from tests.support.s3.directory import serve_directory
+from tests.support.s3.minio import request
+from tests.support.s3.minio_volumes import NEWEST, RELEASES
+
+pytestmark = pytest.mark.timeout(600)
+
+LDAP = {"MINIO_IDENTITY_LDAP_SERVER_ADDR": "127.0.0.1:1"}
+
+
+def plan_findings(server, **variables):
+    return json.loads(server.run("plan", "--json", **variables).stdout)["findings"]
+
+
+def to_accept(findings):
+    return sorted(finding["message"] for finding in findings if finding["needs_acceptance"])
+
+
+@pytest.mark.parametrize(
+    ("release", "place"),
+    [
+        (NEWEST, "variables"),
+        pytest.param(NEWEST, "stored", marks=pytest.mark.long),
+        *(pytest.param(release, "file", marks=pytest.mark.long) for release in RELEASES),
+    ],
+)
+def test_keys_that_ldap_locked_out_do_not_work_after_a_conversion(tmp_path, release, place):
+    with serve_directory() as ldap:
+        variables = {f"MINIO_IDENTITY_LDAP_{key.upper()}": text for key, text in ldap.items()}
+        if place == "file":
+            lines = "".join(f"{name}={text}\n" for name, text in variables.items())
+            (tmp_path / "minio.env").write_text(lines)
+            variables = {"MINIO_CONFIG_ENV_FILE": str(tmp_path / "minio.env")}
+        elif place == "stored":
+            variables = {}
+
+        def fill(store):
+            fill_with_keys(store, tmp_path)
+            assert working_keys(store) == LOCAL_KEYS
+            if place == "stored":
+                pairs = shlex.join(f"{key}={text}" for key, text in ldap.items())
+                mc(store, tmp_path, f"mc idp ldap add store {pairs}")
+
+        def observe(store):
+            until(lambda: working_keys(store) == {"of-root"}, "MinIO locks its users out", 60)
+
+        stopped_volume(tmp_path, fill, release)
+        server = Server(
+            tmp_path, stopped_volume(tmp_path, observe, release, settings=variables).drives
+        )
+
+    of_ann, ann = to_accept(plan_findings(server, **variables))
+    assert of_ann.startswith("service account 'of-ann'")
+    assert ann.startswith("user 'ann'")
+    assert "locks out local users" in ann
+    assert "SOS_ACCEPT_LOST_SETTINGS=true" in server.refusal(**variables)
+    with server.serving("--accept-loss", **variables):
+        assert ann in server.log
+        assert working_keys(server.store) == {"of-root"}
+        mc(server.store, tmp_path, "mc admin user add store ann another-secret")
+        assert "converted-keys" not in server.doctor("--json").stdout
+
+
+def test_interrupted_conversion_does_not_keep_keys_that_ldap_locks_out(tmp_path):
+    written = stopped_volume(tmp_path, lambda store: fill_with_keys(store, tmp_path))
+    server = Server(tmp_path, written.drives)
+    server.kill_at("convert.before_finish")
+
+    assert "began without identity_ldap" in server.refusal("--accept-loss", **LDAP)
+    (written.drives[0] / ".sos").rename(tmp_path / "aside")
+    assert server.advice("mv")
+    with server.serving("--accept-loss", **LDAP):
+        assert working_keys(server.store) == {"of-root"}
+
+
+def allows_origin(store, origin):
+    headers = {"Origin": origin, "Access-Control-Request-Method": "GET"}
+    reply = request(store.port, "OPTIONS", "/photos/cat", headers=headers)
+    return reply.getheader("Access-Control-Allow-Origin") == origin
+
+
+def observed(store):
+    region = store.client().get_bucket_location(Bucket="photos")["LocationConstraint"]
+    return region, [origin for origin in "ab" if allows_origin(store, f"https://{origin}.test")]
+
+
+def test_stored_region_origins_and_webhook_outlast_the_cleanup(tmp_path):
+    def configure(store):
+        fill_with_keys(store, tmp_path)
+        script = f"""
+            mc admin config set store notify_webhook:App endpoint={receiver.url}
+            mc admin config set store api cors_allow_origin=https://a.test
+        """
+        mc(store, tmp_path, script)
+
+    def add_rule(store):
+        script = """
+            mc event add store/photos arn:minio:sqs::App:webhook --event put
+            mc admin config set store site region=eu-west-3
+        """
+        mc(store, tmp_path, script)
+
+    with Receiver() as receiver:
+        stopped_volume(tmp_path, configure)
+        (drive,) = stopped_volume(tmp_path, add_rule).drives
+        server = Server(tmp_path, [drive])
+        with_key = to_accept(plan_findings(server, SOS_MASTER_KEY="a" * 64))
+        assert "set MINIO_NOTIFY_WEBHOOK_ENABLE_App=on" in "".join(with_key)
+
+        with server.serving():
+            assert "[lost" not in server.log
+            assert "MINIO_API_CORS_ALLOW_ORIGIN" in server.log
+            assert observed(server.store) == ("eu-west-3", ["a"])
+            assert server.run("cleanup").returncode == 0
+        assert not (drive / ".minio.sys").exists()
+
+        with server.serving() as s3:
+            assert observed(server.store) == ("eu-west-3", ["a"])
+            s3.put_object(Bucket="photos", Key="dog")
+            receiver.wait_for("dog")
+
+    overrides = {
+        "MINIO_API_CORS_ALLOW_ORIGIN": "https://b.test",
+        "MINIO_NOTIFY_WEBHOOK_ENABLE_App": "off",
+    }
+    with server.serving(**overrides):
+        assert observed(server.store) == ("eu-west-3", ["b"])
+        assert "removed the webhook App" in server.log
