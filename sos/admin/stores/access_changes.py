@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -31,6 +32,7 @@ from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.stored_principals import managed_policies, policies_of
 
+CHECKS_MAX: Final = 2000  # rights in one request
 _HOLDERS_MAX: Final = 20  # of one group or policy
 # These keys differ among the members of a group, the sessions of a role, or people who sign in.
 _PERSONAL_KEYS: Final = ("aws:userid", "aws:username", "aws:principalarn")
@@ -93,7 +95,7 @@ def limits_change(view: View, access_key: str, now_ms: int) -> Iterator[AccessCh
         return
     user = reader.identity(key.user) if key.user else None
     principal = KeyHolder(key, user).principal(view)
-    granted = list(rights_of_limits(key))
+    granted = list(islice(rights_of_limits(key), CHECKS_MAX + 1))
     for policy in principal.narrowing:
         # A pattern leaves the choice of buckets to the key's owner.
         rights = rights_in(policy, principal.context)
@@ -104,32 +106,67 @@ def limits_change(view: View, access_key: str, now_ms: int) -> Iterator[AccessCh
 def access_changes(view: View, change: RecordChange, now_ms: int) -> Iterator[AccessChange]:
     """``view`` shows the state after the change."""
     old, new = change
-    reader = IdentityReader(view)
     if isinstance(new, IdentityRecord):
         assert old is None or isinstance(old, IdentityRecord)
         yield from _identity_changes(view, old, new)
-    elif isinstance(new, PolicyRecord) and isinstance(old, PolicyRecord):
-        before, after = (
-            parse_policy(record.document, PolicyKind.IDENTITY, f"policy {new.name}")
-            for record in (old, new)
-        )
-        for holder in reader.referrers(new.account, new.unique_id, limit=_HOLDERS_MAX):
-            yield _difference(_subject(view, holder), [("", before)], [("", after)])
+    if isinstance(old, IdentityRecord) and old.kind is IdentityKind.GROUP:
+        assert new is None or isinstance(new, IdentityRecord)
+        if old.enabled and not (new and new.enabled):
+            yield from _group_ended(view, old)
+    elif isinstance(old, PolicyRecord):
+        assert new is None or isinstance(new, PolicyRecord)
+        yield from _policy_changes(view, old, new)
     elif isinstance(new, ProviderRecord) and isinstance(old, ProviderRecord):
-        for group in sorted({group for group, _ in set(old.grants) ^ set(new.grants)}):
-            mapped = (dict(record.grants).get(group, ()) for record in (old, new))
-            attached = [
-                [("", policy) for policy in managed_policies(reader, ids)] for ids in mapped
-            ]
-            yield _difference(_people(view, SignOnHolder(new, group)), *attached)
+        yield from _mapping_changes(view, old, new)
     elif isinstance(new, AccessKeyRecord) and old is None:
         yield from limits_change(view, new.access_key, now_ms)
+
+
+def _group_ended(view: View, group: IdentityRecord) -> Iterator[AccessChange]:
+    """The members of a disabled or deleted group still refer to it."""
+    reader = IdentityReader(view)
+    for member in reader.referrers(group.account, group.unique_id, limit=_HOLDERS_MAX):
+        yield _difference(_subject(view, member), _attached(reader, group), [])
+
+
+def _policy_changes(
+    view: View, old: PolicyRecord, new: PolicyRecord | None
+) -> Iterator[AccessChange]:
+    def attached(record: PolicyRecord) -> list[_Attached]:
+        return [("", parse_policy(record.document, PolicyKind.IDENTITY, f"policy {record.name}"))]
+
+    reader = IdentityReader(view)
+    holders = reader.referrers(old.account, old.unique_id, limit=_HOLDERS_MAX)
+    people = (
+        _people(view, SignOnHolder(provider, group))
+        for provider in reader.providers()
+        for group, policy_ids in provider.grants
+        if old.unique_id in policy_ids
+    )
+    subjects = chain((_subject(view, holder) for holder in holders), people)
+    before = attached(old)
+    after = attached(new) if new else []
+    for subject in islice(subjects, _HOLDERS_MAX):
+        yield _difference(subject, before, after)
+
+
+def _mapping_changes(
+    view: View, old: ProviderRecord, new: ProviderRecord
+) -> Iterator[AccessChange]:
+    def attached(provider: ProviderRecord, group: str) -> list[_Attached]:
+        policy_ids = dict(provider.grants).get(group, ())
+        return [("", policy) for policy in managed_policies(IdentityReader(view), policy_ids)]
+
+    for group in sorted({group for group, _ in set(old.grants) ^ set(new.grants)}):
+        people = _people(view, SignOnHolder(new, group))
+        yield _difference(people, attached(old, group), attached(new, group))
 
 
 def _identity_changes(
     view: View, old: IdentityRecord | None, new: IdentityRecord
 ) -> Iterator[AccessChange]:
-    reader, subject = IdentityReader(view), _subject(view, new)
+    reader = IdentityReader(view)
+    subject = _subject(view, new)
     yield _difference(subject, _attached(reader, old) if old else [], _attached(reader, new))
     for group in filter(None, map(reader.identity, new.groups)):
         if not group.enabled and not (old and group.unique_id in old.groups):
@@ -168,7 +205,8 @@ def _distinct(rights: Iterable[Right]) -> list[Right]:
 
 
 def _subject(view: View, record: IdentityRecord) -> Subject:
-    reader, holder = IdentityReader(view), IdentityHolder(record)
+    reader = IdentityReader(view)
+    holder = IdentityHolder(record)
     label = f"the {holder.label}"
     principal = holder.principal(view)
     members: list[IdentityRecord] = []

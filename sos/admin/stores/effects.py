@@ -15,6 +15,7 @@ from typing import Final
 
 from sos.admin.authentication import Caller
 from sos.admin.stores.access_changes import (
+    CHECKS_MAX,
     EVERYONE,
     AccessChange,
     StatedGrant,
@@ -40,7 +41,6 @@ from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.prediction import Target
 from sos.s3.access.rules_cache import read_rules
 
-_CHECKS_MAX: Final = 2000  # in one request
 _NOTICES_MAX: Final = 10
 _PLACES_MAX: Final = 5  # in one notice
 _SUGGESTED_AMONG_MAX: Final = 1000  # buckets
@@ -134,7 +134,7 @@ class _Review:
 
     async def _may_check(self) -> bool:
         self._checks += 1
-        if self._checks > _CHECKS_MAX:
+        if self._checks > CHECKS_MAX:
             return False
         await asyncio.sleep(0)
         return True
@@ -204,7 +204,7 @@ class _Review:
                 found.append(f"the bucket {name!r} does not exist yet{suggestion}")
         if surplus := found[_NOTICES_MAX:]:
             found[_NOTICES_MAX:] = [f"{len(surplus):,} more warnings are not shown"]
-        if self._checks > _CHECKS_MAX:
+        if self._checks > CHECKS_MAX:
             found.append("the change is too large to check all of it: use `sos policy explain`")
         return found
 

@@ -13,7 +13,7 @@ from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
 from sos.catalog.store.views import View
 from sos.s3.access import public_read
 from sos.s3.access.administration import admin_denials
-from sos.s3.access.effects import allowed_targets, rights_of_limits
+from sos.s3.access.effects import allowed_targets
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
@@ -65,8 +65,9 @@ def _void_grants(view: View, rules: BucketRules, has_identities: bool) -> Iterat
             )
             yield from _described(stored.title, targets, rules)
     for key in mentioning(view, ACCESS_KEYS, "/"):
-        if key.enabled and (is_shared or key.account == rules.owner):
-            targets = (right.target for right in rights_of_limits(key))
+        is_for_bucket = not key.buckets or rules.name in key.buckets
+        if key.enabled and is_for_bucket and (is_shared or key.account == rules.owner):
+            targets = (Target(rules.name, prefix=prefix) for prefix in key.prefixes)
             yield from _described(f"the limits of the key {key.access_key}", targets, rules)
 
 

@@ -131,7 +131,7 @@ def test_disabled_user_and_group_are_named(sos, app, bucket, name):
     assert not can_read(app, bucket)
     sos(f"user disable {name}")
     assert f"because the user {name} is disabled" in sos(f"user attach {name} read-only")
-    assert not can_read(app, bucket)
+    assert error_code(app.list_objects_v2, Bucket=bucket) == "InvalidAccessKeyId"
 
 
 def test_key_cannot_exceed_its_user(sos, connect, bucket, name):
@@ -160,6 +160,20 @@ def test_removal_names_everything_that_still_grants(sos, s3, app, bucket, name):
     assert partly in sos(f"group detach {name} {name}")
     sos(f"group attach {name} {name}")
     assert partly in sos(f"group remove-user {name} {name}")
+    assert can_read(app, bucket)
+
+
+@pytest.mark.parametrize(
+    "removal",
+    ["group disable {}", "group delete {} --force --yes", "policy delete {} --force --yes"],
+)
+def test_end_of_a_group_or_policy_names_who_keeps_the_access(sos, app, bucket, name, removal):
+    sos(f"policy create {name} -", stdin=policy(allow("s3:GetObject", objects(bucket))))
+    sos(f"group create {name} --policy {name}")
+    sos(f"group add-user {name} {name}")
+    sos(f"user attach {name} read-only")
+    [warning] = warnings(sos(removal.format(name)))
+    assert warning.endswith(f"user {name} can still read in {bucket}, through policy read-only")
     assert can_read(app, bucket)
 
 
