@@ -15,6 +15,7 @@ from sos.base.errors import ConfigProblems
 from sos.base.text.units import format_count
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY, Bucket
 from sos.cli.credentials import from_environment, root_secret
+from sos.cli.level_watch import watching_level
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.operations.scrub import scrub_reachable
 from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail
@@ -259,6 +260,7 @@ def restore(
             root_secret=_target_secret(data),
         )
         work = partial(restore_bucket, request=request)
+        click.get_current_context().with_resource(watching_level(admin))
     passphrase = read_passphrase(passphrase_file)
 
     async def run(on_omission: OnOmission | None) -> _Result:

@@ -1,4 +1,4 @@
-"""Checks whether a grant or a removal has its effect, by the decisions that requests use. Pure.
+"""Checks whether a grant or a removal has its effect, by the decisions that requests use.
 
 A policy is read as a list of rights, such as "write in photos/2026/*". After a change, each added
 right should be allowed, and each removed right denied. ``predict`` decides both in the best case

@@ -1,4 +1,4 @@
-"""Finds the routing rules that no visitor will meet, by the function that matches rules. Pure."""
+"""Finds the routing rules that no visitor will meet, by the function that matches rules."""
 
 from __future__ import annotations
 

@@ -316,12 +316,12 @@ def test_rules_that_never_match_are_named_when_set_and_shown(released, tmp_path)
     conditions = [
         {"KeyPrefixEquals": "/old/"},
         {"KeyPrefixEquals": "https://example.com/blog/"},
-        {"KeyPrefixEquals": "docs/"},
-        {"KeyPrefixEquals": "docs/v1/"},
-        {"KeyPrefixEquals": "docs/", "HttpErrorCodeReturnedEquals": "404"},
+        {"KeyPrefixEquals": "help/"},
+        {"KeyPrefixEquals": "help/v1/"},
+        {"KeyPrefixEquals": "help/", "HttpErrorCodeReturnedEquals": "404"},
         {"KeyPrefixEquals": "shop/", "HttpErrorCodeReturnedEquals": "500"},
         {"KeyPrefixEquals": "shop/", "HttpErrorCodeReturnedEquals": "404"},
-        {"KeyPrefixEquals": "doc"},
+        {"KeyPrefixEquals": "he"},
     ]
     statuses = {2: "302", 6: "307", 7: "308"}  # of the rules that do match
     rules = [
@@ -337,5 +337,5 @@ def test_rules_that_never_match_are_named_when_set_and_shown(released, tmp_path)
         assert [message.split()[1] for message in found] == ["1", "2", "4", "5", "6"]
         causes = ["as old/", "as blog/", "rule 3 matches", "rule 3 redirects", "403 and 404"]
         assert all(cause in message for cause, message in zip(causes, found, strict=True))
-    paths = ["/old/a", "/blog/a", "/docs/v1/a", "/shop/a", "/doc"]
+    paths = ["/old/a", "/blog/a", "/help/v1/a", "/shop/a", "/he"]
     assert [released.visit(path)[0] for path in paths] == [404, 404, 302, 307, 308]

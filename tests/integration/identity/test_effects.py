@@ -5,11 +5,22 @@ import os
 import pytest
 
 from tests.integration.identity.test_commands import credentials
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.identity import allow, policy
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, http_status
 
 VOID = "sos: warning: the grant has no effect: "
 SLASHES = "because the bucket drops leading slashes"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """Accounts and public buckets change the lists of rights, so the node is not shared."""
+    with Cluster(tmp_path_factory.mktemp("effects"), count=1) as cluster:
+        with FORK_SERVERS.used():
+            cluster.start()
+        yield cluster.nodes[0]
 
 
 @pytest.fixture
