@@ -102,10 +102,9 @@ class Agreement:
         second = next(source for source in rest if named[source].name != named[first].name)
         conflict = for_terminal(f"{first} and {second} name different clusters")
         if self._is_change:
-            has_flag = any(source.origin.startswith("--") for source in (first, second))
             step = (
-                "give flags of one cluster only, with its --admin"
-                if has_flag
+                "give the --admin of the cluster that you mean, and no flag of another"
+                if first.is_flag or second.is_flag
                 else "unset one, or choose with --admin or --data"
             )
             fail(f"{conflict}, so nothing was changed: {step}", 2)

@@ -122,12 +122,13 @@ class Target:
             return
         self._is_compared = True
         flags = self._flag_sources()
-        # A directory that has only keys does not say which cluster is meant.
-        names_cluster = used in flags or any(
-            source.origin != "--data" or isinstance(self.agreement.probe(source), Cluster)
-            for source in flags
+        # A directory with only keys, or a profile of another store, does not say what is meant.
+        is_chosen_by_flag = used.is_flag or any(
+            isinstance(self.agreement.identify(source), Cluster) for source in flags
         )
-        self.agreement.compare(used, flags if names_cluster else self._variable_sources())
+        self.agreement.compare(
+            used, flags if is_chosen_by_flag else flags + self._variable_sources()
+        )
 
     @cached_property
     def aws_sources(self) -> list[Source]:
@@ -189,7 +190,7 @@ class Target:
         if self.endpoint_flag:
             found += filter(None, [self.s3_source(NamedEndpoint("--endpoint", self.endpoint_flag))])
         if self.profile_flag:
-            found += (source for source in self.aws_sources if source.origin == "--profile")
+            found += (source for source in self.aws_sources if source.is_flag)
         return found
 
     def _variable_sources(self) -> list[Source]:

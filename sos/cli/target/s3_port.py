@@ -45,7 +45,7 @@ def s3_settings(endpoint: str | None) -> S3Settings:
     target = current_target()
     if endpoint:
         settings, cluster_id = _at_endpoint(target, endpoint)
-    elif target.aws_sources and target.aws_sources[0].origin == "--profile":
+    elif target.aws_sources and target.aws_sources[0].is_flag:
         settings, cluster_id = _at_source(target, target.aws_sources[0], None)
     elif target.admin_flags:
         settings, cluster_id = _through_admin(target)

@@ -62,6 +62,10 @@ class Source:
         default=lambda _: Finding.HIDDEN, compare=False
     )
 
+    @property
+    def is_flag(self) -> bool:
+        return self.origin.startswith("--")
+
     def __str__(self) -> str:
         return f"{self.origin} ({self.place})"
 

@@ -151,3 +151,12 @@ def test_port_that_missed_the_probe_is_compared_before_the_change(
     assert "name different clusters, so nothing was changed" in done.err
     assert [row["name"] for row in run_json(node, "bucket", "list")] == ["photos"]
     assert run_json(node, "snapshot", "list", "photos")["snapshots"] == []
+
+
+@pytest.mark.usefixtures("patience")
+def test_flag_that_names_no_cluster_overrides_no_variable(run, node, twin, store, tmp_path):
+    (tmp_path / "config").write_text(f"[profile other]\nendpoint_url = {store.url}\n")
+    variables = {"SOS_ADMIN": f":{node.admin_port}", "SOS_DATA": twin.data}
+    line = "bucket delete photos --force --profile other"
+    done = run(line, 2, AWS_CONFIG_FILE=tmp_path / "config", **variables)
+    assert "name different clusters" in done.err
