@@ -65,11 +65,18 @@ def ownership_refusal(
 
     See S3 User Guide, ACL overview, on the WRITE permission for a bucket.
     """
-    if not own_objects_only or current is None or current.is_marker:
-        return None
-    account = account_of(view, command.access_key) or ROOT_ACCOUNT
-    owner = current.owner or bucket.owner or ROOT_ACCOUNT
-    return None if account == owner else Rejection.OBJECT_OF_OTHERS
+    if own_objects_only and is_of_others(current, bucket, account_of(view, command.access_key)):
+        return Rejection.OBJECT_OF_OTHERS
+    return None
+
+
+def is_of_others(
+    current: ObjectRecord | None, bucket: BucketRecord, account: AccountId | None
+) -> bool:
+    """Whether ``current`` is an object that belongs to another account than ``account``."""
+    if current is None or current.is_marker:
+        return False
+    return (account or ROOT_ACCOUNT) != (current.owner or bucket.owner or ROOT_ACCOUNT)
 
 
 def _is_key_retired(view: CatalogView, sealed: WrappedKey | None) -> bool:

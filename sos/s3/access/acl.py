@@ -88,13 +88,15 @@ NO_OP_ACLS: Final = frozenset({"", PRIVATE, "bucket-owner-full-control"})
 # These ACLs grant nothing to anyone but the bucket's owner.
 OWNER_ONLY_ACLS: Final = NO_OP_ACLS | {"bucket-owner-read"}
 
+# A bucket's ACL allows these only on new keys, and on the objects of the grantee's account.
+OWN_OBJECT_ACTIONS: Final = frozenset({"s3:putobject", "s3:deleteobject"})
 # The actions that each permission allows on a bucket and on an object (S3 User Guide, ACL
 # overview).
 _BUCKET_ACTIONS: Final[dict[AclPermission, frozenset[str]]] = {
     AclPermission.READ: frozenset(
         {"s3:listbucket", "s3:listbucketversions", "s3:listbucketmultipartuploads"}
     ),
-    AclPermission.WRITE: frozenset({"s3:putobject", "s3:deleteobject"}),
+    AclPermission.WRITE: OWN_OBJECT_ACTIONS,
     AclPermission.READ_ACP: frozenset({"s3:getbucketacl"}),
     AclPermission.WRITE_ACP: frozenset({"s3:putbucketacl"}),
 }

@@ -9,6 +9,7 @@ from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import EXPLICIT_ACTIONS
 from sos.base.names.bucket_names import split_bucket_path
 from sos.base.names.snapshot_names import is_alias
+from sos.catalog.rules.access_keys import is_of_others
 from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.model import BucketRecord, ObjectRecord
@@ -22,9 +23,10 @@ from sos.catalog.schema.security.condition_keys import (
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.s3.access import stored_principals
+from sos.s3.access.acl import OWN_OBJECT_ACTIONS
 from sos.s3.access.actions import BUCKET, DECIDED_ACTIONS, IDENTITY_ACTIONS, OBJECT, Permission
 from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
-from sos.s3.access.decisions import Decision, decide, decide_trust
+from sos.s3.access.decisions import Decision, Grant, decide, decide_trust
 from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.binding import unique_id_of
@@ -144,7 +146,14 @@ class _Question:
             return decide(self._principal, action, ARN_PREFIX + (path if key else name), {})
         rules = self._rules_of(bucket)
         key = bucket.stored_key(key) or key
-        return self._decide(rules, key, self._find(bucket, key))
+        decision = self._decide(rules, key, self._find(bucket, key))
+        if decision.grant is Grant.ACL and action in OWN_OBJECT_ACTIONS:
+            current = self._view.visible_object(bucket, key)
+            if is_of_others(current, bucket, self._principal.account):
+                return Decision(
+                    None, cause="the bucket's ACL does not cover another account's object"
+                )
+        return decision
 
     def note_listed_buckets(self, *, minio_compat: bool) -> None:
         """ListBuckets can succeed without its action."""

@@ -18,7 +18,7 @@ from sos.s3.access.limited_keys import check_target, needs_admin
 from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, may
 from sos.s3.access.policy.context import context_of_object
 from sos.s3.access.policy.model import ARN_PREFIX, Effect, Policy, Resource, Statement
-from sos.s3.access.policy.patterns import WILDCARD, Pattern
+from sos.s3.access.policy.patterns import WILDCARD, Pattern, Template
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied
 from sos.s3.routing.declaration import Declaration, KeyScope
@@ -60,6 +60,11 @@ _ABSENT_IF_ANONYMOUS: Final = ABSENT_KEYS.union(
     ("aws:principalaccount", "aws:principalarn", "aws:userid", "aws:username"),
     ("aws:tokenissuetime", "s3:authtype", "s3:signatureage", "s3:signatureversion"),
 )
+# The condition keys that no request of such a principal has. Only users have a name.
+_ABSENT_BY_PRINCIPAL_TYPE: Final = {
+    "Anonymous": _ABSENT_IF_ANONYMOUS,
+    **dict.fromkeys(("Account", "AssumedRole", "FederatedUser"), ABSENT_KEYS | {"aws:username"}),
+}
 _OBJECT_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY)
 # A mirror refuses these operations, and every write of an object.
 _REFUSED_BY_MIRRORS: Final = (
@@ -233,8 +238,7 @@ def _resolved(
     ``below`` is how the resource starts, or None if the whole resource is known.
     """
     widens = (statement.effect is Effect.ALLOW) is is_best_case
-    is_anonymous = known.get("aws:principaltype") == "Anonymous"
-    absent = _ABSENT_IF_ANONYMOUS if is_anonymous else ABSENT_KEYS
+    absent = _ABSENT_BY_PRINCIPAL_TYPE.get(known.get("aws:principaltype", ""), ABSENT_KEYS)
     conditions = tuple(
         condition
         for condition in statement.conditions
@@ -246,6 +250,8 @@ def _resolved(
     resources = []
     for resource in statement.resources:
         path = resource.path
+        if isinstance(path, Template) and path.needs_any(absent - known.keys()):
+            continue  # It matches nothing.
         if below is None and (isinstance(path, Pattern) or set(path.keys) <= known.keys()):
             resources.append(resource)
             continue

@@ -13,9 +13,11 @@ from typing import Final
 
 from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
+from sos.s3.access.acl import OWN_OBJECT_ACTIONS
 from sos.s3.access.actions import GET
 from sos.s3.access.decisions import Grant, decide
 from sos.s3.access.limited_keys import allows_key, is_limited
+from sos.s3.access.listed_prefixes import listed_prefixes
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy
 from sos.s3.access.policy.patterns import WILDCARD, Pattern, Template
@@ -307,8 +309,42 @@ class RightsSummary:
         if len(folders) > _FOLDERS_MAX or allows(_OTHER_FOLDER, always=False):
             return None
         possible = [each for each in folders if allows(each, always=False)]
-        is_exact = possible and all(allows(each, always=True) for each in possible)
-        return tuple(possible) if is_exact else None
+        is_exact = possible and all(allows(folder, always=True) for folder in possible)
+        is_listing = OPERATIONS[operation].declaration.key_scope is KeyScope.LISTING
+        if is_exact and not is_listing:
+            return tuple(possible)
+        samples = self._samples(bucket, rules, folders, is_listing=is_listing)
+        if samples is None:
+            return None
+        reached = [row for row in samples if self.allows(operation, row, rules, always=False)]
+        if not reached:  # Grants and limits have no key in common.
+            return ()
+        # A listing is decided by its own prefix, which says nothing about longer prefixes.
+        covered = [row for row in samples if row.prefix.startswith(tuple(possible))]
+        if is_exact and reached == covered:
+            is_certain = all(self.allows(operation, row, rules, always=True) for row in covered)
+            return tuple(possible) if is_certain else None
+        return None
+
+    def _samples(
+        self, bucket: str, rules: BucketRules | None, folders: list[str], *, is_listing: bool
+    ) -> list[Target] | None:
+        """Return targets that stand for all keys or listings in ``folders``, or None if none do.
+
+        Each folder gives its own name, and the rest of it that no longer folder covers.
+        """
+        if not is_listing:
+            names = [Target(bucket, key=folder) for folder in folders]
+            return names + [Target(bucket, prefix=folder + _OTHER_FOLDER) for folder in folders]
+        principal = self._principal
+        of_bucket = [rules.policy] if rules and rules.policy else []
+        policies = (*(principal.policies or ()), *principal.narrowing, *of_bucket)
+        listed = listed_prefixes(policies, bucket, principal.context)
+        if listed is None or len(listed) > _FOLDERS_MAX:
+            return None
+        prefixes = sorted(listed.union(folders))
+        ends = ("", _OTHER_FOLDER)
+        return [Target(bucket, prefix=prefix + end) for prefix in prefixes for end in ends]
 
     def allows(
         self, operation: str, target: Target, rules: BucketRules | None, *, always: bool
@@ -331,7 +367,13 @@ class RightsSummary:
             predict(principal, rules, action, scope, target, context, is_best_case=not always)
             for action in actions
         )
-        return all(each.is_allowed for each in decisions)
+        # A bucket's ACL lets another account replace and delete only that account's objects.
+        is_foreign = rules is not None and rules.owner != principal.account
+        needs_policy = always and is_foreign and not OWN_OBJECT_ACTIONS.isdisjoint(actions)
+        return all(
+            decision.is_allowed and not (needs_policy and decision.grant is Grant.ACL)
+            for decision in decisions
+        )
 
     def _is_void(self, operation: str, target: Target, rules: BucketRules) -> bool:
         """Whether the operation is granted on ``target`` only for keys that it cannot hold."""

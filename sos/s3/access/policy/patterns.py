@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Final
 
 from sos.base.limits import KEY_BYTES_MAX
@@ -145,6 +145,11 @@ class Template:
     def text(self) -> str:
         """The pattern with a ``*`` in place of each variable."""
         return "*".join(self._literals)
+
+    def needs_any(self, keys: Container[str]) -> bool:
+        """Whether one of ``keys`` is a variable that has no default."""
+        variables = zip(self.keys, self._defaults, strict=True)
+        return any(key in keys and default is None for key, default in variables)
 
     def matches(self, subject: str, context: Mapping[str, str]) -> bool:
         """Whether ``subject`` matches the text as a wildcard pattern."""

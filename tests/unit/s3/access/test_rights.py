@@ -9,7 +9,18 @@ from sos.s3.access import rights
 from sos.s3.access.policy.parser import parse_bucket_policy, with_bindings
 from sos.s3.access.rules_index import IndexEntry, RulesIndex, index_entry
 from sos.s3.auth.caller import unlimited_key
-from tests.support.samples.policies import ANN, HOME, OTHER, S3, allow, deny, document, rules, user
+from tests.support.samples.policies import (
+    ANN,
+    HOME,
+    OTHER,
+    S3,
+    allow,
+    deny,
+    document,
+    parsed,
+    rules,
+    user,
+)
 
 GET = "s3:GetObject"
 
@@ -76,3 +87,58 @@ def test_only_reads_that_everyone_has_count_as_public():
     assert public == {"ann", "logs", "logs-a", "logs-b", "web", "folder", "foreign"}
     web = bucket("web")
     assert not index_entry(web._replace(block=web.block._replace(restrict=True))).private
+
+
+def words(principal, bucket_rules):
+    summary = rights.RightsSummary(principal, unlimited_key(NO_KEY, principal.account), {})
+    list(summary.evaluate_bucket(bucket_rules))
+    return summary.words_in("buk")
+
+
+def listing(prefix, effect=allow, operator="StringLike"):
+    return effect("s3:ListBucket", S3 + "buk", Condition={operator: {"s3:prefix": prefix}})
+
+
+READ_A = allow(GET, S3 + "buk/a/*")
+
+
+@pytest.mark.parametrize(
+    ("statements", "expected"),
+    [
+        ([listing("a/*")], "list, read in a/*"),
+        ([listing("a/*"), listing("b/*")], "list (partly); read in a/*"),
+        ([listing(["a/*", "*.txt"])], "list (partly); read in a/*"),
+        ([listing("a/*"), listing("a/b/*", deny)], "list (partly); read in a/*"),
+        ([listing("a/", operator="StringEquals")], "list (partly); read in a/*"),
+        ([listing("a/*", operator="StringLikeIfExists")], "list (partly); read in a/*"),
+        ([listing("b/*"), listing("b/*", deny)], "read in a/*"),
+    ],
+)
+def test_listing_is_reported_for_the_prefixes_of_its_conditions(statements, expected):
+    assert words(user(READ_A, *statements), rules()) == expected
+
+
+def test_grants_without_a_common_key_give_no_right():
+    writer = user(allow("s3:PutObject"), READ_A)
+
+    def narrowed_to(path):
+        return writer.narrowed(parsed(allow("s3:PutObject"), allow(GET, S3 + path)))
+
+    assert words(narrowed_to("buk/b/*"), rules()) == "write"
+    assert words(narrowed_to("buk/a/only.txt"), rules()) == "read (partly), write"
+    assert words(narrowed_to("buk/*.txt"), rules()) == "read (partly), write"
+
+
+@pytest.mark.parametrize(
+    ("variable", "expected"), [("aws:username", ""), ("aws:username, 'all'", "read (partly)")]
+)
+def test_role_has_no_home_folder(variable, expected):
+    policy = parsed(allow(GET, f"{S3}buk/${{{variable}}}/*"))
+    role = HOME.as_role(unique_id="id-job", arn="arn", session_name="job", policies=[policy])
+    assert words(role, rules()) == expected
+
+
+def test_acl_lets_another_account_write_only_partly():
+    writable = rules(acl="public-read-write")
+    assert words(OTHER, writable) == "list, write (partly), delete (partly)"
+    assert words(user(), writable) == "list, write, delete"
