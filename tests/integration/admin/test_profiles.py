@@ -140,7 +140,10 @@ def test_flag_overrides_the_keys_of_variables_and_of_the_directory(run, node):
         ):
             done = run(f"{line} {flags} --profile reader", "alice", **variables)
             assert done.code != 0
-            assert re.search("403|was refused|root key|permission", done.err), (line, done.err)
+            assert re.search("403|was refused|does not accept|root key|permission", done.err), (
+                line,
+                done.err,
+            )
     assert run("mirror list --profile alice", "foreign").code == 0
     assert run("key list --profile alice", "", names_admin=False).code == 0
 
@@ -178,7 +181,7 @@ def guide_config(node, tmp_path_factory):
     with LoopbackIssuer(algorithm="ES256") as issuer:
         created = iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=[AUDIENCE])
         federated = {"Federated": created["OpenIDConnectProviderArn"]}
-        is_job = {"StringEquals": {f"{issuer.host}:sub": "job"}}
+        is_job = {"StringEquals": {f"{issuer.host}:sub": "job", f"{issuer.host}:aud": AUDIENCE}}
         trusted = trust(federated, "sts:AssumeRoleWithWebIdentity", Condition=is_job)
         create_role(iam, "loader", trusted, everything)
         (folder / "token").write_text(issuer.token() + "\n")

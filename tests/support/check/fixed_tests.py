@@ -293,6 +293,14 @@ FEATURES: Final = {
             integration/node/test_systemd.py::*backup_unit*
         """,
     ),
+    "choice of cluster and key": Feature(
+        quick="""
+            unit/tools/test_profile_keys.py::test_bad_*
+            integration/admin/test_two_clusters.py::test_every_*
+            integration/admin/test_other_endpoints.py::test_default_profile_*
+        """,
+        fault="integration/admin/test_two_clusters.py",
+    ),
     "sos prove": Feature(
         quick="prove/test_verdict.py",
         fault="prove/test_command.py::test_partitioned_nodes_stay_consistent",
