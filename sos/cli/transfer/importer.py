@@ -275,4 +275,5 @@ def _open_source(
         root_key=user,
         kms_key=kms_key(minio),
         root_login=password and f"{user}:{password}",
+        variables=minio.unused,
     )

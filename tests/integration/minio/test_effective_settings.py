@@ -5,6 +5,7 @@ import shlex
 
 import pytest
 
+from sos.minio.settings import Target
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import Receiver
 from tests.support.s3.conversion import (
@@ -12,12 +13,14 @@ from tests.support.s3.conversion import (
     Server,
     fill_with_keys,
     mc,
+    sos,
     stopped_volume,
     working_keys,
 )
 from tests.support.s3.directory import serve_directory
 from tests.support.s3.minio import request
-from tests.support.s3.minio_volumes import NEWEST, RELEASES
+from tests.support.s3.minio_volumes import NEWEST, RELEASES, put_system_files
+from tests.unit.tools.test_minio_settings import stored_config
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -142,3 +145,39 @@ def test_stored_region_origins_and_webhook_outlast_the_cleanup(tmp_path):
     with server.serving(**overrides):
         assert observed(server.store) == ("eu-west-3", ["b"])
         assert "removed the webhook App" in server.log
+
+
+def test_import_from_drives_leaves_out_keys_that_ldap_locks_out(tmp_path):
+    (drive,) = stopped_volume(tmp_path, lambda store: fill_with_keys(store, tmp_path)).drives
+    server = Server(tmp_path, [data := tmp_path / "new"])
+    with server.serving():
+        login = {"MINIO_ROOT_USER": server.store.access_key}
+        done = sos("import", "--from", drive, "--identities", "--data", data, **login, **LDAP)
+        assert done.returncode == 1, done
+        assert working_keys(server.store) == {"of-root"}
+
+
+def test_stored_issuer_and_protection_count_like_their_variables(tmp_path):
+    (drive,) = stopped_volume(tmp_path, lambda store: fill_with_keys(store, tmp_path)).drives
+    server = Server(tmp_path, [drive])
+    url = "http://127.0.0.1:1/.well-known/openid-configuration"
+    issuer = {"config_url": url, "client_id": "sos"}
+    variables = {f"MINIO_IDENTITY_OPENID_{key.upper()}": text for key, text in issuer.items()}
+    by_variables = json.loads(server.run("plan", "--json", **variables).stdout)
+    assert "MINIO_APPLY_OPENID=on" in "".join(by_variables["warnings"])
+    assert "weaken security" in server.refusal(MINIO_AUDIT_WEBHOOK_ENABLE_log="on")
+
+    # MinIO would contact these services before it stores them.
+    stored = {
+        Target("identity_openid"): issuer,
+        Target("audit_webhook", "log"): {"enable": "on", "endpoint": "http://127.0.0.1:1"},
+    }
+    files = {"config/config.json": json.dumps(stored_config(stored)["config.json"])}
+    stopped_volume(tmp_path, lambda store: put_system_files(store, drive, files))
+    by_keys = json.loads(server.run("plan", "--json").stdout)
+    assert by_keys["warnings"] == by_variables["warnings"]
+    (protection,) = to_accept(by_keys["findings"])
+    assert "'audit_webhook:log'" in protection
+    assert protection in server.refusal()
+    with server.serving("--accept-lost-settings", MINIO_APPLY_OPENID="on"):
+        assert "127.0.0.1:1" in sos("issuer", "list", "--json", "--data", drive).stdout
