@@ -16,6 +16,7 @@ from sos.base.text.text_input import trim
 from sos.cli.buckets.arguments import BUCKET, Bucket
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
+from sos.cli.level_watch import watching_level
 from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
@@ -224,7 +225,7 @@ def import_buckets(
     show = print_json if as_json else print_text
     with closing(Report()) as report:
         try:
-            with TransferProgress() as meter:
+            with watching_level(admin), TransferProgress() as meter:
                 run_tool(
                     run_import(store, admin, secret, accounts, options, report, meter),
                     interrupted=_COMPARISON_INTERRUPTED if verify else _IMPORT_INTERRUPTED,

@@ -7,9 +7,10 @@ import pytest
 from sos.base.features import LEVEL
 from sos.base.reporting import level_notice
 from sos.base.reporting.level_notice import RELEASE_LEVELS
-from tests.integration.releases.test_upgrade_from_0_6_0 import start_upgraded, stop
+from tests.integration.releases.test_upgrade_from_0_6_0 import run_sos, start_upgraded, stop
 from tests.integration.releases.test_upgrade_from_0_8_0 import wait_level
-from tests.support.cluster.nodes import Cluster
+from tests.support.cluster import backups
+from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import refusal, run, run_json, s3_client
 from tests.support.cluster.releases import RELEASE_0_7_0, RELEASE_0_8_0, checkout
@@ -56,6 +57,21 @@ def test_commands_on_both_ports_announce_a_rise_once(tmp_path, monkeypatch):
             30,
         )
         assert run_json(node, "cluster", "raise-level", "--yes") == {"level": LEVEL, "previous": 20}
+
+
+def test_import_announces_a_rise_through_the_bulk_channel(tmp_path):
+    (tmp_path / "source").mkdir()
+    with Cluster(tmp_path, count=1) as cluster, Cluster(tmp_path / "source", count=1) as other:
+        node = start_release(cluster, RELEASE_0_7_0, "0.7.0", tmp_path)
+        stop(cluster, node)
+        start_upgraded(cluster, node)
+        other.start()
+        source = s3_client(other.nodes[0])
+        source.create_bucket(Bucket="moved")
+        source.put_object(Bucket="moved", Key="old", WebsiteRedirectLocation="/new")
+        words = ("import", other.nodes[0].endpoint, *backups.admin(node))
+        done = run_sos(REPOSITORY, *words, variables=backups.environment())
+        assert (done.returncode, done.stderr.count(notice(16, 20))) == (0, 1), done
 
 
 def test_released_node_gives_no_warning_and_never_ignores_a_prefix(tmp_path):
