@@ -51,6 +51,7 @@ from sos.node.drives.layout import Finding, Layout, UnusableDrive
 from sos.node.drives.settings import check_settings, drive_addresses, with_recorded_listen
 from sos.node.folder_buckets import first_scan_warnings
 from sos.node.objections import Objections
+from sos.node.starts import check_conversion_finished
 
 
 class Preflight:
@@ -71,12 +72,15 @@ class Preflight:
             self._layout = rules.recorded_layout(findings)
         self._config = with_recorded_listen(config, self._layout)
 
-    def check_directories(self) -> None:
-        """Check the paths, without looking into a store."""
+    def check_directories(self, *, may_be_unfinished: bool) -> None:
+        """Check the paths. A store ``may_be_unfinished`` if this start ends its conversion."""
         if self._findings:
             self._check_drives()
             return
         config = self._config
+        if not may_be_unfinished:
+            with self._objections.noting():
+                check_conversion_finished(config.node.data)
         with self._objections.noting():
             check_disk_errors(config, SystemClock().wall_ms())
         with self._objections.noting():

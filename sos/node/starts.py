@@ -31,12 +31,8 @@ FULL_AGAIN_DELAY_S: Final = 10.0
 
 def prepare_start(config: Config) -> None:
     """Check that the node may start, and set up this process. Raises: StartRefused."""
-    is_partial = os.path.exists(os.path.join(config.node.data, UNFINISHED_CONVERSION))
-    if is_partial and not config.is_converting:
-        raise StartRefused(
-            f"{config.node.data} holds an unfinished conversion: start `sos minio server` with "
-            "MinIO's own paths to finish it"
-        )
+    if not config.is_converting:
+        check_conversion_finished(config.node.data)
     make_lossy()
     enable_log_colors()
     log.set_format(config.log.format)
@@ -45,6 +41,15 @@ def prepare_start(config: Config) -> None:
     use_one_arena()
     if not config.is_converting:
         _record_in_container(config)
+
+
+def check_conversion_finished(data: str) -> None:
+    """Raises: StartRefused."""
+    if os.path.exists(os.path.join(data, UNFINISHED_CONVERSION)):
+        raise StartRefused(
+            f"{data} holds an unfinished conversion: start `sos minio server` with MinIO's own "
+            "paths to finish it"
+        )
 
 
 def _record_in_container(config: Config) -> None:

@@ -32,7 +32,7 @@ from sos.node.preflight import check_like
 from sos.tools.conversion import state
 from sos.tools.conversion.findings import Fate, Finding, Findings, Subject, temporary_files
 from sos.tools.conversion.obstacles import conversion_obstacles
-from sos.tools.conversion.request import Request
+from sos.tools.conversion.request import Request, say
 from sos.tools.conversion.review import compare_volume, judge_writes
 from sos.tools.conversion.source import Source
 from sos.tools.conversion.start import Action, Route, keeping_folders
@@ -72,10 +72,11 @@ def _make_plan(start: Start, stack: ExitStack) -> Plan:
         elif any(activity_ns):
             if route.action is Action.REVIEW:
                 _review(request, route.record, activity_ns, objections)
-            # This lists MinIO's files for the operator. No start depends on it.
-            with Objections().noting():
+            try:  # This lists MinIO's files for the operator. No start depends on it.
                 survey = _survey(start, state.Record(), stack, Objections())
                 survey.disk_needs.clear()
+            except StartRefused as error:
+                say(f"cannot list what a new conversion would do: {error}", "warning")
         is_estimate |= _may_be_running(request)
     findings = survey.findings if survey else stack.enter_context(closing(Findings()))
     for warning in objections.ignored:

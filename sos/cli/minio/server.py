@@ -150,4 +150,4 @@ def cleanup(
     if sys.platform == "linux":
         from sos.cli.minio.cleanup import clean_up
 
-        clean_up(given_request(directories, convert_from), dry_run=dry_run)
+        clean_up(given_request(server, directories, convert_from), dry_run=dry_run)

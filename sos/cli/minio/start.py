@@ -10,6 +10,7 @@ import os
 from collections.abc import Callable, Mapping, Set
 from copy import deepcopy
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -19,12 +20,11 @@ from sos.cli.minio import other_flags
 from sos.cli.minio.distributed import HostList
 from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.variables import Variables
-from sos.cli.minio.volumes import SWITCHES, are_urls, make_request, named_volumes
+from sos.cli.minio.volumes import SWITCHES, are_urls, make_request, named_volumes, with_options
 from sos.config.drive_paths import has_store
 from sos.config.model import Config
 from sos.host.imports import preload
 from sos.host.platform import can_supervise
-from sos.host.shell import split_words
 from sos.node.drives import layout
 from sos.node.drives.files import Inspector
 from sos.node.objections import Objections
@@ -46,6 +46,7 @@ _PORT_FLAGS: Final = {
     "node": "SOS_LISTEN",
     "blob": "SOS_BLOB_LISTEN",
 }
+# The settings that give each port its address.
 _PORT_KEYS: Final = {
     "s3": ("s3.listen",),
     "website": (),
@@ -53,6 +54,7 @@ _PORT_KEYS: Final = {
     "node": ("node.listen",),
     "blob": ("node.listen", "node.blob_listen"),
 }
+_ReleasedPorts = Callable[[Request, Route], Callable[[int], bool]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,115 +79,152 @@ class Start:
 
 
 def read_start(
-    command: click.Command,
-    given: Mapping[str, Any],
-    released_ports: Callable[[Request, Route], Callable[[int], bool]] | None = None,
+    command: click.Command, given: Mapping[str, Any], released_ports: _ReleasedPorts | None = None
 ) -> Start:
     """Return the start that the parameters ``given`` to ``command`` and the variables describe.
 
     Only a plan gives ``released_ports``, which says which ports will be free by the time of the
     start. A plan never waits for DNS, and also makes the checks that a start leaves to its node.
     """
-    is_plan = released_ports is not None
-    variables = Variables(os.environ, collects=True)
-    given = _with_options(command, given, variables)
-    switches = {name: given.pop(name) for name in SWITCHES}
-    convert_from = given.pop("convert_from")
-    flags = _read_flags(given, variables)
-    objections = Objections()
-    flags, hosts = _read_urls(flags, variables, objections, may_wait=not is_plan)
-    # Invalid URLs name no directory.
-    paths = [] if objections.refusals else data_directories(flags.directories, variables)
+    return _Reader(released_ports).read(command, given)
 
-    def load(path: str) -> Config:
-        own = deepcopy(variables)  # Reading a variable uses it up.
-        config = translate(flags, path, own)
-        if own.problems:
-            raise ConfigProblems(own.problems)
+
+class _Reader:
+    """The state of one call of ``read_start``."""
+
+    def __init__(self, released_ports: _ReleasedPorts | None) -> None:
+        self._released_ports = released_ports
+        self._is_plan = released_ports is not None
+        self._variables = Variables(os.environ, collects=True)
+        self._objections = Objections()
+        self._inspector = Inspector()
+        self._findings: dict[str, layout.Finding] = {}  # Empty unless there are several drives.
+
+    def read(self, command: click.Command, given: Mapping[str, Any]) -> Start:
+        variables = self._variables
+        parameters = with_options(command, given, variables)
+        switches = {name: parameters.pop(name) for name in SWITCHES}
+        convert_from = parameters.pop("convert_from")
+        flags, hosts = self._read_urls(self._read_flags(parameters))
+        # Invalid URLs name no directory.
+        paths = [] if self._objections.refusals else data_directories(flags.directories, variables)
+        route = None
+        if hosts is not None:
+            if convert_from:
+                variables.fail("--convert-from needs a store on one host: give directories")
+            request = make_request(paths, (), variables)
+            route = _route_of_host(request)
+            config = hosts.member_config()
+            used = variables
+        else:
+            request = make_request(paths, convert_from, variables, **switches)
+            data = os.devnull  # Without drives, the other settings can still be checked.
+            if paths:
+                route = choose_route(paths, request, self._inspector, self._objections)
+                data = self._choose_data_directory(route)
+                request = self._carry_settings(route, request, flags, data)
+            config, used = self._translate(flags, data)
+        self._objections.add(
+            Objections(refusals=used.problems, warnings=list(config.warnings), ignored=used.ignored)
+        )
+        if route is not None:
+            config = keeping_folders(config, route.record.folders if route.is_inner else ())
+            self._check_node(config, route, request, used.invalid_keys)
+        return Start(
+            request=request,
+            route=route,
+            config=config,
+            objections=self._objections,
+            absent_files=tuple(used.absent_files),
+            load=partial(self._load, flags),
+        )
+
+    def _read_flags(self, parameters: dict[str, Any]) -> ServerFlags:
+        if parameters.pop("single_process"):
+            self._variables.others["SOS_SINGLE_PROCESS"] = "true"
+        other_flags.report(parameters, self._variables)
+        parameters["directories"] = named_volumes(parameters["directories"], self._variables)
+        return ServerFlags(**parameters)
+
+    def _read_urls(self, flags: ServerFlags) -> tuple[ServerFlags, HostList | None]:
+        """Replace any URLs by this host's directories. Several hosts are also returned."""
+        if not are_urls(flags.directories):
+            return flags, None
+        with self._objections.noting():
+            hosts = HostList(flags.directories, flags, self._variables, may_wait=not self._is_plan)
+            self._objections.waits += filter(None, [hosts.awaited])
+            return hosts.local_flags, hosts if len(hosts.hosts) > 1 else None
+        return replace(flags, directories=()), None
+
+    def _choose_data_directory(self, route: Route) -> str:
+        """Return the directory that the settings are read with. Of several drives, any may hang."""
+        if route.stores[1:] and can_supervise():
+            with self._objections.noting():
+                self._findings = inspect_stores(route, self._inspector)
+                return layout.most_intact(self._findings, layout.recorded_layout(self._findings))
+        return route.stores[0]
+
+    def _carry_settings(
+        self, route: Route, request: Request, flags: ServerFlags, data: str
+    ) -> Request:
+        """Let MinIO's stored configuration count as variables."""
+
+        def has_master_key() -> bool:
+            config, _ = self._translate(flags, data)
+            return bool(config.secrets.master_key)
+
+        if route.is_inner:
+            with self._objections.noting():
+                carried = carried_settings(route, request, self._inspector, has_master_key)
+                self._variables.add_defaults(carried)
+                return replace(request, carried_settings=carried)
+        return request
+
+    def _translate(self, flags: ServerFlags, data: str) -> tuple[Config, Variables]:
+        used = deepcopy(self._variables)  # Reading a variable uses it up.
+        return translate(flags, data, used), used
+
+    def _load(self, flags: ServerFlags, data: str) -> Config:
+        config, used = self._translate(flags, data)
+        if used.problems:
+            raise ConfigProblems(used.problems)
         return config
 
-    inspector = Inspector()
-    route: Route | None
-    findings: dict[str, layout.Finding] = {}
-    if hosts is not None:
-        if convert_from:
-            variables.fail("--convert-from needs a store on one host: give directories")
-        request = make_request(paths, (), variables)
-        route = _route_of_host(request)
-        used = variables
-        config = hosts.member_config()
-    else:
-        request = make_request(paths, convert_from, variables, **switches)
-        route = choose_route(paths, request, inspector, objections) if paths else None
-        data = route.stores[0] if route else os.devnull
-        if route and route.stores[1:] and can_supervise():
-            with objections.noting():
-                findings = inspect_stores(route, inspector)
-                data = next(iter(findings))
-                data = layout.most_intact(findings, layout.recorded_layout(findings))
-        if route and route.is_inner:
+    def _check_node(
+        self, config: Config, route: Route, request: Request, invalid_keys: Set[str]
+    ) -> None:
+        """Make the node's own checks now, unless the node itself is about to make them.
 
-            def has_master_key() -> bool:
-                return bool(translate(flags, data, deepcopy(variables)).secrets.master_key)
+        A conversion can take hours, after which the node must not be refused for its settings.
+        """
+        objections = self._objections
+        converts = route.action is Action.CONVERT
+        if converts and (config.node.join or len(config.node.seeds) > 1):
+            refusal = "convert MinIO's volume without SOS_SEEDS and SOS_JOIN first"
+            objections.add(Objections(refusals=[refusal]))
+        are_drives_unknown = route.stores[1:] and not self._findings
+        if are_drives_unknown or not (self._is_plan or converts or objections.refusals):
+            return
+        preload(["sos.node.preflight"])
+        from sos.node.preflight import Preflight
 
-            with objections.noting():
-                carried = carried_settings(route, request, inspector, has_master_key)
-                request = replace(request, carried_settings=carried)
-                variables.add_defaults(carried)
-        used = deepcopy(variables)
-        config = translate(flags, data, used)
-    objections.add(
-        Objections(refusals=used.problems, warnings=list(config.warnings), ignored=used.ignored)
-    )
-    if route is not None:
-        if route.is_inner:
-            config = keeping_folders(config, route.record.folders)
-        is_released = released_ports(request, route) if released_ports else None
+        preflight = Preflight(config, self._findings, self._inspector, objections)
+        preflight.check_directories(may_be_unfinished=route.is_inner)
         # A default stands in for an invalid address, and no start would open that default.
-        roles = {role for role, keys in _PORT_KEYS.items() if used.invalid_keys.isdisjoint(keys)}
-        _check_node(config, route, findings, inspector, objections, roles, is_released)
-    return Start(
-        request=request,
-        route=route,
-        config=config,
-        objections=objections,
-        absent_files=tuple(used.absent_files),
-        load=load,
-    )
+        roles = {role for role, keys in _PORT_KEYS.items() if invalid_keys.isdisjoint(keys)}
+        released_ports = self._released_ports or _all_ports
+        preflight.check_ports(roles, _PORT_FLAGS, released_ports(request, route))
+        if self._is_plan or objections.refusals:
+            found = preflight.check_store()
+            # The warnings about an unfinished store say nothing about the finished one.
+            refusals = Objections(refusals=found.refusals, exit_code=found.exit_code)
+            objections.add(refusals if converts else found)
 
 
-def _with_options(
-    command: click.Command, given: Mapping[str, Any], variables: Variables
-) -> dict[str, Any]:
-    """Add the flags of MINIO_OPTS, which the command line overrides."""
-    try:
-        words = other_flags.from_go_syntax(split_words(variables.take("OPTS")))
-        options = command.make_context("server", words).params
-    except (ValueError, click.UsageError) as error:
-        variables.fail(f"MINIO_OPTS: {error}")
-        return dict(given)
-    return {name: given[name] or options[name] for name in given}
-
-
-def _read_flags(given: dict[str, Any], variables: Variables) -> ServerFlags:
-    if given.pop("single_process"):
-        variables.others["SOS_SINGLE_PROCESS"] = "true"
-    other_flags.report(given, variables)
-    given["directories"] = named_volumes(given["directories"], variables)
-    return ServerFlags(**given)
-
-
-def _read_urls(
-    flags: ServerFlags, variables: Variables, objections: Objections, *, may_wait: bool
-) -> tuple[ServerFlags, HostList | None]:
-    """Replace any URLs by this host's directories. Also return the hosts, if there are several."""
-    if not are_urls(flags.directories):
-        return flags, None
-    with objections.noting():
-        listed = HostList(flags.directories, flags, variables, may_wait=may_wait)
-        objections.waits += filter(None, [listed.awaited])
-        return listed.local_flags, listed if len(listed.hosts) > 1 else None
-    return replace(flags, directories=()), None
+def _all_ports(request: Request, route: Route) -> Callable[[int], bool]:
+    """A start judges a port in use only when it opens that port, after a moment's wait."""
+    del request, route
+    return lambda _: True
 
 
 def _route_of_host(request: Request) -> Route:
@@ -193,37 +232,3 @@ def _route_of_host(request: Request) -> Route:
     data = request.volumes[0]
     action = Action.SERVE if has_store(data) else Action.CREATE
     return Route(action=action, stores=(data,), states={data: DriveState()})
-
-
-def _check_node(
-    config: Config,
-    route: Route,
-    findings: Mapping[str, layout.Finding],
-    inspector: Inspector,
-    objections: Objections,
-    port_roles: Set[str],
-    is_released: Callable[[int], bool] | None,
-) -> None:
-    """Make the node's own checks now, unless the node itself is about to make them.
-
-    A conversion can take hours, after which the node must not be refused for its settings.
-    """
-    is_plan = is_released is not None
-    converts = route.action is Action.CONVERT
-    if converts and (config.node.join or len(config.node.seeds) > 1):
-        refusal = "convert MinIO's volume without SOS_SEEDS and SOS_JOIN first"
-        objections.add(Objections(refusals=[refusal]))
-    if not (is_plan or converts or objections.refusals) or (route.stores[1:] and not findings):
-        return
-    preload(["sos.node.preflight"])
-    from sos.node.preflight import Preflight
-
-    preflight = Preflight(config, findings, inspector, objections)
-    preflight.check_directories()
-    # A start waits a moment for a port that is in use, when it opens that port.
-    preflight.check_ports(port_roles, _PORT_FLAGS, is_released or (lambda _: True))
-    if is_plan or objections.refusals:
-        found = preflight.check_store()
-        # The warnings about an unfinished store say nothing about the finished one.
-        refusals = Objections(refusals=found.refusals, exit_code=found.exit_code)
-        objections.add(refusals if converts else found)

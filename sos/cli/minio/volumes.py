@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from copy import deepcopy
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import trim
+from sos.cli.minio import other_flags
 from sos.cli.minio.host_urls import S3_PORT_DEFAULT, drives_by_host
 from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.config.drive_paths import expand_paths
+from sos.host.shell import split_words
 from sos.tools.conversion.request import Request
 from sos.tools.transfer.meter import Meter
 
@@ -59,6 +61,19 @@ def make_request(
     )
 
 
+def with_options(
+    server: click.Command, given: Mapping[str, Any], variables: Variables
+) -> dict[str, Any]:
+    """Complete the parameters ``given`` with the flags and drives of ``server`` in MINIO_OPTS."""
+    try:
+        words = other_flags.from_go_syntax(split_words(variables.take("OPTS")))
+        options = server.make_context("server", words).params
+    except (ValueError, click.UsageError) as error:
+        variables.fail(f"MINIO_OPTS: {error}")
+        return dict(given)
+    return {name: given[name] or options[name] for name in given}
+
+
 def named_volumes(directories: Sequence[str], variables: Variables) -> tuple[str, ...]:
     """Return the directories or URLs of the command line, or else those of MINIO_VOLUMES."""
     listed = variables.take("VOLUMES").split()
@@ -69,10 +84,14 @@ def are_urls(volumes: Iterable[str]) -> bool:
     return any("://" in volume for volume in volumes)
 
 
-def given_request(directories: Sequence[str], convert_from: Sequence[str]) -> Request:
+def given_request(
+    server: click.Command, directories: Sequence[str], convert_from: Sequence[str]
+) -> Request:
     """Return the request of a cleanup. All its directories must exist."""
     variables = Variables(os.environ)
-    volumes = named_volumes(directories, variables)
+    given = {"directories": directories, "convert_from": convert_from}
+    given = with_options(server, given, variables)
+    volumes = named_volumes(given["directories"], variables)
     if are_urls(volumes):
         volumes, *others = map(tuple, drives_by_host(volumes, S3_PORT_DEFAULT).values())
         if others:
@@ -84,7 +103,7 @@ def given_request(directories: Sequence[str], convert_from: Sequence[str]) -> Re
     paths = expand_paths(volumes)
     if not paths or not all(map(trim, paths)):
         raise click.UsageError("give the drives of `sos minio server`, as in /data")
-    request = make_request(paths, convert_from, variables)
+    request = make_request(paths, given["convert_from"], variables)
     for path in (*request.volumes, *request.sources):
         if not os.path.isdir(path) or not os.access(path, os.R_OK | os.X_OK):
             raise click.UsageError(f"{path!r} is no directory that this user may read")

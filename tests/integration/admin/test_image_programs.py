@@ -114,6 +114,7 @@ def start_minio_target(tmp_path, environment):
     ("given", "passed"),
     [
         ([], ["minio", "server", "/my data"]),
+        (["minio-from-variables", "plan", "--json"], ["minio", "plan", "/my data", "--json"]),
         (["--version"], ["minio", "--version"]),
         (["server", "/data"], ["minio", "server", "/data"]),
         (["sos", "status"], ["status"]),

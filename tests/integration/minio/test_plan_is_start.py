@@ -4,6 +4,7 @@ Each case is one store's history. Its later starts find what the earlier ones ha
 converted volume. SOS_PLAN_SEEDS=FIRST-LAST runs other histories.
 """
 
+import json
 import os
 import shutil
 import socket
@@ -12,11 +13,12 @@ import pytest
 
 from tests.support.cluster.objects import until
 from tests.support.faults.points import armed
-from tests.support.s3.conversion import Server, fill_small, keys
+from tests.support.s3.conversion import Server, backdate, fill_small, keys
 from tests.support.s3.minio import serve_minio
 from tests.support.s3.minio_volumes import program
 from tests.support.s3.planned_start import PlannedStart
 from tests.support.s3.start_inputs import (
+    CANARY,
     KMS_KEY,
     REGION,
     Input,
@@ -53,6 +55,21 @@ def plain_files(start):
 
 def volume_with_a_loss(start):
     start.drives = [fs_volume(start.root / "d", loses_setting=True)]
+
+
+def stored_configuration(start):
+    url = f"http://127.0.0.1:{start.unused_port}"
+    subsystems = {
+        "site": {"region": REGION},
+        "notify_webhook": {"enable": "on", "endpoint": url, "auth_token": CANARY},
+        "identity_openid": {"config_url": f"{url}/x", "client_id": "a", "client_secret": CANARY},
+    }
+    document = {
+        name: {"_": [{"key": key, "value": text} for key, text in values.items()]}
+        for name, values in subsystems.items()
+    }
+    volume(start)
+    write_files(start.drives[0], {".minio.sys/config/config.json": json.dumps(document)})
 
 
 def interrupted_conversion(start):
@@ -106,7 +123,7 @@ def volumes_on_two_hosts(start):
 DRIVES = (
     *(volume, plain_files, volume_with_a_loss, interrupted_conversion, absent_directory),
     *(empty_drives, drives_with_other_data, erasure_set, incomplete_erasure_set, other_drives),
-    *(url_of_one_host, two_hosts, volumes_on_two_hosts),
+    *(url_of_one_host, two_hosts, volumes_on_two_hosts, stored_configuration),
 )
 
 
@@ -137,7 +154,9 @@ def test_a_start_does_what_its_plan_says(tmp_path, case):
     plan = start.compare(inputs)
     for given in inputs:  # One run names every mistake.
         listed = {Kind.IGNORED: plan["warnings"], Kind.INVALID: plan["obstacles"]}.get(given.kind)
-        assert listed is None or any(given.subject in text for text in listed), (given, plan)
+        is_read = not (start.second_host and given.subject == "SOS_ACCEPT_LOSS")  # None converts.
+        if listed is not None and is_read:
+            assert any(given.subject in text for text in listed), (given, plan)
     start.compare([given for given in inputs if given.kind is not Kind.INVALID])
     if (start.root / "d/.minio.sys").exists() and pool.random.random() < 0.3:
         write_as_minio(start.root / "d")
@@ -184,6 +203,14 @@ def test_a_plan_reports_writes_of_minio_after_the_conversion(tmp_path):
     assert (plan["action"], plan["converted"], len(plan["warnings"])) == ("review", True, 1)
 
 
+def test_a_plan_refuses_the_store_of_an_interrupted_conversion_as_a_drive(tmp_path):
+    start = PlannedStart(tmp_path)
+    interrupted_conversion(start)
+    start.drives = [start.root / "d/.sos"]
+    (obstacle,) = start.compare()["obstacles"]
+    assert "holds an unfinished conversion" in obstacle
+
+
 def test_a_plan_counts_the_drives_of_an_existing_store(tmp_path):
     start = PlannedStart(tmp_path)
     start.drives = folders(start, 3)
@@ -205,12 +232,16 @@ def test_urls_of_several_hosts_lead_to_an_import(tmp_path):
     assert (done.returncode, "`sos import`" in done.stderr) == (2, True), done.stderr
 
 
-def test_a_cleanup_reads_the_urls_of_one_host(tmp_path):
+def test_a_cleanup_reads_its_drives_as_the_server_does(tmp_path):
     start = PlannedStart(tmp_path)
     url_of_one_host(start)
     server = Server(tmp_path, start.drives)
     with start.process():
         until(lambda: server.run("cleanup", "--dry-run").returncode == 0, "a dry run passes", 120)
+        server.drives = []
+        for name in ("MINIO_VOLUMES", "MINIO_OPTS"):
+            done = server.run("cleanup", "--dry-run", **{name: start.drives[0]})
+            assert "A cleanup would delete" in done.stdout, done.stderr
 
 
 def test_a_plan_beside_the_real_minio_names_what_the_start_then_does(tmp_path):
@@ -232,6 +263,7 @@ def test_a_plan_beside_the_real_minio_names_what_the_start_then_does(tmp_path):
     assert "this is an estimate" in done.stdout
     assert "Lost: 0" not in done.stdout
     (warning,) = (line for line in done.stdout.splitlines() if "MINIO_APPLY_OPENID" in line)
+    backdate(tmp_path, 3600)
     with server.serving(**issuer) as s3:
         assert keys(s3) == ["cat", "cat"]
     assert warning.removeprefix("[lost setting] ") in server.log

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from sos.cli.minio import other_flags, translation, variables
 from sos.cli.minio.server import server
 from sos.config.model import SETTINGS
+from sos.minio import settings
 from tests.support.s3.tls import make_certificate
 
 CANARY = "hunter2"  # Every secret has this text, or is KMS_KEY.
@@ -49,7 +50,7 @@ def _minio(kind, subject, **values):
 
 def unrepresented():
     """Return the declared patterns of variables that no input matches."""
-    patterns = {*variables._PROTECTIONS, *variables._ALTERNATIVES}
+    patterns = {*settings._PROTECTIONS, *variables._ALTERNATIVES}
     names = (*_PROTECTING, *_ADVISED)
     return {pattern for pattern in patterns if not any(re.match(pattern, name) for name in names)}
 
