@@ -1,4 +1,4 @@
-"""The finding of `sos doctor` on keys that a conversion took although MinIO did not accept them."""
+"""The finding of `sos doctor` on keys that a conversion took although LDAP or etcd overruled them."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def _describe(names: list[str], authority: OverlookedAuthority) -> Finding:
     if names[_SHOWN_MAX:]:
         listed += f" and {len(names) - _SHOWN_MAX:,} more"
     what = (
-        f"{authority.variable} is set, so MinIO did not accept the keys in its files, but an "
+        f"{authority.variable} is set, so MinIO may have refused the keys in its files, but an "
         f"earlier release has converted them, and they work: {listed}"
     )
     do = (
