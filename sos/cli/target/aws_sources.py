@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import ssl
 from collections.abc import Callable
 from dataclasses import replace
@@ -17,7 +18,7 @@ from yarl import URL
 
 from sos.base.errors import StartRefused
 from sos.base.packing import PackingError
-from sos.cli.target.sources import Cluster, Finding, Source, get_headers
+from sos.cli.target.sources import Cluster, Finding, Source, get_anonymously
 from sos.service.cluster_names import name_in_host_id
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import Buckets
@@ -27,6 +28,8 @@ from sos.tools.transfer.s3_replies import S3Refused
 from sos.tools.transfer.s3_settings import S3Settings, is_aws, parse_endpoint, tls_for
 
 _NAME_QUERY: Final = "sos-mirror"
+_HOST_ID: Final = re.compile("<HostId>([^<]*)")
+_S3_DOCUMENT: Final = re.compile(rb"<Error[\s>].*<Code>|<ListAllMyBucketsResult", re.DOTALL)
 _ONE_ATTEMPT: Final = RetryPolicy(attempts=1, first_contact_attempts=1)
 
 
@@ -55,15 +58,21 @@ def _probe(
     host: str, port: int, tls: ssl.SSLContext | None, path: str, timeout_s: float
 ) -> Cluster | Finding:
     """Send one anonymous request. SOS names its cluster in every response, also in a refusal."""
-    headers = get_headers(host, port, tls, f"{path.rstrip('/')}/?{_NAME_QUERY}", timeout_s)
-    if isinstance(headers, Finding):
-        return headers
-    if name := name_in_host_id(headers):
+    response = get_anonymously(host, port, tls, f"{path.rstrip('/')}/?{_NAME_QUERY}", timeout_s)
+    if isinstance(response, Finding):
+        return response
+    headers, body = response
+    # A proxy may remove the header, but the error document repeats its value.
+    in_body = _HOST_ID.search(body.decode(errors="replace"))
+    if name := name_in_host_id(headers) or name_in_host_id(
+        {"x-amz-id-2": in_body[1] if in_body else ""}
+    ):
         return Cluster(name)
-    if headers.get("server") == "SOS":  # Release 0.6.0 has no name in the header.
+    if headers.get("server") == "SOS":  # Release 0.6.0 does not name its cluster there.
         return Finding.HIDDEN
-    # A response without the header may come from a proxy in front of SOS.
-    return Finding.OTHER_STORE if "x-amz-id-2" in headers else Finding.NOTHING
+    # Any other response may come from a proxy in front of SOS, such as its error page.
+    is_s3 = "x-amz-id-2" in headers or _S3_DOCUMENT.search(body)
+    return Finding.OTHER_STORE if is_s3 else Finding.NOTHING
 
 
 def name_at(settings: S3Settings, retry: RetryPolicy) -> str | None:

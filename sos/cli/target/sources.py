@@ -30,6 +30,7 @@ from sos.cli.target.directories import cluster_of
 from sos.service.cluster_names import public_name
 
 _CONNECT_S_MAX: Final = 1.0
+_BODY_BYTES_MAX: Final = 4096
 _ID: Final = re.compile("([0-9a-f]{2})+")
 
 
@@ -47,6 +48,11 @@ class Cluster(NamedTuple):
     @classmethod
     def with_id(cls, cluster_id: str) -> Cluster:
         return cls(public_name(bytes.fromhex(cluster_id)), cluster_id)
+
+
+class Response(NamedTuple):
+    headers: Mapping[str, str]  # with lower-case names
+    body_start: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,8 +83,8 @@ def directory_source(origin: str, data: str) -> Source:
 
 def admin_source(origin: str, admin: AdminEndpoint) -> Source:
     def probe(timeout_s: float) -> Finding:
-        headers = get_headers(admin.host, admin.port, admin.tls, STATUS_PATH, timeout_s)
-        return headers if isinstance(headers, Finding) else Finding.HIDDEN
+        response = get_anonymously(admin.host, admin.port, admin.tls, STATUS_PATH, timeout_s)
+        return response if isinstance(response, Finding) else Finding.HIDDEN
 
     return Source(origin, str(admin), probe, partial(identify_admin, admin))
 
@@ -105,10 +111,10 @@ def read_cluster_id(admin: AdminEndpoint, timeout_s: float) -> str | None:
     return cluster_id
 
 
-def get_headers(
+def get_anonymously(
     host: str, port: int, tls: ssl.SSLContext | None, path: str, timeout_s: float
-) -> Mapping[str, str] | Finding:
-    """Send an anonymous GET, and return the response's headers with lower-case names."""
+) -> Response | Finding:
+    """Send one GET without any credential, and follow no redirect."""
     # Unlike aiohttp, this client resolves the name in the calling thread, which can be abandoned.
     from http import client
 
@@ -124,7 +130,8 @@ def get_headers(
                 connection.sock = tls.wrap_socket(connection.sock, server_hostname=host)
             connection.request("GET", path, headers={"User-Agent": "sos"})
             with connection.getresponse() as response:
-                return {name.lower(): text for name, text in response.getheaders()}
+                headers = {name.lower(): text for name, text in response.getheaders()}
+                return Response(headers, response.read(_BODY_BYTES_MAX))
         except TimeoutError:
             return Finding.SILENT
         except (OSError, ValueError, client.HTTPException):

@@ -2,6 +2,8 @@
 
 import socket
 import threading
+from contextlib import closing
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -18,9 +20,11 @@ class OtherStore(BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.requests.append((self.command, self.path, sorted(self.headers)))
         self.send_response(403)
-        self.send_header("x-amz-id-2", "dd9025bab4ad464b049177c95eb6ebf3")
-        self.send_header("Content-Length", "0")
+        if not self.server.body:
+            self.send_header("x-amz-id-2", "dd9025bab4ad464b049177c95eb6ebf3")
+        self.send_header("Content-Length", str(len(self.server.body)))
         self.end_headers()
+        self.wfile.write(self.server.body)
 
     do_PUT = do_POST = do_DELETE = do_GET
 
@@ -33,6 +37,7 @@ def store():
     with ThreadingHTTPServer(("127.0.0.1", 0), OtherStore) as server:
         server.url = f"http://127.0.0.1:{server.server_port}"
         server.requests = []
+        server.body = b""
         threading.Thread(target=server.serve_forever, args=(0.005,)).start()
         yield server
         server.shutdown()
@@ -70,7 +75,9 @@ def patience(monkeypatch):
 
 
 @pytest.mark.usefixtures("patience")
-def test_other_store_gets_only_anonymous_probes(run, node, store, tmp_path):
+@pytest.mark.parametrize("body", [b"", b"<Error><Code>AccessDenied</Code></Error>"])
+def test_other_store_gets_only_anonymous_probes(run, node, store, tmp_path, body):
+    store.body = body
     (tmp_path / "config").write_text(
         f"[profile other]\nendpoint_url = {store.url}\ncredential_process = touch {tmp_path}/ran\n"
     )
@@ -86,6 +93,15 @@ def test_other_store_gets_only_anonymous_probes(run, node, store, tmp_path):
         ("GET", "/?sos-mirror", ["Accept-Encoding", "Host", "User-Agent"])
     ]
     assert not (tmp_path / "ran").exists()
+
+
+@pytest.mark.usefixtures("patience")
+def test_cluster_behind_a_proxy_that_removes_headers_is_recognized(run, node, twin, store):
+    with closing(HTTPConnection(twin.host, twin.s3_port, timeout=60)) as connection:
+        connection.request("GET", "/?sos-mirror")
+        store.body = connection.getresponse().read()
+    done = run("bucket delete photos --force", 2, SOS_DATA=node.data, AWS_ENDPOINT_URL=store.url)
+    assert "name different clusters" in done.err
 
 
 def test_settings_that_name_nothing_change_nothing(run, node, tmp_path, monkeypatch):
@@ -143,7 +159,7 @@ def test_port_that_missed_the_probe_is_compared_before_the_change(
 ):
     for module in ("sources", "aws_sources"):
         monkeypatch.setattr(
-            f"sos.cli.target.{module}.get_headers", lambda *_: sources.Finding.SILENT
+            f"sos.cli.target.{module}.get_anonymously", lambda *_: sources.Finding.SILENT
         )
     used = {"SOS_ADMIN": f":{node.admin_port}", "AWS_ENDPOINT_URL": node.endpoint, **KEYS}
     done = shell.run(line, default_port=node.admin_port, SOS_DATA=twin.data, **used)
