@@ -46,11 +46,12 @@ class Agreement:
 
     def compare(self, used: Source, others: Iterable[Source]) -> None:
         """Compare the source that provides the port with the others. Raises: CommandFailed."""
+        unrelated = (Finding.NOTHING, Finding.OTHER_STORE)
+        others = [source for source in others if source.probe not in unrelated]
         self._compared = list(dict.fromkeys([used, *others]))
         if len(self._compared) == 1:
             return
         self._probe(self._compared)
-        unrelated = (Finding.NOTHING, Finding.OTHER_STORE)
         candidates = [source for source in self._compared if self._probed[source] not in unrelated]
         if candidates in ([], [used]):
             return

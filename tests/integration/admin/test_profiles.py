@@ -167,14 +167,14 @@ def test_flag_that_cannot_apply_is_refused(run, line, message):
 
 @pytest.fixture(scope="module")
 def guide_config(node, tmp_path_factory):
-    """The role profiles of the guide, with what they refer to, and a third role behind them."""
+    """The role profiles of the guide, with what they refer to, and the role of an administrator."""
     folder = tmp_path_factory.mktemp("roles")
     iam = aws_client(node, "iam")
-    everything = allow(["s3:*", "sts:AssumeRole"])
+    everything = allow(["s3:*", "sos:*Snapshot*"])
     bob, key = create_user(iam, "guide-bob")
     reader = create_role(iam, "reader", trust({"AWS": bob}), everything)
     has_id = {"StringEquals": {"sts:ExternalId": "agreed"}}
-    (folder / "trust.json").write_text(trust({"AWS": reader}, Condition=has_id))
+    (folder / "trust.json").write_text(trust({"AWS": bob}, Condition=has_id))
     trust_flag = ("--trust", str(folder / "trust.json"))
     run_json(node, "role", "create", "chief", *trust_flag, "--policy", "SOSAdministrator")
     chief = reader.replace("/reader", "/chief")
@@ -197,7 +197,7 @@ def guide_config(node, tmp_path_factory):
         (folder / "config").write_text(
             f"{config}[profile bob]\naws_access_key_id = {key['AccessKeyId']}\n"
             f"aws_secret_access_key = {key['SecretAccessKey']}\n"
-            f"[profile chief]\nrole_arn = {chief}\nsource_profile = reader\nexternal_id = agreed\n"
+            f"[profile chief]\nrole_arn = {chief}\nsource_profile = bob\nexternal_id = agreed\n"
             f"duration_seconds = 900\nrole_session_name = dana\nendpoint_url = {node.endpoint}\n"
         )
         yield folder / "config"

@@ -210,7 +210,7 @@ SEEDS = {
     "mirror": [
         "mirror create {name} --from {source} --access-key {root} --secret-key-file {files}/secret"
     ],
-    "policy": [_USER, "policy create {name} {files}/policy.json"],
+    "policy": [f"{_USER} --policy read-only", "policy create {name} {files}/policy.json"],
     "role": [f"role create {{name}} --trust {{files}}/trust.json {_RIGHTS}", f"role {_OWN_POLICY}"],
     "session delete": [_USER],
     "snapshot": [_BUCKET, "snapshot create {name} first"],

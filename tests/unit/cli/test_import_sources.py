@@ -6,7 +6,7 @@ from sos.cli.transfer import importer
 
 
 def test_last_of_several_endpoints_wins(monkeypatch):
-    def stop(url, _environment):
+    def stop(url, _environment, **_flags):
         raise SystemExit(url)
 
     monkeypatch.setattr(importer, "settings_from_environment", stop)
