@@ -7,13 +7,14 @@ import pytest
 from sos.base.features import LEVEL
 from sos.base.reporting import level_notice
 from sos.base.reporting.level_notice import RELEASE_LEVELS
-from tests.integration.releases.test_upgrade_from_0_6_0 import run_sos, start_upgraded, stop
+from tests.integration.releases.test_upgrade_from_0_6_0 import start_upgraded, stop
 from tests.integration.releases.test_upgrade_from_0_8_0 import wait_level
 from tests.support.cluster import backups
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import refusal, run, run_json, s3_client
 from tests.support.cluster.releases import RELEASE_0_7_0, RELEASE_0_8_0, checkout
+from tests.support.release.features import run_sos
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -69,7 +70,7 @@ def test_import_announces_a_rise_through_the_bulk_channel(tmp_path):
         source = s3_client(other.nodes[0])
         source.create_bucket(Bucket="moved")
         source.put_object(Bucket="moved", Key="old", WebsiteRedirectLocation="/new")
-        words = ("import", other.nodes[0].endpoint, *backups.admin(node))
+        words = ("import", "--from", other.nodes[0].endpoint, *backups.admin(node))
         done = run_sos(REPOSITORY, *words, variables=backups.environment())
         assert (done.returncode, done.stderr.count(notice(16, 20))) == (0, 1), done
 
