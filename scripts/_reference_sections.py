@@ -135,7 +135,7 @@ def _command(context: click.Context, shared: Sequence[tuple[str, str]]) -> str:
         blocks.append(_table(("Option", "Meaning"), own))
     if flags := [flag for flag, row in rows.items() if row in shared]:
         blocks.append(f"[Shared options](#shared-options): {_code_list(flags)}.")
-    if path == "sos minio server":
+    if path in ("sos minio plan", "sos minio server"):
         flags = [option.opts[0] for option in other_flags.options()]
         blocks.append(f"These flags of MinIO cause a warning or an error: {_code_list(flags)}.")
     return "\n\n".join(blocks)
