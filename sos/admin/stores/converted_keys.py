@@ -1,4 +1,4 @@
-"""The finding of `sos doctor` on keys that a conversion took although LDAP or etcd overruled them."""
+"""The finding of `sos doctor` on converted keys that LDAP or etcd had overruled in MinIO."""
 
 from __future__ import annotations
 
