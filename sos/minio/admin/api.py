@@ -8,8 +8,9 @@ from functools import cache
 from typing import TYPE_CHECKING, Final
 
 from sos.iam.errors import excerpt
-from sos.iam.query.api import NO_BUCKET, Call, global_context
+from sos.iam.query.api import NO_BUCKET, Call
 from sos.iam.query.errors import ActionNotImplemented
+from sos.s3.access.policy.context import SIGNED, context_of_request
 from sos.s3.auth.payload_hash import BUFFERED_BYTES_MAX, read_small_body, with_payload_hash
 from sos.s3.auth.sigv4 import ALGORITHM
 from sos.s3.errors import AccessDenied, InvalidRequest
@@ -141,7 +142,13 @@ class MinioAdminApi:
         _, caller = await self._authenticator.authenticate(signed, NO_BUCKET, any_region=True)
         record.note_caller(caller)
         record.note_authenticated()
-        context = global_context(head, record, self._settings, self._clock)
+        context = context_of_request(
+            signed,
+            record,
+            auth_type=SIGNED,
+            region=self._settings.region,
+            now_ms=self._clock.wall_ms(),
+        )
         call = Call(caller, record.address, context)
         return await self._service().run(route, call, head.query, data)
 

@@ -396,3 +396,21 @@ def test_deny_on_a_bucket_binds_its_quota(node, root):
         assert status(stranger, *request) == 403
         assert status(root, *request) == 200
         aws_client(node, "s3", pair).delete_bucket(Bucket=bucket)
+
+
+@pytest.mark.parametrize(
+    ("operator", "expected"), [("StringNotEquals", 200), ("StringEquals", 403)]
+)
+def test_deny_on_signatures_sees_those_of_an_admin_call(node, root, operator, expected):
+    user = new_user(root)
+    condition = {
+        operator: {"s3:signatureversion": "AWS4-HMAC-SHA256", "s3:authType": "REST-HEADER"}
+    }
+    deny = allow("s3:*", f"{ARN}signed", Effect="Deny", Condition=condition)
+    grant(root, user, allow("admin:SetBucketQuota"), deny)
+    s3 = aws_client(
+        node, "s3", {"AccessKeyId": ROOT_ACCESS_KEY, "SecretAccessKey": ROOT_SECRET_KEY}
+    )
+    s3.create_bucket(Bucket="signed")
+    assert status(user, "PUT set-bucket-quota?bucket=signed", b'{"size": 1}') == expected
+    s3.delete_bucket(Bucket="signed")
