@@ -167,23 +167,25 @@ def test_flag_that_cannot_apply_is_refused(run, line, message):
 
 @pytest.fixture(scope="module")
 def guide_config(node, tmp_path_factory):
-    """The role profiles of the guide, with what they refer to, and the role of an administrator."""
+    """The role profiles of the guide, with what they refer to, and two more roles."""
     folder = tmp_path_factory.mktemp("roles")
     iam = aws_client(node, "iam")
     everything = allow(["s3:*", "sos:*Snapshot*"])
     bob, key = create_user(iam, "guide-bob")
-    reader = create_role(iam, "reader", trust({"AWS": bob}), everything)
+    create_role(iam, "reader", trust({"AWS": bob}), everything)
     has_id = {"StringEquals": {"sts:ExternalId": "agreed"}}
-    (folder / "trust.json").write_text(trust({"AWS": bob}, Condition=has_id))
-    trust_flag = ("--trust", str(folder / "trust.json"))
-    run_json(node, "role", "create", "chief", *trust_flag, "--policy", "SOSAdministrator")
-    chief = reader.replace("/reader", "/chief")
+    partner = create_role(iam, "partner", trust({"AWS": bob}, Condition=has_id), everything)
     with LoopbackIssuer(algorithm="ES256") as issuer:
         created = iam.create_open_id_connect_provider(Url=issuer.url, ClientIDList=[AUDIENCE])
         federated = {"Federated": created["OpenIDConnectProviderArn"]}
         is_job = {"StringEquals": {f"{issuer.host}:sub": "job", f"{issuer.host}:aud": AUDIENCE}}
         trusted = trust(federated, "sts:AssumeRoleWithWebIdentity", Condition=is_job)
         create_role(iam, "loader", trusted, everything)
+        # Of all roles, only one with a web identity can administer the cluster.
+        (folder / "trust.json").write_text(trusted)
+        trust_flag = ("--trust", str(folder / "trust.json"))
+        run_json(node, "role", "create", "chief", *trust_flag, "--policy", "SOSAdministrator")
+        chief = partner.replace("/partner", "/chief")
         (folder / "token").write_text(issuer.token() + "\n")
         guide = (REPOSITORY / "docs/guides/single-sign-on.md").read_text()
         config = "".join(re.findall(r"```ini\n(\[profile .*?)```", guide, re.DOTALL))
@@ -197,13 +199,16 @@ def guide_config(node, tmp_path_factory):
         (folder / "config").write_text(
             f"{config}[profile bob]\naws_access_key_id = {key['AccessKeyId']}\n"
             f"aws_secret_access_key = {key['SecretAccessKey']}\n"
-            f"[profile chief]\nrole_arn = {chief}\nsource_profile = bob\nexternal_id = agreed\n"
+            f"[profile chief]\nrole_arn = {chief}\nweb_identity_token_file = {folder}/token\n"
+            f"endpoint_url = {node.endpoint}\n"
+            f"[profile partner]\nrole_arn = {partner}\nsource_profile = bob\n"
+            "external_id = agreed\n"
             f"duration_seconds = 900\nrole_session_name = dana\nendpoint_url = {node.endpoint}\n"
         )
         yield folder / "config"
 
 
-@pytest.mark.parametrize("role", ["reader", "loader", "chief"])
+@pytest.mark.parametrize("role", ["reader", "loader", "partner", "chief"])
 def test_role_profiles_of_the_guide_work_for_both_sides(node, guide_config, role):
     def run_line(line, **variables):
         done = shell.run(
