@@ -27,13 +27,13 @@ from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
 from sos.s3.auth.signer import Query, Signer, encode_query
 from sos.s3.auth.sigv4 import EMPTY_SHA256, UNSIGNED_PAYLOAD
+from sos.tools.transfer.reply_reader import read_reply
 from sos.tools.transfer.s3_keys import KeyCache, Keys
 from sos.tools.transfer.s3_replies import (
     CredentialsExpired,
     Reply,
     S3Refused,
     S3Unreachable,
-    read_reply,
 )
 from sos.tools.transfer.s3_settings import REGION_NAME, S3Settings
 

@@ -1,4 +1,4 @@
-"""The replies and errors of an S3 store, as the tools' S3 client reports them."""
+"""The replies and errors of an S3 store, as the tools' S3 client reports them. Pure."""
 
 from __future__ import annotations
 
@@ -6,15 +6,12 @@ import html
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from lxml import etree
 
 from sos.base.errors import SosError
 from sos.base.reporting.log_text import printable
-
-if TYPE_CHECKING:
-    import aiohttp
 
 XmlElement: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 
@@ -133,27 +130,6 @@ class Reply:
         if top.tag != root:
             raise _unexpected_document(root)
         return top
-
-
-async def read_reply(response: aiohttp.ClientResponse, bytes_max: int) -> Reply:
-    """Read the whole body. Raises: S3ClientError if it exceeds ``bytes_max``."""
-    chunks, size = [], 0
-    try:
-        while chunk := await response.content.readany():
-            size += len(chunk)
-            if size > bytes_max:
-                raise S3ClientError(
-                    f"{response.method} {response.url}: the reply exceeds {bytes_max} bytes"
-                )
-            chunks.append(chunk)
-    finally:
-        response.release()
-    return Reply(
-        status=response.status,
-        headers=response.headers,
-        raw_headers=response.raw_headers,
-        body=b"".join(chunks),
-    )
 
 
 def _unexpected_document(root: str) -> S3ClientError:

@@ -25,9 +25,10 @@ from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
 from sos.host.filesystem.user_files import read_file
 from sos.s3.auth.signer import Signer, encode_query
+from sos.tools.transfer.reply_reader import read_reply
 from sos.tools.transfer.s3_keys import Keys, KeySource, checked_keys
 from sos.tools.transfer.s3_proxy import Proxy
-from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused, read_reply
+from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
 
 _API_VERSION: Final = "2011-06-15"
 _REPLY_BYTES_MAX: Final = 256 * 1024
