@@ -54,6 +54,10 @@ def show_plan(server: click.Command, given: Mapping[str, Any]) -> int:
         more = f" (and {len(stops) - 1} more)" if stops[1:] else ""
         write_error(f"sos: {printable(stops[0])}{more}\n")
         return EXIT_USAGE
+    if plan.route is not None and plan.route.action is Action.CREATE:
+        # Scripts switch over after exit code 0, which must not follow a wrong path or mount.
+        write_error("sos: no volume of MinIO is here, so a start would create an empty store\n")
+        return EXIT_USAGE
     return 1 if plan.conversion_obstacles else 0
 
 

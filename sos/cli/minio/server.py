@@ -122,7 +122,8 @@ def plan(**given: Any) -> None:  # noqa: ANN401
 
     Give the server's flags, variables and drives. The command writes only to TMPDIR. MinIO may keep
     serving, and the plan is then an estimate. It exits with 1 if a conversion would stop for a loss
-    or for lack of space, and with 2 if anything else would keep the start from serving.
+    or for lack of space, and with 2 if anything else would keep the start from serving, or if it
+    would create an empty store.
     """
     require_linux("`sos minio plan`")
     if sys.platform == "linux":

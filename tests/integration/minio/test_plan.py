@@ -63,7 +63,7 @@ def test_a_plan_classifies_a_volume_and_writes_nothing(tmp_path):
     assert not (data / ".sos").exists()
     assert not os.listdir(scratch)
     for unused in (scratch, tmp_path / "absent"):
-        assert plan(unused, code=0)["action"] == "create"
+        assert plan(unused, code=2)["action"] == "create"
         assert "EMPTY store" in sos("minio", "plan", unused, **server_variables()).stdout
     for wrong in (tmp_path / "minio.log", ""):
         done = sos("minio", "plan", wrong, **server_variables())

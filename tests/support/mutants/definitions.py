@@ -1553,7 +1553,7 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "plan_promotion",
-                "_plan(sides, sides.promoted(...))",
+                "_plan(sides, sides.promoted(...), present)",
                 "(plan := ORIGINAL)._replace("
                 "handover=replace(plan.handover, pauses_lifecycle=False))",
             )

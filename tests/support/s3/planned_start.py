@@ -79,7 +79,9 @@ class PlannedStart:
         assert not any(text in output for text in (CANARY, KMS_KEY, "Traceback")), output
         assert done.stdout, f"the plan has not run: {output}"
         plan = json.loads(done.stdout)
-        assert bool(done.returncode) == bool(plan["obstacles"]), output
+        assert bool(done.returncode) == bool(plan["obstacles"] or plan["action"] == "create"), (
+            output
+        )
         return plan | {"code": done.returncode}
 
     @contextmanager
@@ -148,7 +150,7 @@ class PlannedStart:
         has_served, lines = self.start(inputs)
         story = "\n".join([*map(str, inputs), json.dumps(plan, indent=1), *lines])
         assert "Traceback" not in story, story
-        assert has_served == (plan["code"] == 0), story
+        assert has_served == (not plan["obstacles"]), story
         said = [_undated(line[5:]) for line in lines if line.startswith("sos: ")]
         lost = {text for text in said if text.startswith("[lost ")}
         if has_served:

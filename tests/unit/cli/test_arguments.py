@@ -18,11 +18,12 @@ from sos.config.parsers import BUCKET_LIST
 from tests.support.cluster.nodes import REPOSITORY
 from tests.unit.cli.test_verbs import find, visible
 
-# A node's flags are settings, which tests/unit/config covers. `minio server` has MinIO's flags.
+# A node's flags are settings, which tests/unit/config covers. Two commands have MinIO's flags.
 COMMANDS = {
     path: command
     for path, command in visible()
-    if not isinstance(command, click.Group | NodeCommand) and path != "minio server"
+    if not isinstance(command, click.Group | NodeCommand)
+    and path not in ("minio server", "minio plan")
 }
 PARAMS = [(path, param) for path, command in COMMANDS.items() for param in command.params]
 
