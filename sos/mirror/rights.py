@@ -8,13 +8,14 @@ from typing import Final, assert_never
 from sos.catalog.schema.buckets.differences import AspectDifference
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import SourceState
-from sos.catalog.schema.model import AccountId
+from sos.catalog.schema.model import AccountId, BucketSetting
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.catalog.schema.security.identity_tables import holder_digest
 from sos.mirror.corrections import command, narrowing
 from sos.mirror.role_trust import trust_differences
 from sos.mirror.rule_comparison import RuleComparison, more_open, stricter, uncompared
 from sos.mirror.sign_ons import sign_on_differences
+from sos.s3.access.acl import AUTHENTICATED_USERS, grants_of
 from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, holders_of
 from sos.s3.access.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
@@ -64,15 +65,19 @@ def rights_differences(
 
 
 def _other_accounts(comparison: RuleComparison, result: BucketProtection) -> Iterator[str]:
-    """A description always lists the root account, whether or not the policy names it."""
+    """A description always lists the root account, whether or not the bucket names it."""
     root = principal_of(AccountId(""), result.root_id)
     named = comparison.policy.principals if comparison.policy else frozenset()
-    names_root = not named.isdisjoint(root.names) or any(
+    acl = result.documents.get(BucketSetting.ACL, b"").decode()
+    grantees = {grant.grantee for grant in grants_of(acl)}
+    names_root = not root.names.isdisjoint(grantees.union(named)) or any(
         f"::{root.number}:" in arn for _, arn in result.identities
     )
     for account, name in result.accounts:
         if account != result.owner_id and (account != result.root_id or names_root):
             yield name
+    if AUTHENTICATED_USERS in grantees:  # Unlike a grant to everyone, this needs a valid key.
+        yield "every account, which the ACL admits"
 
 
 class _Namesakes:

@@ -1,0 +1,34 @@
+"""A failover says that it has not compared the accounts that the bucket's ACL admits."""
+
+from tests.integration.mirror.test_commands import rows
+from tests.integration.mirror.test_protection import differences
+from tests.support.cluster.mirrors import two_sites
+from tests.support.cluster.operator import run_json, s3_client
+
+NOTE = ("uncompared_rights", "other")
+
+
+def test_accounts_of_the_acl_are_named_as_not_compared(tmp_path):
+    with two_sites(tmp_path) as sites:
+        [source] = sites.source.nodes
+        for node in (source, *sites.target.nodes):
+            run_json(node, "account", "create", "team")
+            run_json(node, "bucket", "create", "data", "--account", "team")
+        pair = run_json(source, "key", "create", "--account", "team")
+        key = pair["access_key"], pair["secret_key"]
+        s3 = s3_client(source, *key)
+        s3.delete_public_access_block(Bucket="data")
+        s3.delete_bucket_ownership_controls(Bucket="data")
+        s3.put_object(Bucket="data", Key="key")
+        sites.add("data", "--adopt", key=key)
+        rows(sites, "wait", "data")
+        root_id = sites.source_s3.list_buckets()["Owner"]["ID"]
+
+        def note_for(**acl):
+            s3.put_bucket_acl(Bucket="data", **acl)
+            dry_run = ("promote", "data", "--dry-run", "--allow-namesakes")
+            return differences(sites, *dry_run).get(NOTE, "")
+
+        assert "not compared: root." in note_for(GrantRead=f"id={root_id}")
+        assert "not compared: every account" in note_for(ACL="authenticated-read")
+        assert "not compared" not in note_for(ACL="private")
