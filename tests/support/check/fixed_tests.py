@@ -274,6 +274,13 @@ FEATURES: Final = {
         """,
         fault="integration/identity/test_bucket_overview.py::test_administrator_sees_*",
     ),
+    "true reports on access": Feature(
+        quick="""
+            integration/access/test_generated_rights.py::test_reports_agree_*[minio*]
+            integration/access/test_refused_deletes.py
+        """,
+        fault="integration/access/test_generated_rights.py::test_dry_run_names_*[default*]",
+    ),
     "leading slashes": Feature(
         quick="unit/catalog/test_leading_slash.py",
         fault="integration/s3/test_leading_slash.py",
