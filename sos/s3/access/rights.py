@@ -380,7 +380,14 @@ class RightsSummary:
         if start := target.key or target.prefix:
             return not rules.can_hold(start)
         folders = self._folders(rules.name, rules) if rules.drops_leading_slash else []
-        return not all(map(rules.can_hold, folders)) and not any(
+        if all(map(rules.can_hold, folders)):
+            return False
+        if OPERATIONS[operation].declaration.key_scope is KeyScope.LISTING:
+            samples = self._samples(rules.name, rules, folders, is_listing=True)
+            if samples is None:
+                return False
+            folders = [sample.prefix for sample in samples]
+        return not any(
             self.allows(operation, Target(rules.name, prefix=folder), rules, always=False)
             for folder in (_OTHER_FOLDER, *folders)
         )

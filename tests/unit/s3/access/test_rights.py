@@ -142,3 +142,8 @@ def test_acl_lets_another_account_write_only_partly():
     writable = rules(acl="public-read-write")
     assert words(OTHER, writable) == "list, write (partly), delete (partly)"
     assert words(user(), writable) == "list, write, delete"
+
+
+def test_void_folder_does_not_hide_a_listing():
+    principal = user(allow(GET, S3 + "buk//a/*"), listing("/a/*"), listing("b/*"))
+    assert words(principal, rules()._replace(drops_leading_slash=True)) == "list (partly)"
