@@ -12,12 +12,19 @@ from sos.catalog.schema.buckets.differences import RIGHTS_NOTE, AspectDifference
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import SourceState
 from sos.catalog.schema.model import NOBODY, BucketSetting
+from sos.s3.access.acl import AUTHENTICATED_USERS, acl_allows
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
 from sos.s3.access.holders import Holder
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.principal import principal_of
+from sos.s3.access.rules_cache import rules_in
 from sos.s3.protection.excess_rights import excess_actions
-from sos.s3.protection.identity_rights import COMPARED_ACTIONS, RuleReader, slashless_layers
+from sos.s3.protection.identity_rights import (
+    COMPARED_ACTIONS,
+    RuleReader,
+    make_rule,
+    slashless_layers,
+)
 from sos.s3.protection.mirrors import (
     MirrorProtection,
     failover_facts,
@@ -60,17 +67,19 @@ class RuleComparison:
         stored = result.documents.get(BucketSetting.POLICY)
         self.policy = parse_bucket_policy(stored, result.bucket) if stored else None
         self.public = (self.reader.of_bucket(self.policy, principal_of(NOBODY, "")),)
+        self._of_acl = _for_valid_keys(result, rights.actions)
 
     def here(self, holder: Holder) -> Layers:
         principal = self.reader.principal(holder)
         of_bucket = self.reader.of_bucket(self.policy, principal)
-        return _joined(self.reader.layers(holder, principal), of_bucket)
+        return _joined(self.reader.layers(holder, principal), of_bucket + self._of_acl)
 
     def there(self, holder: Holder, sent: Layers) -> Layers:
         """Return the layers that the source has ``sent`` for its namesake of ``holder``."""
         if self.drops_slash_there and self.sessions is None:
             sent = slashless_layers(sent)
-        return _joined(sent, self.reader.of_bucket(self.policy, self.reader.principal(holder)))
+        of_bucket = self.reader.of_bucket(self.policy, self.reader.principal(holder))
+        return _joined(sent, of_bucket + self._of_acl)
 
     def only_here(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``here`` allows, or ""."""
@@ -93,6 +102,20 @@ class RuleComparison:
             return ", ".join(verbs)
         rest = " and more" if actions[_ACTIONS_SHOWN_MAX:] else ""
         return f"use {', '.join(actions[:_ACTIONS_SHOWN_MAX])}{rest}"
+
+
+def _for_valid_keys(result: BucketProtection, actions: tuple[str, ...]) -> tuple[Rule, ...]:
+    """Return what the bucket's ACL allows to signed requests only, which a revocation ends."""
+    rules = rules_in(result.documents.get, result.bucket, None)
+    if not rules.has_acls or rules.block.ignore_acls:
+        return ()
+    signed = frozenset({AUTHENTICATED_USERS})
+    mask = sum(
+        1 << bit
+        for bit, action in enumerate(actions)
+        if acl_allows(rules.acl, action, signed, of_object=False)
+    )
+    return (make_rule(mask, ["*"]),) if mask else ()
 
 
 def _joined(layers: Layers, of_bucket: tuple[Rule, ...]) -> Layers:

@@ -1,4 +1,4 @@
-"""A failover says that it has not compared the accounts that the bucket's ACL admits."""
+"""A failover reports those whom only the bucket's ACL admits."""
 
 from tests.integration.mirror.test_commands import rows
 from tests.integration.mirror.test_protection import differences
@@ -32,3 +32,20 @@ def test_accounts_of_the_acl_are_named_as_not_compared(tmp_path):
         assert "not compared: root." in note_for(GrantRead=f"id={root_id}")
         assert "not compared: every account" in note_for(ACL="authenticated-read")
         assert "not compared" not in note_for(ACL="private")
+
+
+def test_user_whom_only_the_acl_admits_is_named_after_a_revocation(tmp_path):
+    with two_sites(tmp_path) as sites:
+        [source] = sites.source.nodes
+        for node in (source, *sites.target.nodes):
+            run_json(node, "user", "create", "guest", "--no-key")
+        sites.source_s3.create_bucket(Bucket="data", ObjectOwnership="ObjectWriter")
+        sites.source_s3.delete_public_access_block(Bucket="data")
+        sites.source_s3.put_bucket_acl(Bucket="data", ACL="authenticated-read")
+        sites.add("data")
+        rows(sites, "wait", "data")
+        dry_run = ("promote", "data", "--dry-run", "--strict", "--allow-namesakes")
+        assert differences(sites, *dry_run).keys() == {NOTE}
+        run_json(source, "user", "disable", "guest")
+        found = differences(sites, *dry_run, exit_code=1)
+        assert "The user guest can list here" in found["identities", "more_open"]
