@@ -111,7 +111,7 @@ def test_reports_agree_with_real_requests(tmp_path, issuer, mode, first_case):
         run_examples(example, first_case=first_case, count=4, cases=cases)
 
 
-@pytest.mark.parametrize(("mode", "first_case"), [("default", 2000), ("minio", 3000)])
+@pytest.mark.parametrize(("mode", "first_case"), [("default", 200), ("minio", 3000)])
 def test_dry_run_names_whoever_gains_by_a_failover(tmp_path, issuer, mode, first_case):
     with (
         running_site(tmp_path / "source", issuer, mode) as source,
