@@ -69,19 +69,20 @@ class Authority(NamedTuple):
 
 
 _DELEGATED: Final = "then lets that service decide what a key may do"
+# Release 2024-02 still accepts local keys, but a volume does not tell which release ran.
+LDAP: Final = Authority(
+    "identity_ldap",
+    "server_addr",
+    "then locks out local users and their service accounts, unless its release is old",
+    has_enable=True,
+    spares_root=True,
+)
 # The strictest come first. OpenID Connect and the identity plugin leave local keys their rights.
 _AUTHORITIES: Final = (
     Authority("etcd", "endpoints", "then takes its keys from there, not from its files"),
     Authority("policy_opa", "url", _DELEGATED),
     Authority("policy_plugin", "url", _DELEGATED),
-    # Release 2024-02 still accepts local keys, but a volume does not tell which release ran.
-    Authority(
-        "identity_ldap",
-        "server_addr",
-        "then locks out local users and their service accounts, unless its release is old",
-        has_enable=True,
-        spares_root=True,
-    ),
+    LDAP,
 )
 
 

@@ -19,7 +19,7 @@ from msgspec import Meta, Struct
 from sos.base.errors import SosError
 from sos.base.timing.clock import SystemClock
 from sos.iam.actions.minio import CANNED_POLICIES
-from sos.minio.settings import NO_VARIABLES, Authority, MinioSettings
+from sos.minio.settings import NO_VARIABLES
 from sos.tools.importer.minio_source import (
     EXTERNAL_CLAIMS,
     Attachment,
@@ -27,6 +27,7 @@ from sos.tools.importer.minio_source import (
     Group,
     ServiceAccount,
     User,
+    overruled_keys,
 )
 from sos.tools.importer.minio_system import SystemFiles, read_settings
 
@@ -135,29 +136,12 @@ class _Reader:
         self._files.decode(_FOLDER + "format.json", _File)
         settings = read_settings(self._files, self._variables)
         if authority := settings.authority():
-            self._withhold_overruled(export, authority, settings)
+            variable = settings.variable_of(authority)
+            self._withheld |= overruled_keys(export, authority, self._root_user, variable)
         if not settings.has_root_access:
             for name, account in export.svcaccts.items():
                 if account.parent not in export.users:
                     self._withhold("service account", name, "MinIO's root_access is off")
-
-    def _withhold_overruled(
-        self, export: Export, authority: Authority, settings: MinioSettings
-    ) -> None:
-        """The remedy names no import over S3, which would give these keys their former rights."""
-        variable = settings.variable_of(authority)
-        reason = (
-            f"MinIO is configured with {authority.subsystem}"
-            f"{f' by MINIO_{variable}' if variable else ''}, and {authority.effect}. So this key"
-            " will not work in SOS; once SOS serves, you can create it again"
-        )
-        entries = [("user", name) for name in export.users]
-        entries += (
-            ("service account", name)
-            for name, account in export.svcaccts.items()
-            if not (authority.spares_root and account.parent == self._root_user)
-        )
-        self._withheld.update(dict.fromkeys(entries, reason))
 
     def _policies(self) -> dict[str, dict[str, Any]]:
         policies = {name: json.loads(text) for name, text in CANNED_POLICIES.items()}

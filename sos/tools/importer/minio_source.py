@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import io
+import re
 import zipfile
 import zlib
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from sos.base.errors import SosError
 from sos.base.limits import MIB
+from sos.minio.settings import LDAP, Authority
 from sos.s3.auth.signer import Query
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 
+_T = TypeVar("_T")
+
 EXTERNAL_CLAIMS: Final = frozenset({"ldapUser", "sub", "iss", "roleArn", "policy"})
 _EXPORT_BYTES_MAX: Final = 64 * MIB
+# The releases that are known to accept local keys under LDAP: those up to February 2024.
+_ACCEPTS_LOCAL_KEYS: Final = re.compile(r"20(1\d|2[0-3]|24-0[12])-")
 _FORMAT_ERRORS: Final = (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError)
 
 
@@ -60,7 +66,7 @@ class Export(Struct, frozen=True, forbid_unknown_fields=True):
     user_mappings: dict[str, Attachment]
     group_mappings: dict[str, Attachment]
     stsuser_mappings: dict[str, Attachment] = {}
-    # Only a volume has these: why an entry, given as noun and name, must not be imported.
+    # SOS adds these: why an entry, given as noun and name, must not be imported.
     withheld: dict[tuple[str, str], str] = {}
     notes: list[str] = []
 
@@ -70,15 +76,59 @@ class Quota(Struct, frozen=True):
     size: int = 0  # Newer clients set this field.
 
 
-async def read_export(source: S3Client) -> Export:
-    """Raises: SosError."""
+class _Service(Struct, frozen=True):
+    status: str = ""  # Empty unless the service is configured.
+
+
+class _Services(Struct, frozen=True):
+    ldap: _Service = _Service()
+
+
+class _Server(Struct, frozen=True):
+    version: str = ""  # Empty if the server is offline.
+
+
+class _Info(Struct, frozen=True):
+    services: _Services = _Services()
+    servers: list[_Server] = []
+
+    @property
+    def locks_out_local_keys(self) -> bool:
+        is_old = any(_ACCEPTS_LOCAL_KEYS.match(server.version) for server in self.servers)
+        return bool(self.services.ldap.status) and not is_old
+
+
+def overruled_keys(
+    export: Export, authority: Authority, root_user: str, variable: str = ""
+) -> dict[tuple[str, str], str]:
+    """Return the keys to which ``authority`` denies the rights in ``export``, with the reason."""
+    reason = (
+        f"MinIO is configured with {authority.subsystem}"
+        f"{f' by MINIO_{variable}' if variable else ''}, and {authority.effect}. So this key"
+        " will not work in SOS; once SOS serves, you can create it again"
+    )
+    entries = [("user", name) for name in export.users]
+    entries += (
+        ("service account", name)
+        for name, account in export.svcaccts.items()
+        if not (authority.spares_root and account.parent == root_user)
+    )
+    return dict.fromkeys(entries, reason)
+
+
+async def read_export(source: S3Client, root_user: str) -> Export:
+    """MinIO also exports the keys that LDAP locks out. They are withheld. Raises: SosError."""
     try:
-        return _parse_export(await _get(source, "export-iam"))
+        export = _parse_export(await _get(source, "export-iam"))
+        info = _decode(await _get(source, "info", [("metrics", "false")]), _Info)
     except S3Refused as error:
         raise SosError(
             f"cannot read the identities: {error.without_advice}; --identities needs a MinIO as"
             " the source, and the keys of its root user"
         ) from error
+    if info.locks_out_local_keys:
+        return msgspec.structs.replace(export, withheld=overruled_keys(export, LDAP, root_user))
+    return export
 
 
 def _parse_export(data: bytes) -> Export:
@@ -100,12 +150,15 @@ def _parse_export(data: bytes) -> Export:
 
 async def read_quota(source: S3Client, bucket: str) -> int:
     """Return a bucket's limit in bytes, or 0 if it has none. Raises: SosError."""
-    data = await _get(source, "get-bucket-quota", [("bucket", bucket)])
+    found = _decode(await _get(source, "get-bucket-quota", [("bucket", bucket)]), Quota)
+    return found.size or found.quota
+
+
+def _decode(data: bytes, shape: type[_T]) -> _T:
     try:
-        found = msgspec.json.decode(data, type=Quota)
+        return msgspec.json.decode(data, type=shape)
     except msgspec.DecodeError as error:
         raise SosError(f"cannot read MinIO's reply: {error}") from error
-    return found.size or found.quota
 
 
 async def _get(source: S3Client, call: str, query: Query = ()) -> bytes:

@@ -54,7 +54,7 @@ class S3Store:
 
     async def identities(self) -> tuple[Export, str]:
         access_key = await self._client.access_key()
-        return await read_export(self._client), access_key
+        return await read_export(self._client, access_key), access_key
 
     async def quota(self, name: str) -> int:
         return await read_quota(self._client, name)

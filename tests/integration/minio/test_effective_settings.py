@@ -2,10 +2,12 @@
 
 import json
 import shlex
+from dataclasses import replace
 
 import pytest
 
 from sos.minio.settings import Target
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import Receiver
 from tests.support.s3.conversion import (
@@ -18,6 +20,7 @@ from tests.support.s3.conversion import (
     working_keys,
 )
 from tests.support.s3.directory import serve_directory
+from tests.support.s3.imports import import_report
 from tests.support.s3.minio import request
 from tests.support.s3.minio_volumes import NEWEST, RELEASES, put_system_files
 from tests.unit.tools.test_minio_settings import stored_config
@@ -80,6 +83,24 @@ def test_keys_that_ldap_locked_out_do_not_work_after_a_conversion(tmp_path, rele
         assert working_keys(server.store) == {"of-root"}
         mc(server.store, tmp_path, "mc admin user add store ann another-secret")
         assert "converted-keys" not in server.doctor("--json").stdout
+
+
+@pytest.mark.parametrize("release", [NEWEST, pytest.param("2024.02", marks=pytest.mark.long)])
+def test_import_from_a_running_minio_leaves_out_the_keys_that_ldap_locks_out(tmp_path, release):
+    accepted = {"of-root"} if release == NEWEST else LOCAL_KEYS
+    with serve_directory() as ldap, Cluster(tmp_path / "sos", count=1) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+
+        def run_import(store):
+            until(lambda: working_keys(store) == accepted, "MinIO has loaded its keys", 60)
+            report = import_report(node, store.endpoint, store.variables, "photos", "--identities")
+            assert working_keys(replace(store, port=node.s3_port)) == accepted
+            assert ("locks out local users" in str(report)) == (release == NEWEST)
+
+        variables = {f"MINIO_IDENTITY_LDAP_{key.upper()}": text for key, text in ldap.items()}
+        stopped_volume(tmp_path, lambda store: fill_with_keys(store, tmp_path), release)
+        stopped_volume(tmp_path, run_import, release, settings=variables)
 
 
 def test_interrupted_conversion_does_not_keep_keys_that_ldap_locks_out(tmp_path):

@@ -245,7 +245,7 @@ BAD_REPLIES = {
 def test_reply_that_is_no_complete_export_is_refused(minio, message):
     async def read(url):
         async with S3Client(settings_from_environment(url, minio.variables)) as source:
-            await read_export(source)
+            await read_export(source, "root")
 
     with (
         source_proxy(minio, lambda request: BAD_REPLIES[message]) as url,
