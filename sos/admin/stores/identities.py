@@ -18,7 +18,8 @@ from sos.admin.stores.bucket_access import access_page
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.effects import Effects
 from sos.admin.stores.keys import PAGE_ROWS, AccessKeys
-from sos.admin.stores.rights import RulesIndexer, public_note, rights_of
+from sos.admin.stores.public_note import public_note
+from sos.admin.stores.rights import RulesIndexer, rights_of
 from sos.base.errors import NotFound
 from sos.base.reporting.telemetry import log
 from sos.base.text.validation import readable
@@ -66,7 +67,7 @@ class Identities:
         self._clock = clock
         self._indexer = indexer
         self._directory = Directory(self, member.master_keys.wrapper, clock=clock, ids=ids)
-        self.effects = Effects(member, clock)
+        self.effects = Effects(member, indexer, clock)
 
     async def read(self, query: Callable[[View], T]) -> T:
         with await OperatorCatalog(self._member).view() as view:
@@ -194,7 +195,7 @@ class Identities:
         rights = await rights_of(
             store, buckets, kind, names, account=account_id, now_ms=self._clock.wall_ms()
         )
-        return RightsByName(rights, public_note(buckets))
+        return RightsByName(rights, await public_note(store, buckets, self._clock.wall_ms()))
 
     async def access_to(self, name: str, after: str) -> AccessPage:
         """Return a page of those who have access to a bucket. Raises: NotFound."""

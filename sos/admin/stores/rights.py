@@ -26,7 +26,6 @@ from sos.s3.auth.caller import unlimited_key
 
 _STEPS_PER_PAUSE: Final = 4
 _BUCKETS_PER_PAUSE: Final = 100
-_PUBLIC_NAMES_MAX: Final = 20
 
 
 class RulesIndexer:
@@ -108,18 +107,6 @@ async def rights_of(
             summary.lines(hides_buckets, owner), summary.can_destroy_history, policies
         )
     return found
-
-
-def public_note(buckets: RulesIndex) -> str:
-    """Name the buckets whose public grants ``rights_of`` omits."""
-    names = [name for name, entry in buckets.entries.items() if entry.private]
-    if not names:
-        return ""
-    surplus = len(names) - _PUBLIC_NAMES_MAX
-    listed = ", ".join(names[:_PUBLIC_NAMES_MAX]) + (
-        f" and {surplus:,} more" if surplus > 0 else ""
-    )
-    return f"Everyone may also read what is public in: {listed}"
 
 
 async def granted_buckets(store: CatalogStore, listing: BucketListing) -> list[JsonObject]:

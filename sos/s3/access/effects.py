@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.security.signers import NO_KEY
 from sos.s3.access.actions import GET
 from sos.s3.access.decisions import Decision
 from sos.s3.access.permissions import BucketRules
@@ -19,16 +20,19 @@ from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, Statement
 from sos.s3.access.policy.patterns import WILDCARD, Pattern, Template
 from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit, predict
 from sos.s3.access.principal import Principal
+from sos.s3.access.rights import RightsSummary
+from sos.s3.auth.caller import unlimited_key
 from sos.s3.routing.declaration import KeyScope
 
 # The abilities that the access levels stand for, each with its typical operation.
-ABILITIES: Final = {
-    "list": OPERATIONS["ListObjectsV2"],
-    "read": OPERATIONS["GetObject"],
-    "write": OPERATIONS["PutObject"],
-    "delete": OPERATIONS["DeleteObject"],
-    "deploy": OPERATIONS["DeployWebsite"],
+_OPERATION_NAMES: Final = {
+    "list": "ListObjectsV2",
+    "read": "GetObject",
+    "write": "PutObject",
+    "delete": "DeleteObject",
+    "deploy": "DeployWebsite",
 }
+ABILITIES: Final = {ability: OPERATIONS[name] for ability, name in _OPERATION_NAMES.items()}
 _SOURCES_MAX: Final = 5  # of one right that is still granted
 
 
@@ -37,6 +41,9 @@ class Right(NamedTuple):
 
     ability: str
     target: Target
+
+    def in_bucket(self, name: str) -> Right:
+        return Right(self.ability, self.target._replace(bucket=name))
 
     def includes(self, other: Right) -> bool:
         own, others = self.target, other.target
@@ -162,7 +169,13 @@ class EffectCheck:
             if decision.statement is None or decision.statement.is_of_bucket:
                 break
             principal = _without_allows(principal, {decision.statement.policy_name})
-        return found
+        return [] if found and self._reaches_no_key(right, rules) else found
+
+    def _reaches_no_key(self, right: Right, rules: BucketRules | None) -> bool:
+        """Whether each folder that is granted in the bucket is denied, or can hold no key."""
+        key = unlimited_key(NO_KEY, self._principal.account)
+        summary = RightsSummary(self._principal, key, self._context)
+        return summary.extent(_OPERATION_NAMES[right.ability], right.target.bucket, rules) == ()
 
     def _decide(
         self,

@@ -96,12 +96,7 @@ class RightsSummary:
 
     def evaluate(self, buckets: RulesIndex, *, omits_public: bool = False) -> Iterator[None]:
         """Find the rights in short steps, between which the caller can run other work."""
-        names = self.named | buckets.affecting(self._principal)
-        if self._key.prefixes and not self._key.buckets:
-            names.update(name for name, row in buckets.entries.items() if self._voids(row.rules))
-        for pattern in self._patterns:
-            names.update(filter(pattern.matches, buckets.entries))
-            yield
+        names = yield from self._candidates(buckets)
         self._is_evaluated = (len(names) + 1) * len(self._paths) <= _COMPARISONS_MAX
         if not self._is_evaluated:
             return
@@ -118,6 +113,33 @@ class RightsSummary:
             if bucket_class not in by_class:
                 by_class[bucket_class] = yield from self._all_abilities(name, rules)
             self._add(name, rules, by_class[bucket_class])
+
+    def classify(
+        self, buckets: RulesIndex, pattern: Pattern
+    ) -> Iterator[tuple[str, Hashable] | None]:
+        """Yield each bucket that matches and may allow more than ``*``, with its class.
+
+        In the buckets of one class, statements of the same names decide alike. A step that finds
+        no bucket yields None, so that the caller can run other work or give up.
+        """
+        names = yield from self._candidates(buckets)
+        for name in sorted(names):
+            entry = buckets.entries.get(name)
+            if entry and pattern.matches(name) and self._may_differ(entry.rules):
+                statements = entry.rules.policy.statements if entry.rules.policy else ()
+                yield name, (self._class_of(entry), *(row.sid for row in statements))
+            else:
+                yield None
+
+    def _candidates(self, buckets: RulesIndex) -> Generator[None, None, set[str]]:
+        """Return the buckets and patterns whose rights may differ from those in ``*``."""
+        names = self.named | buckets.affecting(self._principal)
+        if self._key.prefixes and not self._key.buckets:
+            names.update(name for name, row in buckets.entries.items() if self._voids(row.rules))
+        for pattern in self._patterns:
+            names.update(filter(pattern.matches, buckets.entries))
+            yield
+        return names
 
     def evaluate_bucket(
         self, rules: BucketRules, with_acls: Iterable[ObjectRecord] = ()

@@ -11,6 +11,7 @@ from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, http_status
 
 VOID = "sos: warning: the grant has no effect: "
+PARTIAL = "sos: warning: the grant has only a partial effect: "
 SLASHES = "because the bucket drops leading slashes"
 
 
@@ -132,7 +133,16 @@ def test_deny_is_named_only_if_it_covers_every_request(sos, s3, app, bucket, nam
     for line in (f"{add} --prefix in/", f"bucket public {bucket} --prefix in/"):
         [warning] = warnings(sos(line))
         assert f"cannot read in {bucket}/in/*, because statement 'Frozen'" in warning
+    assert warnings(sos(f"user remove-access {name} --bucket {bucket}")) == []
     assert not can_read(app, bucket)
+
+
+def test_grant_that_adds_some_rights_is_called_partial(sos, app, bucket, name):
+    sos(f"user set-policy {name} frozen -", stdin=policy(deny("s3:PutObject", objects(bucket))))
+    [warning] = warnings(sos(f"user add-access {name} --bucket {bucket} --access write"))
+    assert warning.startswith(f"{PARTIAL}the user {name} cannot write in {bucket}, because")
+    assert can_read(app, bucket)
+    assert error_code(app.put_object, Bucket=bucket, Key="b") == "AccessDenied"
 
 
 def test_disabled_user_and_group_are_named(sos, app, bucket, name):
@@ -196,6 +206,52 @@ def test_removal_names_the_acl_of_the_bucket(sos, s3, app, name):
     [warning] = warnings(sos(f"user remove-access {name} --bucket {name}"))
     assert warning.endswith(f"can still list in {name}, through the bucket's ACL")
     app.list_objects_v2(Bucket=name)
+    s3.delete_bucket(Bucket=name)  # Each removal in all buckets would name it.
+
+
+def test_removal_in_all_buckets_names_the_bucket_policies_that_still_grant(sos, s3, app, name):
+    grantee = {"AWS": sos(f"user show {name} --json")["User"]["Arn"]}
+    for suffix, sid in {"a": "Shared", "b": "Shared", "c": "Other"}.items():
+        bucket = f"{name}-{suffix}"
+        s3.create_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key="in/a")
+        shared = allow("s3:GetObject", objects(bucket), Principal=grantee, Sid=sid)
+        s3.put_bucket_policy(Bucket=bucket, Policy=policy(shared))
+    sos(f"user attach {name} read-only")
+
+    first, second = warnings(sos(f"user detach {name} read-only"))
+
+    assert f"can still read in {name}-a, {name}-b, through statement 'Shared'" in first
+    assert f"can still read in {name}-c, through statement 'Other'" in second
+    assert can_read(app, f"{name}-b")
+
+    sos(f"user set-policy {name} some -", stdin=policy(allow("s3:GetObject", objects("*-c"))))
+    assert warnings(sos(f"user delete-policy {name} some")) == [second]
+
+
+def test_removal_in_all_buckets_names_the_grants_on_single_buckets(sos, app, bucket, name):
+    sos(f"group create {name} --bucket {bucket} --access write")
+    sos(f"group create {name}-all --policy read-write")
+    sos(f"group add-user {name} {name}")
+    still = f"the user {name} can still list, read, write, delete in {bucket}, through inline"
+    for grant, removal in {
+        f"user attach {name} read-write": f"user detach {name} read-write",
+        f"user set-access {name} --all-buckets --access write": (
+            f"user remove-access {name} --bucket '*'"
+        ),
+        f"group add-user {name}-all {name}": f"group detach {name}-all read-write",
+    }.items():
+        sos(grant)
+        [warning] = warnings(sos(removal))
+        assert still in warning, removal
+        assert can_read(app, bucket)
+
+
+def test_narrowing_from_all_buckets_gets_no_warning(sos, app, bucket, name):
+    for narrower in ("", "--prefix in/"):
+        sos(f"user set-access {name} --all-buckets --access read")
+        line = f"user set-access {name} --bucket {bucket} {narrower} --access read"
+        assert warnings(sos(line)) == []
 
 
 def test_one_prefix_is_removed(sos, app, bucket, name):
@@ -279,7 +335,7 @@ def test_dropping_slashes_names_the_grants_that_it_voids(sos, app, bucket, name)
     sos(f"bucket private {bucket}")
 
 
-def test_caller_learns_only_what_it_may(sos, node, tenant, name, monkeypatch):
+def test_caller_learns_only_what_it_may(sos, s3, node, tenant, name, monkeypatch):
     def act_as(*statements):
         user = f"{name}-{len(users)}"
         users.append(user)
@@ -295,11 +351,17 @@ def test_caller_learns_only_what_it_may(sos, node, tenant, name, monkeypatch):
     own = f"{name}-own"
     sos(f"bucket create {own}")
     sos(f"user create {name} --bucket {own} --prefix /in/ --access read")
+    sos(f"user create {name}-all --policy read-only")
+    grantee = {"AWS": sos(f"user show {name}-all --json")["User"]["Arn"]}
+    shared = allow("s3:GetObject", objects(own), Principal=grantee, Sid="Secret")
+    s3.put_bucket_policy(Bucket=own, Policy=policy(shared))
     monkeypatch.delenv("SOS_ROOT_SECRET_KEY")
 
     user = act_as(allow("sos:AdminIdentities"))
     [warning] = warnings(sos(f"user add-access {user} --bucket {own}x --access read"))
     assert warning.endswith("does not exist yet")  # Without sos:AdminBuckets, no name is suggested.
+    [warning] = warnings(sos(f"user detach {name}-all read-only"))
+    assert warning.endswith("can still read in a certain bucket, through the bucket's policy")
 
     act_as(allow("s3:*"))
     [warning] = warnings(sos(f"user key create --bucket {name} --bucket {own}x --access read"))
