@@ -26,7 +26,7 @@ from sos.config.master_key import MasterKeys
 from sos.config.model import ISSUER_TAG, Config, Provisioning
 from sos.config.root_keys_file import RootPair
 from sos.node.core.listed_hosts import LastLogin
-from sos.s3.access.exposure import exposure_of
+from sos.s3.access.exposure import ObjectAcls, exposure_of
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.public_read import public_access
 from sos.s3.access.rules_cache import read_rules
@@ -168,7 +168,9 @@ async def unchanged_buckets(store: ViewSource, wanted: Provisioning, now_ms: int
                 continue
             public = public_access(partial(view.setting, bucket.bucket_id), name)
             rules = read_rules(view, bucket)
-        if bool(public.grants) != bool(policy):
+        # A declaration does not cover the ACLs of objects, so only a warning's text needs them.
+        kind, _ = exposure_of(rules, public, ObjectAcls(), context)
+        if kind != ("public" if policy else "private"):
             objects = await search_object_acls(store, rules, context, QUICK_ROWS)
             kind, text = exposure_of(rules, public, objects, context)
             access = kind if kind == "public" else text

@@ -129,6 +129,9 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
         node.exec("user", "create", "app")
         node.exec("webhook", "add", "by-hand", receiver.url)
         s3.delete_bucket_policy(Bucket="open")
+        reading = {"Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/*"}
+        void = [reading | {"Effect": effect} for effect in ("Allow", "Deny")]
+        s3.put_bucket_policy(Bucket="site", Policy=json.dumps({"Statement": void}))
 
     with node.running("abc", "another-one", KMS_AUTO_ENCRYPTION="off", **variables) as s3:
         names = [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
@@ -137,6 +140,7 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
         assert "ServerSideEncryption" not in s3.put_object(Bucket="own", Key="k")
         assert request(node.s3_port, "GET", "/open/k").status == 403
         assert "bucket open stays private" in node.log.read_text()
+        assert "bucket site stays private, because" in node.log.read_text()
         (node.data / "root-keys").unlink()  # as after a restore without the master key
         assert "n1" in node.exec("status", MINIO_ROOT_PASSWORD="another-one")
         webhooks = node.exec("webhook", "list", MINIO_ROOT_PASSWORD="another-one")
