@@ -55,7 +55,7 @@ async def manage_own_keys(call: Call, body: ops.OwnAction) -> Response:
 async def show_rights(call: Call, body: ops.Subjects) -> ops.RightsByName:
     """Return `rights` by name, each with `lines`, `can_destroy_history` and `policies`.
 
-    The lines omit what everyone may read. `note` names those public buckets.
+    The lines omit what everyone may read. `note` names the buckets that are not private.
     """
     identities = await call.stores.identities()
     return await identities.rights(body.account, body.kind, body.names)

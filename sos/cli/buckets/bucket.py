@@ -57,6 +57,7 @@ from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
+_DISABLE_ACLS = "disable all ACLs with PutBucketOwnershipControls and BucketOwnerEnforced"
 
 
 def _common_options(function: Function) -> Function:
@@ -195,24 +196,33 @@ def public(admin: Address, data: str | None, as_json: bool, prefix: str | None, 
 def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Undo `sos bucket public` for NAME. Other policy statements are preserved.
 
-    The exit code is 1 if another statement or the bucket's ACL still makes the bucket public.
+    The exit code is 1 if another statement, the bucket's ACL or an object's ACL still opens it.
     """
     row, document = ask(admin, data, MAKE_PRIVATE, ExistingBucket(name))
     exposure, _ = describe_exposure(row)
-    if as_json or exposure != "public":
+    is_open = exposure not in ("private", "unchecked")
+    if as_json or not is_open:
         print_reply(document, as_json, f"{name} is {_access(row)}")
-    if row.allows_public_acls or exposure in ("public objects", "unchecked"):
-        click.echo(
-            f"sos: note: a public ACL of its own makes an object in {name} readable; "
-            "PutBucketOwnershipControls with BucketOwnerEnforced disables all ACLs",
-            err=True,
-        )
     if exposure == "public":
         grants = for_terminal(", ".join(row.public_grants))
         fail(
             f"{name} is still public through {grants}, which `sos bucket public` did not add: "
             "change that with PutBucketPolicy or PutBucketAcl"
         )
+    if exposure == "public objects":
+        fail(
+            f"{name} is still {_access(row)}: `sos bucket show {name}` names one; "
+            f"change it with PutObjectAcl, or {_DISABLE_ACLS}"
+        )
+    if is_open:
+        fail(f"{name} is still {_access(row)}: change that with PutBucketPolicy")
+    if exposure == "unchecked":
+        risk = f"a public ACL would make an object in {name} readable, and not all were examined"
+    elif row.allows_public_acls:
+        risk = f"a public ACL that is set later would make an object in {name} readable"
+    else:
+        return
+    click.echo(f"sos: note: {risk}; to prevent that, {_DISABLE_ACLS}", err=True)
 
 
 @bucket.command("allow-namesakes")

@@ -13,6 +13,7 @@ from tests.support.cluster.identity import policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, run
 from tests.support.console_client import ConsoleClient
+from tests.support.rights.lists import public_in_note
 
 
 def anonymous(node, path, method="GET", **headers):  # noqa: F811
@@ -40,6 +41,7 @@ def exposure(sos, bucket):
     kind = sos(f"bucket show {bucket} --json")["exposure"]
     [line] = [line for line in sos("bucket list").splitlines() if line.startswith(bucket)]
     assert f"  {kind}  " in line
+    assert (bucket in public_in_note(sos("key list"))) == (kind != "private")
     return kind
 
 
@@ -51,7 +53,9 @@ def test_object_with_a_public_acl_is_named(sos, s3, node, bucket):  # noqa: F811
 
     assert anonymous(node, f"{bucket}/open") == 200
     assert "public through the ACLs of single objects, such as 'open'" in shown
-    assert "private" not in shown + sos(f"bucket private {bucket}")
+    assert "private" not in shown
+    refusal = sos(f"bucket private {bucket}", code=1)
+    assert f"{bucket} is still public through the ACLs of single objects" in refusal
     assert exposure(sos, bucket) == "public objects"
     assert not sos(f"bucket show {bucket} --json")["is_public"]
     assert who(sos, bucket)["everyone"] == "read (partly)"
@@ -94,6 +98,7 @@ def test_large_bucket_is_not_called_private_unexamined(sos, s3, bucket):
     [row] = [row for row in sos("bucket list --json") if row["name"] == bucket]
 
     assert row["exposure"] == "unchecked"
+    assert bucket in sos("key list").partition("Not fully examined for public access: ")[2]
     assert sos(f"bucket show {bucket} --json")["exposure"] == "public objects"
     assert "everyone" not in who(sos, bucket)
 
@@ -117,6 +122,21 @@ def test_policy_is_reported_by_its_effect(sos, s3, node, bucket, effect, conditi
 
     assert (exposure(sos, bucket), anonymous(node, f"{bucket}/plain")) == (kind, status)
     assert ("everyone" in who(sos, bucket)) == (status == 200)
+    sos(f"bucket private {bucket}", code=int(kind == "conditional"))
+    assert anonymous(node, f"{bucket}/plain") == (200 if kind == "conditional" else 403)
+
+
+def test_public_prefix_that_no_key_can_have_is_private(sos, bucket):
+    sos(f"bucket public {bucket} --prefix /in/")
+    assert exposure(sos, bucket) == "public"
+    sos(f"bucket drop-leading-slash enable {bucket}")
+    assert exposure(sos, bucket) == "private"
+
+
+def test_note_on_acls_does_not_contradict_a_private_bucket(sos, bucket):
+    printed = sos(f"bucket private {bucket}")
+    assert f"{bucket} is private\n" in printed
+    assert "a public ACL that is set later would make" in printed
 
 
 def test_settings_without_effect_say_so(sos, s3, bucket):

@@ -24,9 +24,14 @@ def change_access(site, world):
     return {} if result.exit_code else {identity: json.loads(result.stdout)["Rights"]}
 
 
+def public_in_note(printed):
+    """Return the buckets that the note below a list calls public."""
+    return printed.partition(_PUBLIC_NOTE)[2].strip().partition(". ")[0].split(", ")
+
+
 def check_lists(observation, may_now):
     site = observation.site
-    noted = site.text("key list").partition(_PUBLIC_NOTE)[2].strip().split(", ")
+    noted = public_in_note(site.text("key list"))
     public = {
         probe
         for probe in observation.allowed[ANONYMOUS]
