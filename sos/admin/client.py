@@ -351,9 +351,14 @@ def check_own_key(response: AdminResponse, address: Address, secret: str | None)
     """Raise OwnKeyRefused if ``secret`` is not root's, and may not use the route."""
     endpoint = AdminEndpoint.of(address)
     if secret in endpoint.signers and response.code == Code.FORBIDDEN:
+        step = (
+            "leave out --profile, which overrides --data, SOS_DATA and SOS_ROOT_SECRET_KEY"
+            if endpoint.is_profile_flag
+            else "give --data DIR of a node, or export SOS_DATA or SOS_ROOT_SECRET_KEY"
+        )
         raise OwnKeyRefused(
             f"{response.describe(address)}. The request was signed with {endpoint.signer_origin}. "
-            "For the root key, give --data DIR of a node, or export SOS_DATA or SOS_ROOT_SECRET_KEY"
+            f"For the root key, {step}"
         )
 
 

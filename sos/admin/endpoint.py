@@ -34,6 +34,7 @@ class AdminEndpoint(Address):
     # For a secret that is not root's, the headers that name its access key.
     signers: Mapping[str, dict[str, str]] = field(default_factory=dict, repr=False, compare=False)
     signer_origin: str = field(default=KEY_VARIABLES, repr=False, compare=False)  # for messages
+    is_profile_flag: bool = field(default=False, repr=False, compare=False)  # for messages
     # Returns one more secret to try after ``secrets``, or raises StartRefused. That secret may be
     # temporary, so its current value also replaces any secret of ``signers`` in a request.
     last_secret: Callable[[], str] | None = field(default=None, repr=False, compare=False)

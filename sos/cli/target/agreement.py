@@ -8,8 +8,9 @@ from typing import Final
 from sos.admin.client import AdminUnreachable, for_terminal
 from sos.base.errors import SosError
 from sos.cli.options import CommandFailed, fail, warn
+from sos.cli.target.advice import how_to_choose
 from sos.cli.target.effects import Effect
-from sos.cli.target.sources import Cluster, Finding, Source, probe_all
+from sos.cli.target.sources import Cluster, Finding, Source, probe_all, verified_name
 
 # The longest delay that silent endpoints add to a command. A change can afford more certainty.
 READ_WAIT_S: Final = 1.0
@@ -26,6 +27,7 @@ class Agreement:
         self._probed: dict[Source, Cluster | Finding] = {}
         self._asked: set[Source] = set()
         self._compared: list[Source] = []  # The command uses the first one.
+        self._required: Source | None = None
 
     def probe(self, source: Source) -> Cluster | Finding:
         """Return what the source reveals without a credential."""
@@ -44,18 +46,29 @@ class Agreement:
                 self._probed[source] = Finding.NOTHING
         return self._probed[source]
 
-    def compare(self, used: Source, others: Iterable[Source]) -> None:
-        """Compare the source that provides the port with the others. Raises: CommandFailed."""
+    def compare(
+        self, used: Source, others: Iterable[Source], required: Source | None = None
+    ) -> None:
+        """Compare the source that provides the port with the others. Raises: CommandFailed.
+
+        A source that names no cluster contradicts nothing. ``required`` is the exception: the user
+        has chosen that store, so ``used`` must be shown to belong to it.
+        """
         unrelated = (Finding.NOTHING, Finding.OTHER_STORE)
         others = [source for source in others if source.probe not in unrelated]
-        self._compared = list(dict.fromkeys([used, *others]))
+        self._compared = list(dict.fromkeys([used, *filter(None, [required]), *others]))
+        self._required = required
         if len(self._compared) == 1:
             return
         self._probe(self._compared)
+        if required and not verified_name(self.identify(required)):
+            self._judge()
+            self._require(required)
+            return
         candidates = [source for source in self._compared if self._probed[source] not in unrelated]
         if candidates in ([], [used]):
             return
-        doubts = (Finding.HIDDEN, Finding.SILENT) if self._is_change else (Finding.HIDDEN,)
+        doubts = [Finding.HIDDEN, Finding.UNKNOWN, *([Finding.SILENT] if self._is_change else [])]
         for source in candidates:
             if self.identify(source) in doubts and source != used:
                 warn(for_terminal(f"{used} is used, and cannot be compared with {source}"))
@@ -68,13 +81,16 @@ class Agreement:
         caller therefore identifies its port with the usual timeout, and calls ``add``.
         """
         is_open = source in self._compared and not self.conflict
-        return is_open and source not in (named := self._named()) and bool(named)
+        is_unproved = is_open and not verified_name(self._probed.get(source, Finding.NOTHING))
+        return is_unproved and any(named != source for named in self._named())
 
     def add(self, source: Source, found: Cluster | Finding) -> None:
         """Compare an answer that came late. Raises: CommandFailed."""
         self._probed[source] = found
         try:
             self._judge()
+            if self._required and not verified_name(found):
+                self._require(self._required)
         except CommandFailed:
             self._probed[source] = Finding.NOTHING  # A caller that retries is then refused again.
             raise
@@ -101,13 +117,17 @@ class Agreement:
             return
         first, *rest = named
         second = next(source for source in rest if named[source].name != named[first].name)
-        conflict = for_terminal(f"{first} and {second} name different clusters")
+        self._refuse_or_warn(first, second, "name different clusters")
+
+    def _require(self, required: Source) -> None:
+        if not self.conflict:
+            self._refuse_or_warn(self._compared[0], required, "cannot be shown to be one cluster")
+
+    def _refuse_or_warn(self, first: Source, second: Source, problem: str) -> None:
+        used = self._compared[0]
+        conflict = for_terminal(f"{first} and {second} {problem}")
         if self._is_change:
-            step = (
-                "give the --admin of the cluster that you mean, and no flag of another"
-                if first.is_flag or second.is_flag
-                else "unset one, or choose with --admin or --data"
-            )
-            fail(f"{conflict}, so nothing was changed: {step}", 2)
+            step = for_terminal(how_to_choose(first, second, used))
+            fail(f"{conflict}, so nothing was changed. {step}", 2)
         self.conflict = conflict
-        warn(f"{conflict}; {self._compared[0].origin} is used")
+        warn(f"{conflict}; {used.origin} is used")

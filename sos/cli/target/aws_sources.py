@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shlex
 import ssl
 from collections.abc import Callable
 from dataclasses import replace
@@ -18,50 +19,89 @@ from yarl import URL
 
 from sos.base.errors import StartRefused
 from sos.base.packing import PackingError
-from sos.cli.target.sources import Cluster, Finding, Source, get_anonymously
+from sos.cli.target.sources import (
+    Cluster,
+    Finding,
+    Response,
+    Source,
+    get_anonymously,
+    unverifying_context,
+)
 from sos.service.cluster_names import name_in_host_id
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import Buckets
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
-from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile
+from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, has_key_variables
 from sos.tools.transfer.s3_replies import S3Refused
 from sos.tools.transfer.s3_settings import S3Settings, is_aws, parse_endpoint, tls_for
 
 _NAME_QUERY: Final = "sos-mirror"
+_BARE_ADDRESS: Final = re.compile(r"[\w.:\[\]-]+(/[^/\s]+)*/?")
 _HOST_ID: Final = re.compile("<HostId>([^<]*)")
 _S3_DOCUMENT: Final = re.compile(rb"<Error[\s>].*<Code>|<ListAllMyBucketsResult", re.DOTALL)
 _ONE_ATTEMPT: Final = RetryPolicy(attempts=1, first_contact_attempts=1)
 
 
-def s3_source(
-    named: NamedEndpoint, profile: Profile, settings: Callable[[], S3Settings]
-) -> Source | None:
-    """Return None for a malformed endpoint. ``settings`` has the keys that belong to it."""
+def s3_source(named: NamedEndpoint, profile: Profile, settings: Callable[[], S3Settings]) -> Source:
+    """``settings`` has the keys that belong to the endpoint."""
 
     def ask(timeout_s: float) -> Cluster | Finding:
         name = name_at(settings(), replace(_ONE_ATTEMPT, connect_s=timeout_s, stall_s=timeout_s))
         return Cluster(name) if name else Finding.HIDDEN
 
+    lacks_scheme = _BARE_ADDRESS.fullmatch(named.url) is not None
     try:
-        endpoint = parse_endpoint(named.url)
-        if is_aws(endpoint):
-            return Source(named.origin, endpoint, Finding.OTHER_STORE)
-        url = URL(endpoint)
-        tls = tls_for(url, os.environ, profile) if url.scheme == "https" else None
-    except StartRefused:
-        return None
-    probe = partial(_probe, url.raw_host or "", url.port or 0, tls, url.raw_path)
-    return Source(named.origin, endpoint, probe, ask)
+        endpoint = parse_endpoint(f"https://{named.url}" if lacks_scheme else named.url)
+    except StartRefused:  # The text may hold a secret.
+        return Source(named.origin, "not a valid URL", Finding.UNKNOWN, is_s3_port=True)
+    probe: Finding | Callable[[float], Cluster | Finding]
+    if is_aws(endpoint):
+        probe = Finding.OTHER_STORE
+    elif lacks_scheme:
+        probe = partial(_probe_both_schemes, named.url)
+    else:
+        probe = partial(_probe, URL(endpoint), _probing_context(URL(endpoint), profile))
+    place = named.url if lacks_scheme else endpoint
+    has_own_keys = named.is_of_profile and not has_key_variables(os.environ)
+    flags = shlex.join(["--profile", profile.name] if has_own_keys else ["--endpoint", place])
+    return Source(named.origin, place, probe, ask, flags, is_s3_port=True)
 
 
-def _probe(
-    host: str, port: int, tls: ssl.SSLContext | None, path: str, timeout_s: float
-) -> Cluster | Finding:
+def _probing_context(url: URL, profile: Profile) -> ssl.SSLContext | None:
+    try:
+        return tls_for(url, os.environ, profile) if url.scheme == "https" else None
+    except StartRefused:  # The CA bundle cannot be loaded.
+        return unverifying_context()
+
+
+def _probe_both_schemes(address: str, timeout_s: float) -> Cluster | Finding:
+    """No client accepts an endpoint without a scheme, but it shows which store the user means."""
+    found = _probe(URL(f"https://{address}"), unverifying_context(), timeout_s)
+    if found is Finding.NOTHING:
+        return _unverified(_probe(URL(f"http://{address}"), None, timeout_s))
+    return found
+
+
+def _probe(url: URL, tls: ssl.SSLContext | None, timeout_s: float) -> Cluster | Finding:
     """Send one anonymous request. SOS names its cluster in every response, also in a refusal."""
-    response = get_anonymously(host, port, tls, f"{path.rstrip('/')}/?{_NAME_QUERY}", timeout_s)
+    path = f"{url.raw_path.rstrip('/')}/?{_NAME_QUERY}"
+    response = get_anonymously(url.raw_host or "", url.port or 0, tls, path, timeout_s)
     if isinstance(response, Finding):
         return response
-    headers, body = response
+    found = _recognize(response)
+    return found if response.is_verified else _unverified(found)
+
+
+def _unverified(found: Cluster | Finding) -> Cluster | Finding:
+    """HIDDEN would send a key to the endpoint, and OTHER_STORE would select another address."""
+    if isinstance(found, Cluster):
+        return found._replace(is_verified=False)
+    weaker = {Finding.HIDDEN: Finding.UNKNOWN, Finding.OTHER_STORE: Finding.NOTHING}
+    return weaker.get(found, found)
+
+
+def _recognize(response: Response) -> Cluster | Finding:
+    headers, body = response.headers, response.body_start
     # A proxy may remove the header, but the error document repeats its value.
     in_body = _HOST_ID.search(body.decode(errors="replace"))
     if name := name_in_host_id(headers) or name_in_host_id(

@@ -3,6 +3,8 @@
 A restored copy has the root key of its original, so a valid signature does not identify a cluster.
 Before the first request to either port, the clusters that the sources name are therefore compared.
 If a flag names a cluster, the variables do not count, except for one that provides the port.
+A flag chooses the store even if that store does not answer, so such a variable is used only as a
+way to reach the flag's cluster.
 """
 
 from __future__ import annotations
@@ -36,12 +38,13 @@ from sos.cli.target.agreement import Agreement
 from sos.cli.target.effects import Effect
 from sos.cli.target.profile import ProfileKey, chosen_profile_key
 from sos.cli.target.sources import (
-    Cluster,
+    Finding,
     Source,
     admin_source,
     directory_source,
     identify_admin,
     read_cluster_id,
+    verified_name,
 )
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.admin_token import read_token
@@ -49,7 +52,13 @@ from sos.config.model import ADMIN_DEFAULT
 from sos.config.parsers import parse_token
 from sos.host.imports import preload
 from sos.net.address import parse_address, split_scheme
-from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, applicable_profile, s3_endpoints
+from sos.tools.transfer.s3_profiles import (
+    NamedEndpoint,
+    Profile,
+    does_profile_apply,
+    read_profile,
+    s3_endpoints,
+)
 
 if TYPE_CHECKING:
     from sos.tools.transfer.s3_settings import S3Settings
@@ -122,13 +131,19 @@ class Target:
             return
         self._is_compared = True
         flags = self._flag_sources()
-        # A directory with only keys, or a profile of another store, does not say what is meant.
-        is_chosen_by_flag = used.is_flag or any(
-            isinstance(self.agreement.identify(source), Cluster) for source in flags
+        profile = next((source for source in flags if source.origin == "--profile"), None)
+        # A directory with only keys does not say which cluster is meant.
+        is_named_by_flag = not used.is_flag and any(
+            verified_name(self.agreement.identify(source)) for source in flags if source != profile
         )
-        self.agreement.compare(
-            used, flags if is_chosen_by_flag else flags + self._variable_sources()
-        )
+        # A profile has no admin address. A variable or the default may provide another store's.
+        is_default = used.origin == "--data" and self.node is None and not self._own_cluster_name()
+        if profile and not is_named_by_flag and (is_default or not used.is_flag):
+            self.agreement.compare(used, flags, required=profile)
+        elif used.is_flag or is_named_by_flag:
+            self.agreement.compare(used, flags)
+        else:
+            self.agreement.compare(used, flags + self._variable_sources())
 
     @cached_property
     def aws_sources(self) -> list[Source]:
@@ -138,11 +153,11 @@ class Target:
         named = s3_endpoints(os.environ, self._aws_profile)
         if not self.uses_aws_variables:
             named = [endpoint for endpoint in named if endpoint.origin == "--profile"]
-        return list(filter(None, map(self.s3_source, named)))
+        return list(map(self.s3_source, named))
 
     def s3_source(
         self, named: NamedEndpoint, settings: Callable[[], S3Settings] | None = None
-    ) -> Source | None:
+    ) -> Source:
         """Without ``settings``, the AWS variables and the profile provide the endpoint's keys."""
         preload(["sos.cli.target.aws_sources"])
         from sos.cli.target.aws_sources import s3_source
@@ -175,20 +190,27 @@ class Target:
         return describe_cluster(cluster_at(admin), admin) if admin else self.s3_description
 
     @cached_property
-    def _aws_profile(self) -> Profile:
+    def _profile_or_error(self) -> Profile | StartRefused:
+        if not does_profile_apply(os.environ, self.profile_flag):
+            return Profile("default")
         try:
-            return applicable_profile(os.environ, self.profile_flag)
+            return read_profile(os.environ, self.profile_flag)
         except StartRefused as error:
             if self.profile_flag:
                 fail(str(error), 2)
-            return Profile("default")  # A profile that cannot be read names nothing.
+            return error
+
+    @property
+    def _aws_profile(self) -> Profile:
+        found = self._profile_or_error
+        return found if isinstance(found, Profile) else Profile("default")
 
     def _flag_sources(self) -> list[Source]:
         found = [self.admin_source("--admin", text) for text in self.admin_flags]
         if self.data_flag:
             found.append(self.directory_source())
         if self.endpoint_flag:
-            found += filter(None, [self.s3_source(NamedEndpoint("--endpoint", self.endpoint_flag))])
+            found.append(self.s3_source(NamedEndpoint("--endpoint", self.endpoint_flag)))
         if self.profile_flag:
             found += (source for source in self.aws_sources if source.is_flag)
         return found
@@ -198,8 +220,11 @@ class Target:
         if text := os.environ.get("SOS_ADMIN"):
             with suppress(click.ClickException):  # A malformed variable names nothing.
                 found.append(self.admin_source("SOS_ADMIN", text))
-        if os.environ.get("SOS_DATA", "").strip() and (data := directories.default_directory()):
+        has_data = self.uses_sos_data and os.environ.get("SOS_DATA", "").strip()
+        if has_data and (data := directories.default_directory()):
             found.append(directory_source("SOS_DATA", data))
+        if self.uses_aws_variables and isinstance(error := self._profile_or_error, StartRefused):
+            found.append(Source("the AWS profile", str(error), Finding.UNKNOWN))
         return found + self.aws_sources
 
     def _choose_admins(self) -> list[tuple[Source, AdminEndpoint]]:
@@ -207,9 +232,9 @@ class Target:
             return [self._port("--admin", self._endpoint(text)) for text in self.admin_flags]
         if "SOS_ADMIN" in os.environ:
             source, endpoint = self._port("SOS_ADMIN", self._endpoint(os.environ["SOS_ADMIN"]))
-            if not self._is_overridden(source):
+            if not (reason := self._why_overridden(source)):
                 return [(source, endpoint)]
-            warn(for_terminal(f"{source} is ignored, because --data belongs to another cluster"))
+            warn(for_terminal(f"{source} is ignored, because {reason}"))
         if not self.directory:
             advice = "for a node at another address, give --data DIR, or set SOS_DATA or SOS_ADMIN"
             endpoint = replace(self._endpoint(str(ADMIN_DEFAULT)), advice=advice)
@@ -226,15 +251,35 @@ class Target:
     def _port(origin: str, endpoint: AdminEndpoint) -> tuple[Source, AdminEndpoint]:
         return admin_source(origin, endpoint), endpoint
 
-    def _is_overridden(self, variable: Source) -> bool:
-        """Whether ``--data`` names another cluster. Within one, SOS_ADMIN chooses the member."""
+    def _why_overridden(self, variable: Source) -> str:
+        """Return why the node of ``--data`` replaces SOS_ADMIN, or "" if it does not.
+
+        SOS_ADMIN chooses a member of the directory's cluster. If SOS_ADMIN does not name its
+        cluster, it is used only for lack of the directory's node, and ``_check_port`` checks it.
+        """
         if not self.data_flag or self.effect is Effect.NONE:
+            return ""
+        if not (own := self._own_cluster_name()):
+            return ""
+        if name := verified_name(self.agreement.identify(variable)):
+            return "" if name == own else "--data belongs to another cluster"
+        if self._may_answer_locally(own):
+            return "it cannot be shown to belong to the cluster of --data"
+        return ""
+
+    def _own_cluster_name(self) -> str | None:
+        return verified_name(self.agreement.probe(self.directory_source()))
+
+    def _may_answer_locally(self, own: str) -> bool:
+        """Whether the recorded address has a node that is not of another cluster than ``own``."""
+        if self.node is None:
             return False
-        own = self.agreement.probe(self.directory_source())
-        if not isinstance(own, Cluster):
+        try:
+            local = self.admin_source("--data", self._recorded_address(self.node))
+        except click.UsageError:  # --admin-ca is meant for SOS_ADMIN, and the node has no HTTPS.
             return False
-        found = self.agreement.identify(variable)
-        return isinstance(found, Cluster) and found.name != own.name
+        found = self.agreement.identify(local)
+        return found in (Finding.SILENT, Finding.HIDDEN) or verified_name(found) == own
 
     def _check_port(
         self, source: Source, endpoint: AdminEndpoint, method: str, timeout_s: float
@@ -257,8 +302,12 @@ class Target:
         may_fall_back = self.data_flag and not directories.is_admin_port(node, ADMIN_DEFAULT)
         if may_fall_back and not directories.is_listening(data):
             return str(ADMIN_DEFAULT), f"the node of {data!r} is not at {node.admin_address}"
+        return self._recorded_address(node), ""
+
+    @staticmethod
+    def _recorded_address(node: NodeAddresses) -> str:
         can_pin = os.access(node.admin_certificate, os.R_OK) and not _is_ca_flag_given()
-        return f"https://{node.admin_address}" if can_pin else node.admin_url, ""
+        return f"https://{node.admin_address}" if can_pin else node.admin_url
 
     def _check_cluster(
         self, endpoint: AdminEndpoint, why_default: str, method: str, timeout_s: float
@@ -310,6 +359,7 @@ class Target:
             secrets=(*secrets, *signers),
             signers=self.profile.signers if self.profile else signers,
             signer_origin=self.profile.origin if self.profile else KEY_VARIABLES,
+            is_profile_flag=bool(self.profile_flag),
             last_secret=self.profile.secret if self.profile else None,
         )
 

@@ -3,12 +3,17 @@
 A source often names another kind of store, or a machine that is switched off. Each endpoint is
 therefore probed first: all at once, without any credential, and for a short time. Only a server
 that has answered as SOS is then asked with a key, and only if it hides its cluster.
+
+Since a probe carries no credential, it also reads an answer whose certificate it cannot verify.
+Anyone may have sent such an answer, so it can only contradict another source. It never shows that
+two sources agree, and never decides where a credential goes.
 """
 
 from __future__ import annotations
 
 import enum
 import re
+import shlex
 import ssl
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import Future, wait
@@ -32,6 +37,7 @@ from sos.service.cluster_names import public_name
 _CONNECT_S_MAX: Final = 1.0
 _BODY_BYTES_MAX: Final = 4096
 _ID: Final = re.compile("([0-9a-f]{2})+")
+_ID_IN_STATUS: Final = re.compile(rf'"cluster_id":\s*"({_ID.pattern})"')
 
 
 class Finding(enum.Enum):
@@ -39,11 +45,13 @@ class Finding(enum.Enum):
     SILENT = enum.auto()  # A server accepts connections, but has not answered in time.
     OTHER_STORE = enum.auto()
     HIDDEN = enum.auto()  # It may be SOS, but names its cluster only to a valid credential.
+    UNKNOWN = enum.auto()  # It may be SOS, but cannot be read, or must not get a credential.
 
 
 class Cluster(NamedTuple):
     name: str  # The S3 port reveals only this.
     cluster_id: str | None = None
+    is_verified: bool = True
 
     @classmethod
     def with_id(cls, cluster_id: str) -> Cluster:
@@ -53,6 +61,7 @@ class Cluster(NamedTuple):
 class Response(NamedTuple):
     headers: Mapping[str, str]  # with lower-case names
     body_start: bytes
+    is_verified: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +76,8 @@ class Source:
     ask: Callable[[float], Cluster | Finding] = field(
         default=lambda _: Finding.HIDDEN, compare=False
     )
+    flags: str = field(default="", compare=False)  # They choose the same place, for advice.
+    is_s3_port: bool = field(default=False, compare=False)
 
     @property
     def is_flag(self) -> bool:
@@ -76,17 +87,30 @@ class Source:
         return f"{self.origin} ({self.place})"
 
 
+def verified_name(found: Cluster | Finding) -> str | None:
+    """Return the cluster's name, if the answer can show that two sources agree."""
+    return found.name if isinstance(found, Cluster) and found.is_verified else None
+
+
 def directory_source(origin: str, data: str) -> Source:
     own = cluster_of(data) or ""
-    return Source(origin, data, Cluster.with_id(own) if _ID.fullmatch(own) else Finding.NOTHING)
+    found = Cluster.with_id(own) if _ID.fullmatch(own) else Finding.NOTHING
+    return Source(origin, data, found, flags=f"--data {shlex.quote(data)}")
 
 
 def admin_source(origin: str, admin: AdminEndpoint) -> Source:
-    def probe(timeout_s: float) -> Finding:
+    def probe(timeout_s: float) -> Cluster | Finding:
         response = get_anonymously(admin.host, admin.port, admin.tls, STATUS_PATH, timeout_s)
-        return response if isinstance(response, Finding) else Finding.HIDDEN
+        if isinstance(response, Finding):
+            return response
+        if response.is_verified:
+            return Finding.HIDDEN
+        if found := _ID_IN_STATUS.search(response.body_start.decode(errors="replace")):
+            return Cluster(Cluster.with_id(found[1]).name, is_verified=False)
+        return Finding.UNKNOWN
 
-    return Source(origin, str(admin), probe, partial(identify_admin, admin))
+    flags = f"--admin {shlex.quote(str(admin))}"
+    return Source(origin, str(admin), probe, partial(identify_admin, admin), flags)
 
 
 def identify_admin(admin: AdminEndpoint, timeout_s: float) -> Cluster | Finding:
@@ -111,6 +135,14 @@ def read_cluster_id(admin: AdminEndpoint, timeout_s: float) -> str | None:
     return cluster_id
 
 
+def unverifying_context() -> ssl.SSLContext:
+    """Return a context that accepts every certificate. It is only for ``get_anonymously``."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
 def get_anonymously(
     host: str, port: int, tls: ssl.SSLContext | None, path: str, timeout_s: float
 ) -> Response | Finding:
@@ -131,7 +163,10 @@ def get_anonymously(
             connection.request("GET", path, headers={"User-Agent": "sos"})
             with connection.getresponse() as response:
                 headers = {name.lower(): text for name, text in response.getheaders()}
-                return Response(headers, response.read(_BODY_BYTES_MAX))
+                is_verified = tls is None or tls.verify_mode is not ssl.CERT_NONE
+                return Response(headers, response.read(_BODY_BYTES_MAX), is_verified)
+        except ssl.SSLCertVerificationError:
+            return get_anonymously(host, port, unverifying_context(), path, timeout_s)
         except TimeoutError:
             return Finding.SILENT
         except (OSError, ValueError, client.HTTPException):

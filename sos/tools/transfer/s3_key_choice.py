@@ -31,10 +31,14 @@ from sos.tools.transfer.s3_roles import AssumedRole, Role, StsSettings, WebIdent
 
 _CHAIN_MAX: Final = 32
 _TOKEN_FILE: Final = "web_identity_token_file"  # noqa: S105 - only the setting's name
+_VARIABLE_ROLE: Final = "the role in AWS_ROLE_ARN (it takes precedence over a profile's keys)"
 
 
 def choose_key_source(
-    environ: Mapping[str, str], profile: Profile, store: str, find_sts: Callable[[], StsSettings]
+    environ: Mapping[str, str],
+    profile: Profile,
+    store: str,
+    find_sts: Callable[[Role], StsSettings],
 ) -> KeySource:
     """Return the source without loading its keys. Raises: StartRefused.
 
@@ -57,24 +61,25 @@ def choose_key_source(
 @dataclass(frozen=True, slots=True)
 class _Chooser:
     environ: Mapping[str, str]
-    find_sts: Callable[[], StsSettings]
+    find_sts: Callable[[Role], StsSettings]
 
     def role(self, profile: Profile, users: tuple[str, ...]) -> KeySource:
         """Return a role that other keys assume. ``users`` are the profiles that led to this one."""
         if profile.get("mfa_serial"):
             raise _unsupported(profile, "mfa_serial")
         options = {"ExternalId": profile.get("external_id"), "DurationSeconds": _duration(profile)}
-        role = Role(profile.name, profile.get("role_arn"), profile.get("role_session_name"))
+        role = Role(_role_of(profile), profile.get("role_arn"), profile.get("role_session_name"))
         source = self._role_source(profile, (*users, profile.name))
-        return AssumedRole(role, options, source, self.find_sts())
+        return AssumedRole(role, options, source, self.find_sts(role))
 
     def direct(self, profile: Profile) -> KeySource | None:
         """Return the first of the profile's sources that needs no other keys."""
         if token_file := self._web_setting(profile, _TOKEN_FILE):
             if not (arn := self._web_setting(profile, "role_arn")):
                 raise _invalid(profile, "has a web identity token, but no role: add role_arn")
-            role = Role(profile.name, arn, self._web_setting(profile, "role_session_name"))
-            return WebIdentityRole(role, token_file, self.find_sts())
+            origin = _role_of(profile) if arn == profile.get("role_arn") else _VARIABLE_ROLE
+            role = Role(origin, arn, self._web_setting(profile, "role_session_name"))
+            return WebIdentityRole(role, token_file, self.find_sts(role))
         # Programs that sign in for the user store these settings beside their own process.
         has_process = bool(profile.get("credential_process"))
         for setting in ("sso_session", "sso_start_url"):
@@ -125,6 +130,10 @@ class _Chooser:
     def _web_setting(self, profile: Profile, setting: str) -> str:
         variable = "" if profile.is_explicit else self.environ.get(f"AWS_{setting.upper()}", "")
         return trim(variable) or profile.get(setting)
+
+
+def _role_of(profile: Profile) -> str:
+    return f"the role of the AWS profile {profile.name!r}"
 
 
 def _has_source_role(profile: Profile) -> bool:

@@ -39,6 +39,7 @@ class Profile:
 class NamedEndpoint(NamedTuple):
     origin: str  # Names the flag, variable or profile in a message.
     url: str
+    is_of_profile: bool = False
 
 
 def chosen_profile(environ: Mapping[str, str]) -> str:
@@ -51,13 +52,18 @@ def has_key_variables(environ: Mapping[str, str]) -> bool:
     return bool(trim(environ.get("AWS_ACCESS_KEY_ID", "")))
 
 
+def does_profile_apply(environ: Mapping[str, str], flag: str = "") -> bool:
+    """Beside keys in variables, an unnamed default profile probably describes another store."""
+    is_named = flag or chosen_profile(environ) or environ.get("AWS_CONFIG_FILE")
+    return bool(is_named) or not has_key_variables(environ)
+
+
 def applicable_profile(environ: Mapping[str, str], flag: str = "") -> Profile:
     """Return the profile whose settings apply. ``flag`` is `--profile`. Raises: StartRefused."""
     if flag or not has_key_variables(environ):
         return read_profile(environ, flag)
-    # Keys in variables need no file, and the default profile probably describes another store.
-    if chosen_profile(environ) or environ.get("AWS_CONFIG_FILE"):
-        with suppress(StartRefused):
+    if does_profile_apply(environ):
+        with suppress(StartRefused):  # Keys in variables need no file.
             return read_profile(environ)
     return Profile("default")
 
@@ -66,7 +72,7 @@ def s3_endpoints(environ: Mapping[str, str], profile: Profile) -> list[NamedEndp
     """Return the S3 endpoints that the user has named. The first one takes precedence."""
     url = profile.get("endpoint_url")
     if url and profile.is_explicit:
-        return [NamedEndpoint("--profile", url)]
+        return [NamedEndpoint("--profile", url, is_of_profile=True)]
     found = [
         NamedEndpoint(variable, text)
         for variable in ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
@@ -74,7 +80,7 @@ def s3_endpoints(environ: Mapping[str, str], profile: Profile) -> list[NamedEndp
     ]
     # Nobody has selected the default profile, so it counts only if nothing replaces its endpoint.
     if url and (chosen_profile(environ) or not found):
-        found.append(NamedEndpoint(f"the AWS profile {profile.name!r}", url))
+        found.append(NamedEndpoint(f"the AWS profile {profile.name!r}", url, is_of_profile=True))
     return found
 
 

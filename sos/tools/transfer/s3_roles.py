@@ -51,12 +51,12 @@ class StsSettings:
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    profile_name: str
+    origin: str  # Names the role in a message.
     arn: str
     session_name: str  # "" for a generated one
 
     def __str__(self) -> str:
-        return f"the role of the AWS profile {self.profile_name!r}"
+        return self.origin
 
 
 class AssumedRole:

@@ -19,7 +19,7 @@ from sos.tools.transfer.s3_key_choice import choose_key_source
 from sos.tools.transfer.s3_keys import KeySource
 from sos.tools.transfer.s3_profiles import Profile, applicable_profile, s3_endpoints, sts_endpoint
 from sos.tools.transfer.s3_proxy import Proxy, choose_proxy
-from sos.tools.transfer.s3_roles import StsSettings
+from sos.tools.transfer.s3_roles import Role, StsSettings
 
 DEFAULT_REGION: Final = "us-east-1"
 REGION_NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
@@ -107,16 +107,16 @@ def key_source(
 ) -> KeySource:
     """Choose the keys for ``store``, an S3 endpoint or a name. Raises: StartRefused."""
 
-    def find_sts() -> StsSettings:
+    def find_sts(role: Role) -> StsSettings:
         region = region_of(environ, profile)
         endpoint = sts_endpoint(environ, profile)
         # Without an endpoint, boto3 asks AWS. A token that is meant for another store must not
         # go there, and AWS's answer would be of no use.
         if not endpoint and not is_aws(store):
             raise StartRefused(
-                f"the AWS profile {profile.name!r} assumes a role, but no STS endpoint is given:"
-                " set its endpoint_url, AWS_ENDPOINT_URL or AWS_ENDPOINT_URL_STS. For SOS, that is"
-                " the S3 port"
+                f"cannot assume {role}, because no STS endpoint is given: set the profile's"
+                " endpoint_url, AWS_ENDPOINT_URL or AWS_ENDPOINT_URL_STS. For SOS, that is the S3"
+                " port"
             )
         url = URL(parse_endpoint(endpoint or f"https://sts.{region}.amazonaws.com"))
         proxy = choose_proxy(url, environ) if uses_proxy else None

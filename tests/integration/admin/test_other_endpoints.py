@@ -96,6 +96,18 @@ def test_other_store_gets_only_anonymous_probes(run, node, store, tmp_path, body
 
 
 @pytest.mark.usefixtures("patience")
+def test_profile_flag_of_another_store_never_changes_sos(run, node, store, tmp_path):
+    (tmp_path / "config").write_text(
+        f"[profile other]\nendpoint_url = {store.url}\naws_access_key_id = {ROOT_ACCESS_KEY}\n"
+        f"aws_secret_access_key = {ROOT_SECRET_KEY}\n"
+    )
+    variables = {"SOS_DATA": node.data, "AWS_CONFIG_FILE": tmp_path / "config"}
+    done = run("bucket delete photos --force --profile other", 2, **variables)
+    assert "cannot be shown to be one cluster" in done.err
+    assert [row["name"] for row in run_json(node, "bucket", "list")] == ["photos"]
+
+
+@pytest.mark.usefixtures("patience")
 def test_cluster_behind_a_proxy_that_removes_headers_is_recognized(run, node, twin, store):
     with closing(HTTPConnection(twin.host, twin.s3_port, timeout=60)) as connection:
         connection.request("GET", "/?sos-mirror")
@@ -106,7 +118,6 @@ def test_cluster_behind_a_proxy_that_removes_headers_is_recognized(run, node, tw
 
 def test_settings_that_name_nothing_change_nothing(run, node, tmp_path, monkeypatch):
     (tmp_path / "config").write_text("[profile bare]\nsso_session = work\n")
-    (tmp_path / "broken").write_text("no heading")
     connect = socket.create_connection
 
     def connect_locally(address, *arguments):
@@ -117,11 +128,8 @@ def test_settings_that_name_nothing_change_nothing(run, node, tmp_path, monkeypa
     for variables in (
         {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_ports(1)[0]}"},
         {"AWS_ENDPOINT_URL": "https://s3.eu-west-1.amazonaws.com"},  # It is not even probed.
-        {"AWS_ENDPOINT_URL": "no endpoint"},
         {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{node.admin_port}"},
         {"AWS_PROFILE": "bare", "AWS_CONFIG_FILE": tmp_path / "config"},
-        {"AWS_PROFILE": "missing"},
-        {"AWS_CONFIG_FILE": tmp_path / "broken"},
     ):
         assert run("bucket quota photos --objects 9", SOS_DATA=node.data, **variables).err == ""
 
@@ -170,8 +178,8 @@ def test_port_that_missed_the_probe_is_compared_before_the_change(
 
 
 @pytest.mark.usefixtures("patience")
-def test_flag_that_names_no_cluster_overrides_no_variable(run, node, twin, store, tmp_path):
-    (tmp_path / "config").write_text(f"[profile other]\nendpoint_url = {store.url}\n")
+def test_flag_that_names_no_cluster_overrides_no_variable(run, node, twin, tmp_path):
+    (tmp_path / "config").write_text("[profile other]\nregion = eu-west-1\n")
     variables = {"SOS_ADMIN": f":{node.admin_port}", "SOS_DATA": twin.data}
     line = "bucket delete photos --force --profile other"
     done = run(line, 2, AWS_CONFIG_FILE=tmp_path / "config", **variables)

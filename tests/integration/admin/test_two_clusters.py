@@ -243,7 +243,9 @@ class Case:
         if self._uses_s3:
             flags.append("--endpoint")
         pairs = [] if self._has_other_store else [("SOS_DATA", "AWS_PROFILE")]
-        pairs.append(self.random.sample(self.random.choice([variables, flags]), 2))
+        # A restore never takes its target from SOS_DATA, which leaves it only one variable.
+        kinds = [flags] if self._line.startswith("restore") else [variables, flags]
+        pairs.append(self.random.sample(self.random.choice(kinds), 2))
         return [{first: self.meant, second: self.other} for first, second in pairs]
 
     def overriding_flags(self):
