@@ -232,7 +232,7 @@ class Target:
             return [self._port("--admin", self._endpoint(text)) for text in self.admin_flags]
         if "SOS_ADMIN" in os.environ:
             source, endpoint = self._port("SOS_ADMIN", self._endpoint(os.environ["SOS_ADMIN"]))
-            if not (reason := self._why_overridden(source)):
+            if not (reason := self._why_overridden(source, endpoint)):
                 return [(source, endpoint)]
             warn(for_terminal(f"{source} is ignored, because {reason}"))
         if not self.directory:
@@ -251,7 +251,7 @@ class Target:
     def _port(origin: str, endpoint: AdminEndpoint) -> tuple[Source, AdminEndpoint]:
         return admin_source(origin, endpoint), endpoint
 
-    def _why_overridden(self, variable: Source) -> str:
+    def _why_overridden(self, variable: Source, endpoint: AdminEndpoint) -> str:
         """Return why the node of ``--data`` replaces SOS_ADMIN, or "" if it does not.
 
         SOS_ADMIN chooses a member of the directory's cluster. If SOS_ADMIN does not name its
@@ -263,7 +263,8 @@ class Target:
             return ""
         if name := verified_name(self.agreement.identify(variable)):
             return "" if name == own else "--data belongs to another cluster"
-        if self._may_answer_locally(own):
+        is_same_port = self.node is not None and directories.is_admin_port(self.node, endpoint)
+        if not is_same_port and self._may_answer_locally(own):
             return "it cannot be shown to belong to the cluster of --data"
         return ""
 

@@ -305,6 +305,7 @@ FEATURES: Final = {
             unit/tools/test_profile_keys.py::test_bad_*
             integration/admin/test_two_clusters.py::test_every_*
             integration/admin/test_other_endpoints.py::test_default_profile_*
+            integration/admin/test_chosen_store.py::test_profile_flag_of_*
         """,
         fault="integration/admin/test_two_clusters.py",
     ),

@@ -156,6 +156,14 @@ def test_a_node_that_cannot_be_identified_gets_no_request(other, tmp_path):
     assert (done.code, other.requests) == (1, {"GET /status"})
 
 
+def test_sos_admin_of_the_directorys_own_port_is_not_called_ignored(other, tmp_path):
+    """The node's own environment has this variable, and a starting node names no cluster."""
+    other.status, port = 503, other.server_port
+    make_directory(tmp_path, port)
+    done = shell.run(f"status --data {tmp_path}", default_port=port, SOS_ADMIN=f":{port}")
+    assert (done.code, "is ignored" in done.err) == (1, False)
+
+
 @pytest.mark.parametrize("files", [(), (RESTORING_NAME, "root-keys"), (IDENTITY_NAME,)])
 def test_an_empty_unfinished_or_damaged_directory_selects_no_cluster(other, tmp_path, files):
     for name in files:
