@@ -61,7 +61,7 @@ LIMITS_BELOW: Final = {
     LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
     "snapshots and misdate history for `--at`. A rollback is refused if it would restore lost "
     "data, instead of skipping it. `sos bucket show` cannot name the groups whose people are still "
-    "signed in after an unmapping. A mirror records neither a past pause nor its last contact, "
+    "signed in after an unmapping. A mirror does not record its last contact, "
     "and its promotion keeps leading slashes if an identity has a Deny with one.",
     LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
     "failover carried. A website records no releases, and a key no creator.",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
@@ -22,10 +22,17 @@ from sos.catalog.schema.buckets.differences import (
     AspectDifference,
     Consequence,
 )
-from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource, SourceState
+from sos.catalog.schema.mirroring.mirrors import (
+    MirrorRecord,
+    MirrorSource,
+    ReportMirror,
+    SourceState,
+)
 from sos.mirror.client import MirrorError, SourceClient
 from sos.mirror.findings import Finding
 from sos.mirror.source_state import state_of
+from sos.s3.protection.mirrors import description_of
+from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import Round
 
 _FETCH_S_MAX: Final = 5.0  # For all mirrors of a request together.
@@ -63,7 +70,7 @@ async def fetch_rights(
 
 
 def _urgency(mirror: MirrorRecord) -> tuple[bool, int]:
-    return not mirror.was_paused, mirror.states[-1].seen_ms
+    return not (mirror.was_paused or _has_invalidated_base(mirror)), mirror.states[-1].seen_ms
 
 
 class _Fetch:
@@ -118,6 +125,31 @@ class _Fetch:
                 await client.release(mirror.bucket, lease)
 
 
+def invalidation_of(mirror: MirrorRecord) -> ReportMirror | None:
+    """Return the command that marks a paused mirror's description as not current, if it has one.
+
+    Below level 21, the record has no ``resumed_revision``, and ``revision`` cannot replace it,
+    because every dry run and promotion raises that too. So the mirror clears the revision of the
+    base's description before it resumes. Every release then asks the source for a new description.
+    """
+    base = mirror.base
+    if not mirror.is_paused or base is None or (description := description_of(base)) is None:
+        return None
+    return ReportMirror(
+        bucket=mirror.bucket,
+        mirror_id=mirror.mirror_id,
+        base=base.with_description(encode(replace(description, revision=""))),
+        finding=mirror.finding,
+        detail=mirror.detail,
+        is_stopped=mirror.is_stopped,
+    )
+
+
+def _has_invalidated_base(mirror: MirrorRecord) -> bool:
+    description = description_of(mirror.base) if mirror.base else None
+    return description is not None and not description.revision
+
+
 def rights_age_s(mirror: MirrorRecord, now_ms: int) -> int | None:
     """Return the age of the stored rights. None if there are none, or if the clock went back."""
     if not mirror.states or not 0 < mirror.states[-1].seen_ms <= now_ms + 1000:
@@ -146,6 +178,8 @@ def _gap(mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int) -> str
     """Return why the source probably had time to change its rights unseen, or ""."""
     if mirror.was_paused:
         return "The mirror was paused since then."
+    if _has_invalidated_base(mirror):
+        return "The mirror was paused, and has completed no round since."
     is_old = mirror.predates(now_ms)
     if mirror.has_outdated_rights or (failure and failure.has_answered and is_old):
         return "The source still answered over five minutes later."

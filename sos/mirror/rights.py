@@ -20,9 +20,8 @@ from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, holde
 from sos.s3.access.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
 from sos.s3.routing.operations import MIRROR_BUCKET
-from sos.service.mirror.messages import HolderRights, Layers
+from sos.service.mirror.messages import Layers
 
-_EXPIRY_TOLERANCE_MS: Final = 86_400_000  # A key is not created at both sites at the same moment.
 _CORRECTIONS_MAX: Final = 50  # Each takes several comparisons, on Raft's event loop.
 _OLDER_RELEASE: Final = (
     "The last round cannot tell which users and keys were revoked or narrowed at the source, "
@@ -51,11 +50,16 @@ def rights_differences(
                 groups.append(holder)
             case _:
                 assert_never(holder)
-    namesakes = _Namesakes(comparison, state)
+    namesakes = _Namesakes(comparison)
     for identity in identities:
         yield from namesakes.differences(identity)
     for key in keys:  # After the users, whose corrections can cover them.
         yield from namesakes.differences(key)
+    if labels := ", ".join(namesakes.uncompared):
+        yield uncompared(
+            "The source ran a release before 0.9.0, so it is unknown whether these can also grant "
+            f"rights there: {labels}. Compare their policies at both sites."
+        )
     yield from trust_differences(comparison, holders)
     yield from sign_on_differences(comparison, groups)
     if not rights.is_complete:
@@ -83,9 +87,9 @@ def _other_accounts(comparison: RuleComparison, result: BucketProtection) -> Ite
 class _Namesakes:
     """Compares users, roles and keys with those of the same name at the source."""
 
-    def __init__(self, comparison: RuleComparison, state: SourceState) -> None:
+    def __init__(self, comparison: RuleComparison) -> None:
+        self.uncompared: list[str] = []  # The labels of those with rights that were not sent.
         self._comparison = comparison
-        self._state = state
         self._searches = 0
         self._corrected: dict[str, IdentityRecord] = {}  # By unique id.
 
@@ -93,16 +97,17 @@ class _Namesakes:
         comparison = self._comparison
         digest = holder_digest(holder.label)
         original = comparison.originals.get(digest)
-        # Each site's keys expire by that site's clock.
-        if not holder.is_enabled or 0 < _expires_ms(holder) <= self._state.seen_ms:
+        if not holder.is_enabled or comparison.has_expired_here(holder):
             return
         is_revoked = digest in comparison.rights.revoked
         if _is_root(holder) and not original and not is_revoked:
             return
         here = comparison.here(holder)
-        if original and not 0 < original.expires_ms <= self._state.time_ms:
+        if original and not comparison.has_expired_there(digest):
             yield from self._changed(holder, here, comparison.there(holder, original.layers))
-            if _outlasts(holder, original) and comparison.abilities(here):
+            if comparison.has_uncompared_rights(here):
+                self.uncompared.append(holder.label)
+            if comparison.outlasts_original(holder) and comparison.abilities(here):
                 text = f"The {holder.label} stays valid here after it expires at the source."
                 yield more_open(f"{text} By then, run `{self._revocation(holder)}`.")
             return
@@ -180,12 +185,3 @@ class _Namesakes:
 
 def _is_root(holder: IdentityHolder | KeyHolder) -> bool:
     return isinstance(holder, KeyHolder) and holder.key.root
-
-
-def _expires_ms(holder: IdentityHolder | KeyHolder) -> int:
-    return holder.key.expires_ms if isinstance(holder, KeyHolder) else 0
-
-
-def _outlasts(holder: IdentityHolder | KeyHolder, original: HolderRights) -> bool:
-    latest_ms = original.expires_ms + _EXPIRY_TOLERANCE_MS
-    return original.expires_ms > 0 and not 0 < _expires_ms(holder) <= latest_ms

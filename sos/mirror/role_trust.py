@@ -6,11 +6,12 @@ from collections.abc import Iterator, Sequence
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.differences import AspectDifference
-from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, ProviderRecord
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.identity_tables import holder_digest
+from sos.mirror.client import quoted
 from sos.mirror.corrections import command
 from sos.mirror.rule_comparison import NO_SESSIONS, RuleComparison, more_open, stricter, uncompared
-from sos.s3.access.holders import Holder, IdentityHolder
+from sos.s3.access.holders import Holder, IdentityHolder, KeyHolder
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.policy.model import Effect
 from sos.s3.access.principal import principal_of
@@ -21,6 +22,7 @@ from sos.s3.protection.session_rights import (
     TrustReader,
     trust_policy,
     trustee_digest,
+    trustee_label,
 )
 from sos.service.mirror.messages import Layers, RoleTrust
 
@@ -65,18 +67,29 @@ def _differences(
     sent: RoleTrust,
 ) -> Iterator[AspectDifference]:
     assert comparison.sessions is not None
-    there = {trustee.digest: trustee.layers for trustee in sent.trustees}
+    there = {trustee.digest: trustee for trustee in sent.trustees}
     known = {*comparison.originals, *comparison.former, *comparison.sessions.issuers}
     wider: list[str] = []
     local: list[str] = []
     narrower: list[str] = []
     for trustee, layers in trustees:
         digest = trustee_digest(trustee)
-        original = there.get(digest, ())
+        sent_trustee = there.pop(digest, None)
+        original = sent_trustee.layers if sent_trustee else ()
+        label = trustee_label(trustee)
+        if isinstance(trustee, KeyHolder):
+            if comparison.has_expired_here(trustee):
+                continue
+            if comparison.has_expired_there(digest):
+                original = ()
+            elif original and comparison.outlasts_original(trustee):
+                wider.append(f"{label} (after it expires there)")
         if excess_actions(layers, original) != 0:
-            (wider if digest in known else local).append(_name(trustee))
+            (wider if digest in known else local).append(label)
         elif excess_actions(original, layers) != 0:
-            narrower.append(_name(trustee))
+            narrower.append(label)
+    # As with a direct grant, a key that only the source has stops working after a failover.
+    narrower += [quoted(row.label) for row in there.values() if row.label != comparison.own_key]
     text = f"The role {role.name} can {abilities} here, and these can assume it"
     account = comparison.account_flags
     editing = command(["role", "set", *account, "--trust", "FILE"], role.name)
@@ -86,18 +99,11 @@ def _differences(
         yield more_open(f"{text} where they cannot at the source: {', '.join(wider)}. {advice}")
     if local:
         yield uncompared(f"{text}, but the source does not list them: {', '.join(local)}.")
-    missing = there.keys() - {trustee_digest(trustee) for trustee, _ in trustees}
-    if missing:
-        narrower.append(f"{len(missing):,} user(s), key(s) or issuer(s) without that right here")
     if narrower:
         yield stricter(
-            f"These can assume the role {role.name} at the source where they cannot here: "
+            f"These can assume the role {role.name} at the source, but are missing here or cannot: "
             f"{', '.join(narrower)}. Compare `{showing}` at both sites."
         )
-
-
-def _name(trustee: Trustee) -> str:
-    return f"tokens of {trustee.url}" if isinstance(trustee, ProviderRecord) else trustee.label
 
 
 def _trusts_other_account(comparison: RuleComparison, role: IdentityRecord) -> bool:

@@ -12,9 +12,11 @@ from sos.catalog.schema.buckets.differences import RIGHTS_NOTE, AspectDifference
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import SourceState
 from sos.catalog.schema.model import NOBODY, BucketSetting
+from sos.catalog.schema.security.identity_tables import holder_digest
 from sos.s3.access.acl import AUTHENTICATED_USERS, acl_allows
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
-from sos.s3.access.holders import Holder
+from sos.s3.access.granting import GRANTING_ACTIONS
+from sos.s3.access.holders import Holder, KeyHolder
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.principal import principal_of
 from sos.s3.access.rules_cache import rules_in
@@ -38,6 +40,7 @@ NO_SESSIONS: Final = (
 )
 _VERBS: Final = {LIST: "list", GET: "read", PUT: "write", DELETE: "delete"}
 _ACTIONS_SHOWN_MAX: Final = 3
+_EXPIRY_TOLERANCE_MS: Final = 86_400_000  # A key is not created at both sites at the same moment.
 
 
 class RuleComparison:
@@ -53,6 +56,11 @@ class RuleComparison:
         self.rows = sides.rows
         self.bucket = sides.bucket
         self.rights = rights
+        self.own_key = f"key {sides.mirror.source.access_key}"  # The label of the mirror's key.
+        self._state = state
+        # A source of 0.8.0 says nothing about these actions. They take the bits after its own.
+        unsent = (action for action in GRANTING_ACTIONS if action not in rights.actions)
+        self._actions = (*rights.actions, *unsent)
         self.sessions = session_rights_of(state)
         self.originals = {holder.digest: holder for holder in rights.holders}
         # The digests of what the source has had: it lists them as revoked, or it once listed them.
@@ -62,7 +70,7 @@ class RuleComparison:
         source = protection_of(state, result.bucket)
         self.drops_slash_there = BucketSetting.LEADING_SLASH in source.documents
         self.reader = RuleReader(
-            sides.rows, sides.bucket, rights.actions, drops_leading_slash=self._drops_slash_here
+            sides.rows, sides.bucket, self._actions, drops_leading_slash=self._drops_slash_here
         )
         stored = result.documents.get(BucketSetting.POLICY)
         self.policy = parse_bucket_policy(stored, result.bucket) if stored else None
@@ -83,25 +91,68 @@ class RuleComparison:
 
     def only_here(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``here`` allows, or ""."""
-        return self._verbs(excess_actions(here, there, has_slash_keys=not self._drops_slash_here))
+        return self._excess_here(self._comparable(here), there)
 
     def only_there(self, here: Layers, there: Layers) -> str:
+        here = self._comparable(here)
         return self._verbs(excess_actions(there, here, has_slash_keys=not self.drops_slash_there))
 
     def abilities(self, here: Layers) -> str:
         """Return verbs for what ``here`` allows beyond the rights of anonymous callers, or ""."""
-        return self.only_here(here, self.public)
+        return self._excess_here(here, self.public)
+
+    def has_uncompared_rights(self, here: Layers) -> bool:
+        """Whether ``here`` allows an action about which the source has said nothing."""
+        if self._comparable(here) == here:
+            return False
+        mask = excess_actions(here, self.public)
+        return mask is None or mask >> len(self.rights.actions) > 0
+
+    def has_expired_here(self, holder: Holder) -> bool:
+        """Each site's keys expire by that site's clock."""
+        return 0 < _expires_ms(holder) <= self._state.seen_ms
+
+    def has_expired_there(self, digest: bytes) -> bool:
+        original = self.originals.get(digest)
+        return original is not None and 0 < original.expires_ms <= self._state.time_ms
+
+    def outlasts_original(self, holder: Holder) -> bool:
+        """Whether ``holder`` stays valid after its namesake at the source has expired."""
+        original = self.originals.get(holder_digest(holder.label))
+        if original is None or not original.expires_ms:
+            return False
+        return not 0 < _expires_ms(holder) <= original.expires_ms + _EXPIRY_TOLERANCE_MS
+
+    def _comparable(self, here: Layers) -> Layers:
+        """Leave out the rules that have none of the source's actions."""
+        if self._actions == self.rights.actions:
+            return here
+        sent = (1 << len(self.rights.actions)) - 1
+        return tuple(
+            tuple(rule for rule in layer if int.from_bytes(rule.actions, "little") & sent)
+            for layer in here
+        )
+
+    def _excess_here(self, here: Layers, limit: Layers) -> str:
+        return self._verbs(excess_actions(here, limit, has_slash_keys=not self._drops_slash_here))
 
     def _verbs(self, mask: int | None) -> str:
         if mask is None:
             return "perhaps act (it has too many rules to compare)"
-        found = {action for bit, action in enumerate(self.rights.actions) if mask >> bit & 1}
+        found = {action for bit, action in enumerate(self._actions) if mask >> bit & 1}
         verbs = [verb for action, verb in _VERBS.items() if action in found]
-        actions = sorted(found.intersection(COMPARED_ACTIONS))
-        if verbs or not actions:
+        if verbs:
             return ", ".join(verbs)
-        rest = " and more" if actions[_ACTIONS_SHOWN_MAX:] else ""
-        return f"use {', '.join(actions[:_ACTIONS_SHOWN_MAX])}{rest}"
+        if not found.isdisjoint(GRANTING_ACTIONS):
+            verbs.append("grant rights")
+        if actions := sorted(found.intersection(COMPARED_ACTIONS).difference(GRANTING_ACTIONS)):
+            rest = " and more" if actions[_ACTIONS_SHOWN_MAX:] else ""
+            verbs.append(f"use {', '.join(actions[:_ACTIONS_SHOWN_MAX])}{rest}")
+        return ", ".join(verbs)
+
+
+def _expires_ms(holder: Holder) -> int:
+    return holder.key.expires_ms if isinstance(holder, KeyHolder) else 0
 
 
 def _for_valid_keys(result: BucketProtection, actions: tuple[str, ...]) -> tuple[Rule, ...]:

@@ -51,15 +51,19 @@ def plan_for(
             present=present,
         )
     found = protection.adoption_differences(view, mirror) if asked.command == "add" else []
+    planned = plan.differences
     if asked.command in ("add", "verify"):
-        found += protection.current_differences(view, mirror, present)
+        current = protection.current_differences(view, mirror, present)
+        found += current
+        # A difference that exists now and outlasts a promotion is reported once.
+        planned = [row for row in planned if not any(row.message in now.message for now in current)]
     if (
         mirror.states
         and not isinstance(fetched, SourceState)
         and (age := age_difference(mirror, fetched, now_ms))
     ):
         found += in_bucket(mirror.bucket, [age])
-    differences = [one.as_json() for one in found + plan.differences]
+    differences = [one.as_json() for one in found + planned]
     handover = plan.handover
     if view.level() >= LEVEL_TEAMS:  # A failover must not rule out a downgrade for this record.
         inherited = protection.inherited_denies(view, mirror, plan)

@@ -20,7 +20,7 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.mirror_plans import merge_former_denies, plan_for, promotion_warnings
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
-from sos.base.features import LEVEL_PROTECTION
+from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.mirror.reads import mirrors
@@ -45,7 +45,7 @@ from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
 from sos.mirror.client import MirrorError, SourceClient, mirror_name, operator_client
-from sos.mirror.present_rights import Fetched, fetch_rights, rights_age_s
+from sos.mirror.present_rights import Fetched, fetch_rights, invalidation_of, rights_age_s
 from sos.mirror.skipped import discovered_state, refusal_of, skipped_buckets
 from sos.net.trust import context_trusting
 from sos.service.mirror.messages import Buckets
@@ -186,7 +186,11 @@ class Mirrors:
     async def revise(self, name: str, *, is_paused: bool | None = None) -> MirrorReply:
         """Raise the revision, which makes the leader ask the source again."""
         with await self._catalog.view() as view:
-            names = [one.bucket for one in _select(view, name)]
+            selected = _select(view, name)
+        if is_paused is False and self._gate.applied_level() < LEVEL_TRUSTED_TIME:
+            # A rejection means that the mirror has ended, or that it has another base by now.
+            await self._propose([*filter(None, map(invalidation_of, selected))])
+        names = [mirror.bucket for mirror in selected]
         commands = [ChangeMirror(bucket=each, is_paused=is_paused) for each in names]
         return await self._outcome(name, set(names), await self._propose(commands))
 
@@ -317,7 +321,7 @@ class Mirrors:
 
     async def _propose(
         self,
-        commands: Sequence[AddMirror | ChangeMirror | EndMirror],
+        commands: Sequence[AddMirror | ChangeMirror | EndMirror | ReportMirror],
         ignored: Rejection | None = None,
     ) -> dict[str, Rejection]:
         """Commit the commands, and return their rejections by bucket."""

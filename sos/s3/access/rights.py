@@ -16,6 +16,7 @@ from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
 from sos.s3.access.acl import OWN_OBJECT_ACTIONS
 from sos.s3.access.actions import GET
 from sos.s3.access.decisions import Grant, decide
+from sos.s3.access.granting import CREATE_KEY, GRANTING_ACTIONS, own_paths
 from sos.s3.access.limited_keys import allows_key, is_limited
 from sos.s3.access.listed_prefixes import listed_prefixes
 from sos.s3.access.permissions import BucketRules
@@ -53,19 +54,6 @@ _ABILITIES: Final = {
 # Only where none of those holds, so that "nothing" is true.
 _OTHERS: Final = {"other operations": tuple(OPERATIONS)}
 _DESTRUCTIVE: Final = frozenset({"delete versions", "delete snapshots", "configure"})
-# The holder of one of these actions can obtain further rights.
-_GRANTING: Final = (
-    *(
-        f"iam:{verb}{kind}policy"
-        for verb in ("put", "attach", "delete", "detach")  # A removed policy may have had a Deny.
-        for kind in ("user", "group", "role")
-    ),
-    *("iam:addusertogroup", "iam:createpolicyversion", "iam:updateassumerolepolicy"),
-    *("iam:setdefaultpolicyversion", "iam:removeuserfromgroup", "admin:removeuserfromgroup"),
-    *("admin:createuser", "admin:createpolicy", "admin:attachuserorgrouppolicy"),
-    *("admin:updatepolicyassociation", "admin:addusertogroup"),
-    *("iam:createaccesskey", "admin:createserviceaccount"),
-)
 _KEY_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY, KeyScope.LISTING)
 _COMPARISONS_MAX: Final = 50_000  # buckets times resources
 _FOLDERS_MAX: Final = 16  # Each costs several evaluations.
@@ -299,21 +287,24 @@ class RightsSummary:
             for action in Admin
             if predict(principal, None, action.lower(), *anywhere).is_allowed
         ]
-        if "identities" not in areas and not key.policy and any(map(self._may_grant, _GRANTING)):
+        if (
+            "identities" not in areas
+            and not key.policy
+            and any(map(self._may_grant, GRANTING_ACTIONS))
+        ):
             areas.append("identities (partly)")
         return areas
 
     def _may_grant(self, action: str) -> bool:
-        """Whether an action of ``_GRANTING`` is allowed on an identity that a policy names."""
+        """Whether one of ``GRANTING_ACTIONS`` is allowed on an identity that a policy names."""
         principal = self._principal
         scope = f"arn:aws:iam::{principal.number}"
         statements = (one for each in principal.policies or () for one in each.covering(action))
         resources = (one for each in statements for one in each.resources)
         paths = {self._text(each.path) for each in resources if each.scope.matches(scope)}
+        if action == CREATE_KEY:
+            paths -= own_paths(principal)
         arns = {f"{scope}:{path}" for path in (*paths, "*")}
-        if action == "iam:createaccesskey":
-            name = principal.context.get("aws:username")
-            arns -= {principal.arn, f"{scope}:user/{name}", f"{scope}:user/*/{name}"}
         best_case = resolved_principal(principal, action, {**self._context, **principal.context})
         return any(decide(best_case, action, arn, self._context).is_allowed for arn in arns)
 
@@ -439,7 +430,7 @@ def can_grant_rights(policy: Policy) -> bool:
     """Whether a statement allows, under any condition, to administer or to obtain more rights."""
     return policy.administers or any(
         statement.effect is Effect.ALLOW
-        for action in _GRANTING
+        for action in GRANTING_ACTIONS
         for statement in policy.covering(action)
     )
 

@@ -16,6 +16,7 @@ from sos.base.names.admin_actions import ADMIN_ACTIONS
 from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.actions import BYPASS, LIST
+from sos.s3.access.granting import CREATE_KEY, GRANTING_ACTIONS, own_paths
 from sos.s3.access.holders import Holder, KeyHolder, SignOnHolder
 from sos.s3.access.limited_keys import is_limited
 from sos.s3.access.policy.model import Effect, Policy, Statement
@@ -40,7 +41,9 @@ def _actions_with(*scopes: KeyScope) -> frozenset[str]:
 _ON_OBJECTS: Final = _actions_with(KeyScope.OBJECT, KeyScope.EACH_KEY) | {BYPASS}
 _LISTINGS: Final = frozenset({LIST, "s3:listbucketversions"})
 _ON_BUCKET: Final = _actions_with(KeyScope.BUCKET, KeyScope.LISTING) - _ON_OBJECTS - _LISTINGS
-COMPARED_ACTIONS: Final = tuple(sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS}))
+COMPARED_ACTIONS: Final = tuple(
+    sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS, *GRANTING_ACTIONS})
+)
 _ALL_KEYS: Final = ("*",)
 _PERSONAL_KEYS: Final = ("aws:principalarn", "aws:userid")  # They vary within a sign-on group.
 
@@ -65,6 +68,8 @@ class RuleReader:
         self._listings = self._mask(_LISTINGS)
         self._on_bucket = self._mask(_ON_BUCKET.union(ADMIN_ACTIONS))
         self._of_account = self._mask(_ON_OBJECTS | _LISTINGS | _ON_BUCKET)
+        self._granting = self._mask(frozenset(GRANTING_ACTIONS))
+        self._creating_keys = self._mask(frozenset({CREATE_KEY}))
         self._by_limits: dict[tuple[bool, ...], int] = {}
 
     def principal(self, holder: Holder) -> Principal:
@@ -121,8 +126,38 @@ class RuleReader:
 
     def _rules(self, statements: Iterable[Statement], principal: Principal) -> tuple[Rule, ...]:
         known = {**principal.context, **dict.fromkeys(RESOURCE_ACCOUNT_KEYS, self._account.number)}
-        rules = {rule for statement in statements for rule in self._split(statement, known)}
+        rules: set[Rule] = set()
+        for statement in statements:
+            rules.update(self._split(statement, known))
+            # Narrowed credentials cannot change identities, and a bucket policy covers none.
+            if not (principal.narrowing or statement.is_of_bucket):
+                rules.update(self._on_identities(statement, principal, known))
         return tuple(sorted(rule for rule in rules if rule.actions))
+
+    def _on_identities(
+        self, statement: Statement, principal: Principal, known: Mapping[str, str]
+    ) -> Iterator[Rule]:
+        """Yield rules for ``GRANTING_ACTIONS``. Their keys are the paths of the account's ARNs."""
+        mask = _covered(statement, self._actions) & self._granting
+        if not mask or (undecided := undecided_conditions(statement, known)) is None:
+            return
+        scope = f"arn:aws:iam::{self._account.number}"
+        resources = (resource for resource in statement.resources if resource.scope.matches(scope))
+        paths = {_filled(resource.path, known).text for resource in resources}
+        # The account has another number at each site, and iam:PolicyARN contains it.
+        conditions = [
+            replace(test, values=tuple(text.replace(scope, "") for text in test.values))
+            for test in undecided
+        ]
+        is_inverted = statement.is_not_resources
+        is_deny = statement.effect is Effect.DENY
+        others = paths if is_deny or is_inverted else paths - own_paths(principal)
+        if others != paths:
+            if others:
+                yield make_rule(mask & self._creating_keys, others, conditions=conditions)
+            mask &= ~self._creating_keys
+        if paths or is_inverted:
+            yield make_rule(mask, paths, is_inverted, is_deny, conditions)
 
     def _split(self, statement: Statement, known: Mapping[str, str]) -> Iterator[Rule]:
         """Yield separate rules for objects, for the bucket, and for listings."""

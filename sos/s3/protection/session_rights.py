@@ -27,12 +27,12 @@ from sos.s3.protection.identity_rights import RuleReader, make_rule, undecided_c
 from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import (
     GroupRights,
-    HolderRights,
     Layers,
     RoleTrust,
     Rule,
     SessionRights,
     SignOnRights,
+    TrusteeRights,
 )
 
 if TYPE_CHECKING:
@@ -81,7 +81,10 @@ def _role_trusts(rows: RowReader, holders: Sequence[Holder]) -> Iterator[RoleTru
         if not isinstance(holder, IdentityHolder) or holder.identity.kind is not IdentityKind.ROLE:
             continue
         if holder.is_enabled and (trustees := reader.trustees(holder.identity)) is not None:
-            listed = (HolderRights(trustee_digest(who), 0, layers) for who, layers in trustees)
+            listed = (
+                TrusteeRights(trustee_digest(trustee), trustee_label(trustee), layers)
+                for trustee, layers in trustees
+            )
             trust = RoleTrust(holder_digest(holder.label), tuple(listed))
             size_bytes += len(encode(trust))
             if size_bytes > _BYTES_MAX:
@@ -106,6 +109,10 @@ def trustee_digest(trustee: Trustee) -> bytes:
     if isinstance(trustee, ProviderRecord):
         return issuer_digest(trustee.name)
     return holder_digest(trustee.label)
+
+
+def trustee_label(trustee: Trustee) -> str:
+    return f"tokens of {trustee.url}" if isinstance(trustee, ProviderRecord) else trustee.label
 
 
 def trust_policy(role: IdentityRecord) -> Policy:

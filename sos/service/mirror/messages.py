@@ -47,7 +47,9 @@ class Description:
     users: tuple[str, ...] | None  # Such as "user alice". None if the caller may not know them.
     omitted: tuple[str, ...]  # The aspects that the bucket has, and that no round carries.
     has_clear_objects: bool = False  # A short search has found an unencrypted object.
-    revision: str = ""  # ``Round.revision`` at the time of this description.
+    # ``Round.revision`` at the time of this description. A mirror that resumes below level 21
+    # clears it, because the description is then not known to be current for any revision.
+    revision: str = ""
 
 
 class Rule(NamedTuple):
@@ -97,11 +99,19 @@ class SignOnRights(NamedTuple):
     groups: tuple[GroupRights, ...]
 
 
-class RoleTrust(NamedTuple):
-    """The users, keys and issuers that may assume a role. Their rules have one action."""
+class TrusteeRights(NamedTuple):
+    """A user, key or issuer that may assume a role. Its rules have one action."""
 
     digest: bytes
-    trustees: tuple[HolderRights, ...]
+    label: str  # Such as "user alice".
+    layers: Layers
+
+
+class RoleTrust(NamedTuple):
+    """The users, keys and issuers that may assume a role."""
+
+    digest: bytes
+    trustees: tuple[TrusteeRights, ...]
 
 
 @value()

@@ -57,7 +57,9 @@ def test_paused_mirror_learns_of_revocations_and_takes_nothing_else(sites):
     found = differences(sites, *DRY_RUN, exit_code=1)
     assert found.keys() == {OPEN, ("policy", "more_open")}
     assert named(found[OPEN]) == {"KEYOFAPP"}
-    assert differences(sites, "verify", BUCKET, exit_code=1)[OPEN] == found[OPEN]
+    verified = differences(sites, "verify", BUCKET, exit_code=1)
+    assert verified[OPEN] == found[OPEN]
+    assert verified["policy", "more_open"].count("is missing") == 1
     assert run_json(source, "snapshot", "list", BUCKET) == snapshots
     assert "was paused" in str(planned(sites, BUCKET))  # The console's request fetches nothing.
 

@@ -54,6 +54,17 @@ def create_writer(node, name):
     import_key(node, f"KEYOF{name.upper()}", "user", "key", "create", name)
 
 
+def create_with(node, name, *statements):
+    iam = aws_client(node, "iam")
+    iam.create_user(UserName=name)
+    iam.put_user_policy(UserName=name, PolicyName="own", PolicyDocument=policy(*statements))
+    import_key(node, f"KEYOF{name.upper()}", "user", "key", "create", name)
+
+
+def account_arn(node):
+    return "arn:aws:iam::" + aws_client(node, "sts").get_caller_identity()["Account"]
+
+
 def named(text):
     return set(re.findall(r"The (?:user|role|key) (\S+)", text))
 
@@ -101,6 +112,44 @@ def test_every_check_names_what_was_revoked_and_its_commands_correct_it(sites):
 
     succeed(target, "user", "key", "delete", "same", "KEYOFSAME", "--yes")
     assert "KEYOFSAME" in named(switch_back(sites, BUCKET)[OPEN])
+
+
+def test_holders_that_can_give_themselves_access_are_compared(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    for node in (source, target):
+        account = account_arn(node)
+        only_one = {"ArnEquals": {"iam:PolicyARN": f"{account}:policy/team"}}
+        create_with(node, "left", allow("iam:*"))
+        create_with(node, "narrowed", allow("iam:*"))
+        create_with(node, "same", allow("iam:Attach*", f"{account}:user/*", Condition=only_one))
+        create_with(node, "rotating", allow("iam:*AccessKey", f"{account}:user/${{aws:username}}"))
+        create_with(node, "reading", allow(["iam:Get*", "iam:List*"]))
+        import_key(
+            node, "LIMITEDKEY", "user", "key", "create", "left", "--bucket", "other", *READ[2:]
+        )
+    follow(sites, BUCKET)
+    assert differences(sites, "verify", BUCKET, "--strict") == {}
+
+    for name in ("left", "rotating", "reading"):
+        succeed(source, "user", "delete", name, "--force", "--yes")
+    of_team = policy(allow("iam:*", f"{account_arn(source)}:user/team/*"))
+    iam = aws_client(source, "iam")
+    iam.put_user_policy(UserName="narrowed", PolicyName="own", PolicyDocument=of_team)
+    found = differences(sites, "promote", BUCKET, "--yes", "--strict", exit_code=1)
+    assert found.keys() == {OPEN}
+    assert named(found[OPEN]) == {"left", "KEYOFLEFT", "narrowed", "KEYOFNARROWED"}
+    assert "user left can grant rights here" in found[OPEN]
+
+    def attach(name):
+        key = {"AccessKeyId": f"KEYOF{name.upper()}", "SecretAccessKey": SECRET}
+        arn = "arn:aws:iam::aws:policy/read-write"
+        aws_client(target, "iam", key).attach_user_policy(UserName=name, PolicyArn=arn)
+
+    attach("left")
+    for command in re.findall(r"Run `sos (.*?)`", found[OPEN]):
+        succeed(target, *shlex.split(command))
+    assert error_code(attach, name="left")
+    assert error_code(attach, name="narrowed") == "AccessDenied"
 
 
 def test_users_of_this_site_alone_pass_strict_and_a_longer_life_does_not(sites):

@@ -14,7 +14,9 @@ from tests.integration.mirror.test_rights import (  # noqa: F401 - the fixture `
     BUCKET,
     NOTE,
     OPEN,
+    READ,
     SECRET,
+    account_arn,
     import_key,
     sites,
     succeed,
@@ -165,6 +167,35 @@ def test_callers_that_lost_a_role_at_the_source_are_more_open(sites, issuer):  #
     )
     assert error_code(there) == "AccessDenied"
     assert here()["Credentials"]
+
+
+@pytest.mark.parametrize("through_role", [False, True])
+def test_keys_are_judged_alike_with_a_grant_and_with_a_role(sites, through_role):  # noqa: F811
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    create_key = ("user", "key", "create", "bob")
+    for node in (source, target):
+        iam = aws_client(node, "iam")
+        iam.create_user(UserName="bob")
+        if through_role:
+            bob = trust({"AWS": f"{account_arn(node)}:user/bob"})
+            create_role(iam, "reader", bob, allow("s3:GetObject", OBJECTS))
+        else:
+            succeed(node, "user", "set-access", "bob", *READ)
+    import_key(target, "ONLYHEREKEY", *create_key)
+    follow(sites, BUCKET)
+    found = differences(sites, *DRY_RUN)
+    assert found.keys() == {NOTE}
+    assert "key ONLYHEREKEY" in found[NOTE]
+
+    import_key(source, "ONLYTHEREKEY", *create_key)
+    found = differences(sites, *DRY_RUN, exit_code=1)
+    assert "key ONLYTHEREKEY" in found["identities", "stricter"]
+    import_key(target, "ONLYTHEREKEY", *create_key)
+    assert differences(sites, *DRY_RUN).keys() == {NOTE}
+
+    import_key(source, "EXPIRINGKEY", *create_key, "--expires", "1d")
+    import_key(target, "EXPIRINGKEY", *create_key)
+    assert "key EXPIRINGKEY" in differences(sites, *DRY_RUN, exit_code=1)[OPEN]
 
 
 def test_groups_that_do_not_fit_into_a_round_are_unknown(sites, issuer):  # noqa: F811

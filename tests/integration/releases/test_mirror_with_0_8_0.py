@@ -9,6 +9,7 @@ from tests.integration.mirror.test_rights import (
     BUCKET,
     NOTE,
     OPEN,
+    create_with,
     create_writer,
     deny_with_slash,
     named,
@@ -16,6 +17,7 @@ from tests.integration.mirror.test_rights import (
 )
 from tests.integration.mirror.test_sessions import map_group, sign_on
 from tests.integration.releases.test_mirror_with_0_6_0 import site
+from tests.support.cluster.identity import allow
 from tests.support.cluster.mirrors import Sites
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.operator import error_code, run_json
@@ -23,6 +25,13 @@ from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.faults.site_link import SiteLink
 
 pytestmark = pytest.mark.timeout(600)
+
+
+def run_program(cluster, program):
+    (node,) = cluster.nodes
+    cluster.stop_node(node)
+    node.program = program
+    cluster.start()
 
 
 def test_source_of_0_8_0_gives_its_present_keys_but_no_groups(tmp_path):
@@ -39,16 +48,20 @@ def test_source_of_0_8_0_gives_its_present_keys_but_no_groups(tmp_path):
         for node in (old, *target.nodes):
             create_writer(node, "app")
             deny_with_slash(node, "denied")
+            create_with(node, "ops", allow("iam:*"))
         follow(sites, BUCKET)
         found = differences(sites, *DRY_RUN)
         assert found.keys() == {NOTE}
         assert "unknown who can sign in" in found[NOTE]
+        assert "can also grant rights there: user ops, key KEYOFOPS." in found[NOTE]
 
         rows(sites, "pause", BUCKET)
         put(sites, BUCKET, "later")
         snapshots = run_json(old, "snapshot", "list", BUCKET)
         succeed(old, "user", "key", "delete", "app", "KEYOFAPP", "--yes")
-        assert named(differences(sites, *DRY_RUN, exit_code=1)[OPEN]) == {"KEYOFAPP"}
+        succeed(old, "user", "delete", "ops", "--force", "--yes")
+        found = differences(sites, *DRY_RUN, exit_code=1)
+        assert named(found[OPEN]) == {"KEYOFAPP", "ops", "KEYOFOPS"}
         assert run_json(old, "snapshot", "list", BUCKET) == snapshots
 
 
@@ -63,11 +76,6 @@ def test_mirror_of_0_8_0_follows_this_build_and_stays_truthful_through_its_upgra
         sites = Sites(source, target, link)
         (new,), (node,) = source.nodes, target.nodes
 
-        def run_program(program):
-            target.stop_node(node)
-            node.program = program
-            target.start()
-
         sites.source_s3.create_bucket(Bucket=BUCKET)
         succeed(new, "bucket", "drop-leading-slash", "enable", BUCKET)
         put(sites, BUCKET, "private/a")
@@ -79,7 +87,7 @@ def test_mirror_of_0_8_0_follows_this_build_and_stays_truthful_through_its_upgra
         assert "before 0.9.0" in differences(sites, *DRY_RUN, exit_code=1)[OUTDATED]
 
         link.cut()
-        run_program(REPOSITORY)
+        run_program(target, REPOSITORY)
         found = differences(sites, *DRY_RUN, exit_code=1)
         assert "was paused" in found[OUTDATED]
         assert "unknown who can sign in" in found[NOTE]
@@ -89,11 +97,42 @@ def test_mirror_of_0_8_0_follows_this_build_and_stays_truthful_through_its_upgra
         link.heal()
         rows(sites, "resume", BUCKET)
         rows(sites, "wait", BUCKET)
-        run_program(release)  # It reads what this build has stored.
+        run_program(target, release)  # It reads what this build has stored.
         assert rows(sites, "verify", BUCKET)[0]["equal"] == 1
-        run_program(REPOSITORY)
+        run_program(target, REPOSITORY)
         succeed(node, "cluster", "raise-level", "--yes")
         found = differences(sites, "promote", BUCKET, "--yes")
         assert found.keys() == {OPEN}
         assert "group left" in found[OPEN]
         assert error_code(app.put_object, Bucket=BUCKET, Key="private/b") == "AccessDenied"
+
+
+def test_pause_below_level_21_fails_strict_until_the_source_has_answered_again(tmp_path):
+    release = checkout(RELEASE_0_8_0, tmp_path)
+    with (
+        site(tmp_path / "a") as source,
+        site(tmp_path / "b", release) as target,
+        SiteLink([source.nodes[0].s3_port]) as link,
+    ):
+        sites = Sites(source, target, link)
+        sites.source_s3.create_bucket(Bucket=BUCKET)
+        for node in (*source.nodes, *target.nodes):
+            create_with(node, "ops", allow("iam:*"))
+        follow(sites, BUCKET)
+        assert "ops" not in str(differences(sites, *DRY_RUN))
+
+        run_program(target, REPOSITORY)
+        rows(sites, "pause", BUCKET)
+        link.cut()
+        rows(sites, "resume", BUCKET)
+        assert "was paused" in differences(sites, *DRY_RUN, exit_code=1)[OUTDATED]
+        run_program(target, release)  # Nothing was stored that rules out a downgrade.
+        assert rows(sites, "list")[0]["has_source_settings"]
+        run_program(target, REPOSITORY)
+        assert "was paused" in differences(sites, *DRY_RUN, exit_code=1)[OUTDATED]
+
+        link.heal()
+        rows(sites, "wait", BUCKET)
+        link.cut()
+        for _ in range(3):  # Each raises the mirror's revision, as a pause does.
+            assert differences(sites, *DRY_RUN).keys() == {NOTE}

@@ -10,11 +10,11 @@ from sos.mirror.present_rights import FetchFailure, age_difference
 from sos.service.ingest.messages import decode, encode
 from sos.service.mirror.messages import (
     GroupRights,
-    HolderRights,
     RoleTrust,
     Rule,
     SessionRights,
     SignOnRights,
+    TrusteeRights,
 )
 from tests.support.samples.mirrors import SOURCE
 
@@ -63,12 +63,12 @@ def test_bytes_of_a_description_with_sessions_are_pinned():
         issuers=(b"i",),
         sign_ons=(SignOnRights("id.example", "policy", (GroupRights("ops", rules, ("p",)),)),),
         has_all_groups=True,
-        roles=(RoleTrust(b"r", (HolderRights(b"u", 0, (rules,)),)),),
+        roles=(RoleTrust(b"r", (TrusteeRights(b"u", "u", (rules,)),)),),
     )
     data = bytes.fromhex(
-        "dc0014a66275636b6574a0a00090c2c2c0c200c000909090909090c400c4459491c401699193aa69642e6578"
-        "616d706c65a6706f6c6963799193a36f70739195c2c4010191a12ac29091a170c39192c401729193c4017500"
-        "919195c2c4010191a12ac290"
+        "dc0014a66275636b6574a0a00090c2c2c0c200c000909090909090c400c4469491c401699193aa69642e6578"
+        "616d706c65a6706f6c6963799193a36f70739195c2c4010191a12ac29091a170c39192c401729193c40175a1"
+        "75919195c2c4010191a12ac290"
     )
     assert BucketProtection(bucket="bucket", sessions=encode(sessions)).pack() == data
     assert decode(SessionRights, BucketProtection.unpack(data).sessions) == sessions
