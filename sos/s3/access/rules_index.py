@@ -53,7 +53,7 @@ def index_entry(rules: BucketRules) -> IndexEntry:
         else:
             audience |= statement.principals
     nameless = (
-        rules._replace(name="", policy=None),
+        rules._replace(name="", policy=None, access_epoch=0),
         [_without_name(statement, rules.name) for statement in statements],
     )
     fingerprint = hashlib.sha256(repr(nameless).encode()).digest()

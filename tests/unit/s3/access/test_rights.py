@@ -67,7 +67,9 @@ def test_result_equals_that_of_evaluating_each_bucket(effect, path):
 @pytest.mark.parametrize("path", ["own/*", "web-*"])
 def test_number_of_decisions_does_not_grow_with_similar_buckets(path):
     def decisions(count):
-        entries = [index_entry(bucket(f"web-{number}")) for number in range(count)]
+        # Each change of a policy gives its bucket an epoch that no other bucket has.
+        similar = [bucket(f"web-{number}")._replace(access_epoch=number) for number in range(count)]
+        entries = map(index_entry, similar)
         with patch.object(rights, "predict", wraps=rights.predict) as predict:
             lines = summarize(user(allow("s3:PutObject", S3 + path)), entries)
         assert f"web-{count - 1}" in "".join(lines)
