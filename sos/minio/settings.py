@@ -15,6 +15,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
+REGION_VARIABLES: Final = ("SITE_REGION", "REGION", "REGION_NAME")  # In the order of precedence.
 _ON: Final = ("on", "true", "t", "yes", "1", "enabled")
 _OFF: Final = ("off", "false", "f", "no", "0", "disabled")
 # Ignoring these settings would weaken security. Each pattern has the advice for its refusal.
@@ -66,6 +67,13 @@ class Authority(NamedTuple):
     effect: str  # What MinIO does with it.
     has_enable: bool = False
     spares_root: bool = False  # The root's service accounts keep their rights.
+
+    def is_covered_by(self, subsystem: str | None) -> bool:
+        """Whether the authority named ``subsystem`` overrules every key that this one does."""
+        return any(
+            other.subsystem == subsystem and (self.spares_root or not other.spares_root)
+            for other in _AUTHORITIES
+        )
 
 
 _DELEGATED: Final = "then lets that service decide what a key may do"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from typing import Final
 
@@ -30,14 +31,16 @@ async def converted_key_findings(
 
     No record lists those keys, but they precede the conversion's end, which has two upper bounds.
     One is the time of its list of losses, which is later on a drive that got a copy. The other is
-    the log entry that recorded the last bucket, which 0.7.0 left to a cleanup.
+    the log entry that recorded the last bucket, which 0.7.0 left to a cleanup. A backup has only
+    the second bound. Without either, any key may stem from a conversion or an import.
     """
     try:
         end_ms = await asyncio.to_thread(os.path.getmtime, member.data / CONVERSION_LOSSES) * 1000
-    except OSError:  # A store from a backup has no trace of its conversion.
-        return []
+    except OSError:
+        end_ms = math.inf
     with member.store.view() as view:
         end_number = _last_recorded(view)
+    is_converted = min(end_ms, end_number) < math.inf
     names: list[str] = []
     after = ""
     while True:
@@ -50,7 +53,7 @@ async def converted_key_findings(
                 if (key.user or not authority.spares_root) and _works(view, key)
             )
         if len(page) < PAGE_ROWS:
-            return [_describe(names, authority)] if names else []
+            return [_describe(names, authority, is_converted=is_converted)] if names else []
         after = page[-1].access_key
         await asyncio.sleep(0)
 
@@ -59,7 +62,7 @@ def _last_recorded(view: View) -> float:
     """Return the place in the log, in the unit of a key's ``incarnation``."""
     rows = view.scan_rows(CONVERSIONS.prefix, CONVERSIONS.prefix)
     index = max((CONVERSIONS.decode(*row).index for row in rows), default=0)
-    return Position(index=index + 1, ordinal=0).number if index else float("inf")
+    return Position(index=index + 1, ordinal=0).number if index else math.inf
 
 
 def _works(view: View, key: AccessKeyRecord) -> bool:
@@ -68,13 +71,18 @@ def _works(view: View, key: AccessKeyRecord) -> bool:
     return key.is_usable and not is_expired and (owner is None or owner.enabled)
 
 
-def _describe(names: list[str], authority: OverlookedAuthority) -> Finding:
+def _describe(names: list[str], authority: OverlookedAuthority, *, is_converted: bool) -> Finding:
     listed = ", ".join(map(repr, names[:_SHOWN_MAX]))
     if names[_SHOWN_MAX:]:
         listed += f" and {len(names) - _SHOWN_MAX:,} more"
+    origin = (
+        "the conversion has copied them, and they work"
+        if is_converted
+        else "these keys work, and may stem from MinIO through a restore or an import"
+    )
     what = (
-        f"{authority.variable} is set, so MinIO may have refused the keys in its files, but an "
-        f"earlier release has converted them, and they work: {listed}"
+        f"{authority.variable} is set, so MinIO may have refused the keys in its files, but "
+        f"{origin}: {listed}"
     )
     do = (
         "run `sos user disable NAME` or `sos key delete KEY` for each one that must not work. If "

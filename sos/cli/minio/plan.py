@@ -7,11 +7,12 @@ MinIO and any running SOS will have stopped.
 
 from __future__ import annotations
 
+import math
 import secrets
 import sys
 import tempfile
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Mapping
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,11 +23,10 @@ from sos.base.errors import EXIT_USAGE, SosError, StartRefused
 from sos.base.reporting.log_text import printable
 from sos.base.reporting.priorities import write_error
 from sos.cli.minio.plan_output import Plan, print_json, print_text
+from sos.cli.minio.released_ports import is_released
 from sos.cli.minio.start import Start, read_start
-from sos.cli.target.directories import is_listening
 from sos.config.assembly import ACCESS_KEY_PATTERN
 from sos.config.model import Config
-from sos.host.process.running import running_programs
 from sos.node.objections import Objections
 from sos.node.preflight import check_like
 from sos.tools.conversion import state
@@ -35,10 +35,9 @@ from sos.tools.conversion.obstacles import conversion_obstacles
 from sos.tools.conversion.request import Request, say
 from sos.tools.conversion.review import compare_volume, judge_writes
 from sos.tools.conversion.source import Source
-from sos.tools.conversion.start import Action, Route, keeping_folders
+from sos.tools.conversion.start import Action, keeping_folders
 from sos.tools.conversion.survey import Survey
-from sos.tools.conversion.watch import MinioWatch
-from sos.tools.importer.local_store import refuse_running_minio
+from sos.tools.conversion.watch import conversion_wait_s, may_be_running
 from sos.tools.transfer.runner import Interrupted
 
 assert sys.platform == "linux"
@@ -46,7 +45,7 @@ assert sys.platform == "linux"
 
 def show_plan(server: click.Command, given: Mapping[str, Any]) -> int:
     """Print what ``server`` would do with the parameters ``given``, and return the exit code."""
-    start = read_start(server, given, _released_ports)
+    start = read_start(server, given, is_released)
     with temporary_files(), ExitStack() as stack:
         plan = _make_plan(start, stack)
         (print_json if given["json"] else print_text)(plan)
@@ -66,22 +65,24 @@ def _make_plan(start: Start, stack: ExitStack) -> Plan:
     survey = None
     obstacles = []
     is_estimate = False
+    wait_s = 0.0
     if route is not None and route.is_inner:
-        is_estimate = _may_be_running(request)
+        is_estimate = may_be_running(request)
         activity_ns = tuple(map(state.last_activity_ns, request.sources))
         if route.action is Action.CONVERT:
             with objections.noting():
                 survey = _survey(start, route.record, stack, objections)
                 obstacles = conversion_obstacles(request, survey, route.record, activity_ns)
+            wait_s = conversion_wait_s(request)
         elif any(activity_ns):
             if route.action is Action.REVIEW:
                 _review(request, route.record, activity_ns, objections)
             try:  # This lists MinIO's files for the operator. No start depends on it.
-                survey = _survey(start, state.Record(), stack, Objections())
+                survey = _survey(start.with_new_conversion(), state.Record(), stack, Objections())
                 survey.disk_needs.clear()
             except StartRefused as error:
                 say(f"cannot list what a new conversion would do: {error}", "warning")
-        is_estimate |= _may_be_running(request)
+        is_estimate |= may_be_running(request)
     findings = survey.findings if survey else stack.enter_context(closing(Findings()))
     for warning in objections.ignored:
         findings.add(Finding(Fate.LOST, Subject.SETTING, "", warning))
@@ -93,6 +94,7 @@ def _make_plan(start: Start, stack: ExitStack) -> Plan:
         findings=findings,
         survey=survey,
         is_estimate=is_estimate,
+        wait_s=math.ceil(wait_s),
     )
 
 
@@ -136,24 +138,3 @@ def _review(
         may_start_over = not record.has_cleanup_begun
         if warning := judge_writes(request, record, finding, may_start_over=may_start_over):
             objections.add(Objections(warnings=[warning]))
-
-
-def _may_be_running(request: Request) -> bool:
-    try:
-        return MinioWatch(request).doubt_s() > 0
-    except StartRefused:
-        return True
-
-
-def _released_ports(request: Request, route: Route) -> Callable[[int], bool]:
-    """Return whether a port that is in use will be free once MinIO and this store have stopped."""
-    held = [program.listening_ports() for program in running_programs("minio")]
-    is_hidden = False
-    if route.is_inner:
-        with suppress(StartRefused):  # This finds a MinIO whose process is visible.
-            refuse_running_minio([*map(Path, request.sources)])
-            is_hidden = _may_be_running(request)
-    is_serving = any(map(is_listening, route.stores))
-    return lambda port: (
-        is_hidden or is_serving or any(ports is None or port in ports for ports in held)
-    )

@@ -30,6 +30,7 @@ class Plan:
     findings: Findings  # Those of the survey, and the settings that the start ignores.
     survey: Survey | None  # None without a readable volume of MinIO.
     is_estimate: bool
+    wait_s: int  # The longest that a conversion waits for a sign of MinIO.
 
     @property
     def refusals_and_waits(self) -> list[str]:
@@ -75,6 +76,11 @@ def _lines(plan: Plan) -> Iterator[str]:
             )
     if plan.is_estimate:
         yield "MinIO is running or has just stopped, so this is an estimate."
+    if plan.wait_s:
+        yield (
+            f"After its copy, the conversion would wait up to {plan.wait_s} s to make sure that "
+            "MinIO has stopped."
+        )
     if plan.is_converted and survey:
         yield (
             "The volume is already converted. This list shows what a new conversion would do; "
@@ -114,6 +120,7 @@ def print_json(plan: Plan) -> None:
     summary = {
         "action": plan.route.action if plan.route else None,
         "estimate": plan.is_estimate,
+        "wait_seconds": plan.wait_s,
         "converted": plan.is_converted,
         "versions": survey.version_count if survey else 0,
         "bytes": survey.size_bytes if survey else 0,

@@ -22,7 +22,7 @@ from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.variables import Variables
 from sos.cli.minio.volumes import SWITCHES, are_urls, make_request, named_volumes, with_options
 from sos.config.drive_paths import has_store
-from sos.config.model import Config
+from sos.config.model import Config, OverlookedAuthority
 from sos.host.imports import preload
 from sos.host.platform import can_supervise
 from sos.node.drives import layout
@@ -37,6 +37,8 @@ from sos.tools.conversion.start import (
     follow_route,
     inspect_stores,
     keeping_folders,
+    overlooked_authority,
+    stored_settings,
 )
 from sos.tools.conversion.state import DriveState
 
@@ -54,7 +56,7 @@ _PORT_KEYS: Final = {
     "node": ("node.listen",),
     "blob": ("node.listen", "node.blob_listen"),
 }
-_ReleasedPorts = Callable[[Request, Route], Callable[[int], bool]]
+_ReleasedPorts = Callable[[Request, Route, int], bool]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -67,6 +69,13 @@ class Start:
     objections: Objections
     absent_files: tuple[str, ...]  # Warnings that may explain a refusal.
     load: Callable[[str], Config]  # The settings with another of the drives as the data directory.
+    # Returns the request and the settings of a new conversion of the volume. Raises: StartRefused.
+    read_anew: Callable[[], tuple[Request, Config]]
+
+    def with_new_conversion(self) -> Start:
+        """Return this start with all that MinIO has stored, which a converted store may lack."""
+        request, config = self.read_anew()
+        return replace(self, request=request, config=config)
 
     def run(self) -> int:
         """Serve after any conversion, and return the exit code. Raises: StartRefused."""
@@ -99,6 +108,7 @@ class _Reader:
         self._objections = Objections()
         self._inspector = Inspector()
         self._findings: dict[str, layout.Finding] = {}  # Empty unless there are several drives.
+        self._overlooked: OverlookedAuthority | None = None
 
     def read(self, command: click.Command, given: Mapping[str, Any]) -> Start:
         variables = self._variables
@@ -109,20 +119,23 @@ class _Reader:
         # Invalid URLs name no directory.
         paths = [] if self._objections.refusals else data_directories(flags.directories, variables)
         route = None
+        data = os.devnull  # Without drives, the other settings can still be checked.
+        given_variables = deepcopy(variables)
         if hosts is not None:
             if convert_from:
                 variables.fail("--convert-from needs a store on one host: give directories")
             request = make_request(paths, (), variables)
             route = _route_of_host(request)
-            config = hosts.member_config()
+            self._note_authority(route, request)
+            config = self._with_authority(hosts.member_config())
             used = variables
         else:
             request = make_request(paths, convert_from, variables, **switches)
-            data = os.devnull  # Without drives, the other settings can still be checked.
             if paths:
                 route = choose_route(paths, request, self._inspector, self._objections)
                 data = self._choose_data_directory(route)
                 request = self._carry_settings(route, request, flags, data)
+                self._note_authority(route, request)
             config, used = self._translate(flags, data)
         self._objections.add(
             Objections(refusals=used.problems, warnings=list(config.warnings), ignored=used.ignored)
@@ -137,6 +150,7 @@ class _Reader:
             objections=self._objections,
             absent_files=tuple(used.absent_files),
             load=partial(self._load, flags),
+            read_anew=partial(self._read_anew, request, flags, data, given_variables),
         )
 
     def _read_flags(self, parameters: dict[str, Any]) -> ServerFlags:
@@ -168,21 +182,45 @@ class _Reader:
         self, route: Route, request: Request, flags: ServerFlags, data: str
     ) -> Request:
         """Let MinIO's stored configuration count as variables."""
-
-        def has_master_key() -> bool:
-            config, _ = self._translate(flags, data)
-            return bool(config.secrets.master_key)
-
         if route.is_inner:
             with self._objections.noting():
+                has_master_key = partial(self._has_master_key, flags, data)
                 carried = carried_settings(route, request, self._inspector, has_master_key)
                 self._variables.add_defaults(carried)
                 return replace(request, carried_settings=carried)
         return request
 
+    def _read_anew(
+        self, request: Request, flags: ServerFlags, data: str, given_variables: Variables
+    ) -> tuple[Request, Config]:
+        has_master_key = partial(self._has_master_key, flags, data)
+        carried = stored_settings(request, self._inspector, has_master_key)
+        variables = deepcopy(given_variables)
+        variables.add_defaults(carried)
+        return replace(request, carried_settings=carried), translate(flags, data, variables)
+
+    def _has_master_key(self, flags: ServerFlags, data: str) -> bool:
+        config, _ = self._translate(flags, data)
+        return bool(config.secrets.master_key)
+
+    def _note_authority(self, route: Route, request: Request) -> None:
+        self._overlooked = overlooked_authority(route, request)
+        if self._overlooked and route.is_inner:
+            self._variables.warnings.append(
+                f"{self._overlooked.variable} is set, but no record shows that this store's "
+                "conversion applied it. So the keys from MinIO's files work in SOS until you "
+                "disable them, although MinIO may have refused them: `sos doctor` names them"
+            )
+
+    def _with_authority(self, config: Config) -> Config:
+        """Let `sos doctor` name the keys that MinIO may have refused."""
+        assert config.provisioning is not None
+        provisioning = replace(config.provisioning, overlooked=self._overlooked)
+        return replace(config, provisioning=provisioning)
+
     def _translate(self, flags: ServerFlags, data: str) -> tuple[Config, Variables]:
         used = deepcopy(self._variables)  # Reading a variable uses it up.
-        return translate(flags, data, used), used
+        return self._with_authority(translate(flags, data, used)), used
 
     def _load(self, flags: ServerFlags, data: str) -> Config:
         config, used = self._translate(flags, data)
@@ -213,7 +251,7 @@ class _Reader:
         # A default stands in for an invalid address, and no start would open that default.
         roles = {role for role, keys in _PORT_KEYS.items() if invalid_keys.isdisjoint(keys)}
         released_ports = self._released_ports or _all_ports
-        preflight.check_ports(roles, _PORT_FLAGS, released_ports(request, route))
+        preflight.check_ports(roles, _PORT_FLAGS, partial(released_ports, request, route))
         if self._is_plan or objections.refusals:
             found = preflight.check_store()
             # The warnings about an unfinished store say nothing about the finished one.
@@ -221,10 +259,10 @@ class _Reader:
             objections.add(refusals if converts else found)
 
 
-def _all_ports(request: Request, route: Route) -> Callable[[int], bool]:
+def _all_ports(request: Request, route: Route, port: int) -> bool:
     """A start judges a port in use only when it opens that port, after a moment's wait."""
-    del request, route
-    return lambda _: True
+    del request, route, port
+    return True
 
 
 def _route_of_host(request: Request) -> Route:

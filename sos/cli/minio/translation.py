@@ -18,7 +18,7 @@ from sos.config import parsers
 from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load_draft
 from sos.config.model import Config, Provisioning
-from sos.minio.settings import protection_advice
+from sos.minio.settings import REGION_VARIABLES, protection_advice
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}
 # How messages name the source of a translated setting.
@@ -139,7 +139,7 @@ def _is_usable(name: str, text: str, form: parsers.Format, variables: Variables)
 
 
 def _region(variables: Variables) -> str:
-    names = [name for name in ("SITE_REGION", "REGION", "REGION_NAME") if name in variables.unused]
+    names = [name for name in REGION_VARIABLES if name in variables.unused]
     region = trim(variables.take(*names))
     return region if region and _is_usable(names[0], region, parsers.REGION, variables) else ""
 

@@ -27,6 +27,7 @@ _ALTERNATIVES: Final = {
 }
 # MinIO's image names these files, whether they exist or not.
 _IMAGE_FILES: Final = ("access_key", "secret_key", "kms_master_key", "config.env")
+_SCANNER_TIMING: Final = ("SCANNER_SPEED", "SCANNER_CYCLE")  # ``MinioWatch`` reads these.
 _NEEDLESS: Final = ("UPDATE_MINISIGN_PUBKEY",)  # MinIO's image sets this too.
 
 
@@ -140,6 +141,11 @@ class Variables:
         for name, text in self.unused.items():
             if advice := protection_advice(name, text):
                 self.refuse(name, advice)
+            elif name in _SCANNER_TIMING:
+                self.drop(
+                    f"MINIO_{name} has no effect on SOS's own scans. It only tells a conversion or "
+                    "a cleanup how long a running MinIO can go without a write"
+                )
             else:
                 ignored = f"MINIO_{name} has no equivalent in SOS, and is ignored"
                 self.drop(": ".join([ignored, *_matching(_ALTERNATIVES, name)]))

@@ -12,33 +12,54 @@ from typing import Final, NamedTuple
 _TCP_LISTEN: Final = "0A"
 
 
+class Listener(NamedTuple):
+    port: int
+    inode: int  # The processes that share a socket have the same one.
+
+
 class Program(NamedTuple):
     pid: int
     arguments: list[str]
 
+    def path_of(self, its_path: str) -> str:
+        """Return a path that we can open, for one with the program's mounts and directory."""
+        return f"/proc/{self.pid}/{'root' if os.path.isabs(its_path) else 'cwd'}/{its_path}"
+
     def is_same_file(self, its_path: str, our_path: Path) -> bool:
         """Return whether a path, with the program's mounts and directory, names our file."""
-        base = "root" if os.path.isabs(its_path) else "cwd"
         try:
-            return our_path.samefile(f"/proc/{self.pid}/{base}/{its_path}")
+            return our_path.samefile(self.path_of(its_path))
         except PermissionError:  # It belongs to another user, so only the names can be compared.
             return Path(its_path) == our_path.resolve()
         except OSError:
             return False
 
-    def listening_ports(self) -> set[int] | None:
-        """Return its TCP ports, or None if it has another user or another network."""
+    def has_open(self, our_path: Path) -> bool:
+        """Whether the program is visible with that file open."""
+        return any(
+            os.path.basename(target) == our_path.name and self.is_same_file(target, our_path)
+            for target in self._open_files()
+        )
+
+    def _open_files(self) -> Iterator[str]:
+        with suppress(OSError):
+            for link in Path(f"/proc/{self.pid}/fd").iterdir():
+                with suppress(FileNotFoundError):
+                    yield os.readlink(link)
+
+    def listeners(self) -> set[Listener] | None:
+        """Return its listening TCP sockets, or None if it has another user or another network."""
         process = Path(f"/proc/{self.pid}")
         try:
             if os.readlink(process / "ns/net") != os.readlink("/proc/self/ns/net"):
                 return None
-            sockets = {os.path.realpath(link).rpartition("/")[2] for link in process.glob("fd/*")}
-            tables = [path.read_text() for path in process.glob("net/tcp*")]
+            sockets = {target for target in self._open_files() if target.startswith("socket:")}
+            tables = [path.read_text() for path in process.glob("net/tcp*")] if sockets else []
         except OSError:
             return None
         rows = (line.split() for table in tables for line in table.splitlines()[1:])
         return {  # proc_net(5): the local address, the state and the inode.
-            int(row[1].rpartition(":")[2], 16)
+            Listener(int(row[1].rpartition(":")[2], 16), int(row[9]))
             for row in rows
             if row[3] == _TCP_LISTEN and f"socket:[{row[9]}]" in sockets
         }
@@ -62,6 +83,12 @@ def running_programs(prefix: str) -> Iterator[Program]:
             continue
         if os.path.basename(program).startswith(prefix):
             yield Program(int(process.name), arguments)
+
+
+def name_and_parent(pid: int) -> tuple[str, int]:
+    """Return the name that `ps` shows, and the parent's id. Raises: OSError."""
+    start, _, fields = os.fsdecode(Path(f"/proc/{pid}/stat").read_bytes()).rpartition(")")
+    return start.partition("(")[2], int(fields.split()[1])
 
 
 def child_state(pid: int, parent: int) -> str | None:

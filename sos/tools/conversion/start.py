@@ -15,7 +15,7 @@ from sos.base.errors import FatalStop, StartRefused
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME, create_inner_store
 from sos.config.model import Config, OverlookedAuthority
 from sos.host.platform import require_linux
-from sos.minio.settings import MinioSettings
+from sos.minio.settings import REGION_VARIABLES, MinioSettings
 from sos.minio.volume.files import find_object
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, as_created
@@ -110,8 +110,7 @@ def follow_route(
         states = state.read_states(request.volumes, inspector)
 
     def load_converted(path: str) -> Config:
-        record = state.newest_record(states)
-        return _with_authority(keeping_folders(load(path), record.folders), request, record)
+        return keeping_folders(load(path), state.newest_record(states).folders)
 
     if stores[1:]:
         inspector.inspect(stores, create_inner_store)  # A store can grow onto empty drives.
@@ -126,16 +125,20 @@ def keeping_folders(config: Config, folders: Sequence[str]) -> Config:
     return replace(config, provisioning=replace(config.provisioning, kept_folders=tuple(folders)))
 
 
-def _with_authority(config: Config, request: Request, record: state.Record) -> Config:
-    """Let `sos doctor` name the keys of a conversion that did not read MinIO's variables."""
+def overlooked_authority(route: Route, request: Request) -> OverlookedAuthority | None:
+    """Return the service in MinIO's variables, unless a conversion has left out its keys.
+
+    A store without a record may still hold MinIO's keys, from a restore or an import.
+    """
     settings = MinioSettings(variables=request.minio_variables)
-    if record.authority is not None or (authority := settings.authority()) is None:
-        return config
-    overlooked = OverlookedAuthority(
+    authority = settings.authority()
+    if authority is None or route.action is Action.CONVERT:
+        return None
+    if authority.is_covered_by(route.record.authority):
+        return None
+    return OverlookedAuthority(
         variable=f"MINIO_{settings.variable_of(authority)}", spares_root=authority.spares_root
     )
-    assert config.provisioning is not None
-    return replace(config, provisioning=replace(config.provisioning, overlooked=overlooked))
 
 
 def carried_settings(
@@ -143,11 +146,26 @@ def carried_settings(
 ) -> Mapping[str, str]:
     """Return the keys of MinIO's stored configuration that count as variables of this start.
 
+    Raises: StartRefused.
+    """
+    record = route.record
+    if route.action is not Action.CONVERT:
+        return record.settings
+    found = stored_settings(request, inspector, has_master_key)
+    if record.revision:  # The unfinished store was formed with a region, which cannot change.
+        found = {name: text for name, text in found.items() if name not in REGION_VARIABLES}
+        found |= {name: text for name, text in record.settings.items() if name in REGION_VARIABLES}
+    return found
+
+
+def stored_settings(
+    request: Request, inspector: Inspector, has_master_key: Callable[[], bool]
+) -> dict[str, str]:
+    """Return the keys of MinIO's stored configuration that a new conversion carries.
+
     The record keeps them unencrypted, so a store with a master key takes no secret from them.
     Raises: StartRefused.
     """
-    if route.action is not Action.CONVERT:
-        return route.record.settings
     with_secrets = not has_master_key()
 
     def read(_: str) -> dict[str, str]:  # Only the child imports the importer.

@@ -33,7 +33,7 @@ _RUNNING: Final = "MinIO is running on this volume: stop it, and try again"
 _STOP_FILE: Final = "buckets/.heal/mrf/list.bin"
 _IDLE_S_MAX: Final = 17.0  # Within this time, MinIO either writes to a drive or serves from it.
 _CYCLE_S: Final = 60.0
-_SLOWEST_CYCLE_S: Final = 1800.0
+_SLOWEST_CYCLE_S: Final = 1800.0  # Assumed, not measured.
 _SCAN_S_MAX: Final = 60.0  # A long scan first writes after about 30 seconds.
 _SILENT_S_MAX: Final = 1.5 * _SLOWEST_CYCLE_S  # With any speed of the scanner.
 _SHIFT_NS: Final = 2 * 10**9  # Some file systems count time in steps of this length.
@@ -61,8 +61,16 @@ class MinioWatch:
         silent_s = max(SystemClock().wall_ms() / 1000 - max(self.activity_ns) / 1e9, 0)
         return (_IDLE_S_MAX if self._has_stopped else gap_s) - silent_s
 
+    def wait_briefly(self) -> None:
+        """End a conversion, whose clients are waiting, within ``_IDLE_S_MAX``.
+
+        A conversion deletes nothing, and a later start reviews the writes of an unnoticed MinIO.
+        So where reads cannot be watched, only an idle MinIO is ruled out.
+        """
+        self._watch_reads(self.doubt_s(), otherwise_s=self._doubt_s(_IDLE_S_MAX))
+
     def wait_for_silence(self) -> None:
-        """Short work can fall between two writes of MinIO. This changes no file."""
+        """Wait out the scanner's cycle, which also reveals another host. This changes no file."""
         self._wait(self.doubt_s(), self.check)
 
     def rule_out_reads(self) -> None:
@@ -70,7 +78,13 @@ class MinioWatch:
 
         A variable can slow the scanner down, and this process may lack that variable.
         """
-        if (doubt_s := self._doubt_s(_SILENT_S_MAX)) <= 0:
+        doubt_s = self._doubt_s(_SILENT_S_MAX)
+        self._watch_reads(doubt_s, otherwise_s=doubt_s)
+
+    def _watch_reads(self, doubt_s: float, *, otherwise_s: float) -> None:
+        """If reads cannot be watched, wait ``otherwise_s`` for a write."""
+        if doubt_s <= _IDLE_S_MAX:  # A watch would save no time.
+            self._wait(doubt_s, self.check)
             return
         paths = [Path(drive, SYSTEM_BUCKET, "format.json") for drive in self._request.sources]
         with ExitStack() as stack:
@@ -78,9 +92,9 @@ class MinioWatch:
                 was_read = stack.enter_context(_provoked_reads([*filter(Path.exists, paths)]))
             except OSError as error:
                 say(f"cannot watch MinIO's reads ({error}), so only a write can reveal it")
-                self._wait(doubt_s, self.check)
+                self._wait(otherwise_s, self.check)
             else:
-                self._wait(min(doubt_s, _IDLE_S_MAX), lambda: _refuse_if(was_read()))
+                self._wait(_IDLE_S_MAX, lambda: _refuse_if(was_read()))
         self.check()
 
     def _wait(self, wait_s: float, check: Callable[[], None]) -> None:
@@ -96,6 +110,18 @@ class MinioWatch:
                     meter.advance(count=int(wait_s - left_s) - meter.done_count)
                     time.sleep(min(left_s, _POLL_S))
         check()
+
+
+def conversion_wait_s(request: Request) -> float:
+    """Return the longest that ``wait_briefly`` takes. A running MinIO counts as just stopped."""
+    try:
+        return min(max(MinioWatch(request).doubt_s(), 0), _IDLE_S_MAX)
+    except StartRefused:
+        return _IDLE_S_MAX
+
+
+def may_be_running(request: Request) -> bool:
+    return conversion_wait_s(request) > 0
 
 
 def _refuse_if(is_running: bool) -> None:

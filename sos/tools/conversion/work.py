@@ -75,7 +75,7 @@ class Conversion:
             with ready_store(request.stores, self._config, self._port_flags) as (store, cluster_id):
                 self._copy(store, survey)
             self._check_findings(survey.findings, [*unaccepted_losses(request, survey.findings)])
-            self._watch.wait_for_silence()
+            self._watch.wait_briefly()
             self._finish(survey, record, cluster_id)
             self._conclude(survey.findings)
 

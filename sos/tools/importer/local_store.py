@@ -21,7 +21,7 @@ from sos.config.drive_paths import (
     expand_paths,
     has_store,
 )
-from sos.host.process.running import running_programs
+from sos.host.process.running import Program, running_programs
 from sos.minio.settings import NO_VARIABLES
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume
@@ -110,15 +110,20 @@ def _has_system_folder(path: Path) -> bool:
 
 def refuse_running_minio(paths: Sequence[Path]) -> None:
     """MinIO locks no file, so this looks at the visible processes. Raises: StartRefused."""
+    for program, path in minio_processes(paths):
+        raise StartRefused(f"MinIO is running on {path} as process {program.pid}: stop it first")
+
+
+def minio_processes(paths: Sequence[Path]) -> Iterator[tuple[Program, Path]]:
+    """Yield each visible MinIO whose arguments name one of ``paths``, with that path."""
     for program in running_programs("minio"):
-        for drive, path in product(_drives_in(program.arguments), paths):
+        for drive, path in product(drives_in(program.arguments), paths):
             if program.is_same_file(drive, path):
-                raise StartRefused(
-                    f"MinIO is running on {path} as process {program.pid}: stop it first"
-                )
+                yield program, path
 
 
-def _drives_in(arguments: Sequence[str]) -> Iterator[str]:
+def drives_in(arguments: Sequence[str]) -> Iterator[str]:
+    """Yield each path that the arguments of `minio server` could name as a drive."""
     for word in arguments if "server" in arguments else ():
         with suppress(SosError):
             yield from filter(None, expand_paths([re.sub(r"^https?://[^/]*", "", word)]))

@@ -104,8 +104,8 @@ def overruled_keys(
     """Return the keys to which ``authority`` denies the rights in ``export``, with the reason."""
     reason = (
         f"MinIO is configured with {authority.subsystem}"
-        f"{f' by MINIO_{variable}' if variable else ''}, and {authority.effect}. So this key"
-        " will not work in SOS; once SOS serves, you can create it again"
+        f"{f' by MINIO_{variable}' if variable else ''}, and {authority.effect}. So a new"
+        " conversion or import leaves this key out; once SOS serves, you can create it again"
     )
     entries = [("user", name) for name in export.users]
     entries += (

@@ -212,10 +212,19 @@ def server_settings(
 
 
 def _changed_by(command: bytes, settings: MinioSettings, carried: Mapping[str, str]) -> list[str]:
-    """Return the target of a past command, if a key that it set has an effect that SOS lacks."""
+    """Return the target of a past command, if a key that it set has an effect that SOS lacks.
+
+    If other keys of the target are carried, each result names a lost key too.
+    """
     if not (found := re.match(rb"(\w+)(?::([\w-]+))? \w+=", command)):
         return []
     target = Target(found[1].decode(), (found[2] or b"_").decode())
     keys = {key.decode() for key in re.findall(rb" (\w+)=", command)}
-    uncarried = (key for key in keys if target.variable(key) not in carried)
-    return [] if all(settings.is_overridden(target, key) for key in uncarried) else [str(target)]
+    lost = [
+        key
+        for key in keys
+        if target.variable(key) not in carried and not settings.is_overridden(target, key)
+    ]
+    if any(target.variable(key) in carried for key in settings.stored.get(target, ())):
+        return [f"{target} {key}" for key in lost]
+    return [str(target)] if lost else []

@@ -15,6 +15,7 @@ from tests.support.s3.conversion import (
     Server,
     fill_with_keys,
     mc,
+    named_keys,
     sos,
     stopped_volume,
     working_keys,
@@ -115,6 +116,33 @@ def test_interrupted_conversion_does_not_keep_keys_that_ldap_locks_out(tmp_path)
         assert working_keys(server.store) == {"of-root"}
 
 
+def test_keys_of_a_conversion_without_ldap_are_named_also_after_a_restore(tmp_path):
+    (drive,) = stopped_volume(tmp_path, lambda store: fill_with_keys(store, tmp_path)).drives
+    server = Server(tmp_path, [drive])
+    with server.serving():
+        mc(server.store, tmp_path, "mc admin user add store later later-secret")
+
+    plan = server.run("plan", "--json", **LDAP).stdout
+    assert "will not work" not in plan
+    (warning,) = (text for text in json.loads(plan)["warnings"] if "work in SOS" in text)
+    backup, restored = tmp_path / "backup", tmp_path / "restored"
+    passphrase = {"SOS_BACKUP_PASSPHRASE": "a long passphrase for a test"}
+    with server.serving(**LDAP):
+        assert warning in server.log
+        assert named_keys(server) == {"ann", "of-ann"}
+        assert working_keys(server.store) == LOCAL_KEYS
+        done = sos("backup", "create", backup, "--data", drive, **passphrase)
+        assert done.returncode == 0, done
+
+    done = sos("restore", backup, "--data", restored, **passphrase)
+    assert done.returncode == 0, done
+    server.drives = [restored]
+    with server.serving(**LDAP):
+        mc(server.store, tmp_path, "mc admin user add store latest latest-secret")
+        assert named_keys(server) == {"ann", "of-ann"}
+        assert working_keys(server.store) == LOCAL_KEYS
+
+
 def allows_origin(store, origin):
     headers = {"Origin": origin, "Access-Control-Request-Method": "GET"}
     reply = request(store.port, "OPTIONS", "/photos/cat", headers=headers)
@@ -178,6 +206,16 @@ def test_import_from_drives_leaves_out_keys_that_ldap_locks_out(tmp_path):
         done = sos("import", "--from", drive, "--identities", "--data", data, **login, **LDAP)
         assert done.returncode == 1, done
         assert working_keys(server.store) == {"of-root"}
+
+
+def test_store_without_a_trace_of_a_conversion_names_every_user(tmp_path):
+    """An import or a restored conversion by 0.7.0 looks the same."""
+    server = Server(tmp_path, [tmp_path / "new"])
+    with server.serving(**LDAP):
+        assert named_keys(server) == set()
+        mc(server.store, tmp_path, "mc admin user add store ann ann-secret")
+        assert named_keys(server) == {"ann"}
+        assert "may stem from MinIO" in server.doctor().stdout
 
 
 def test_stored_issuer_and_protection_count_like_their_variables(tmp_path):

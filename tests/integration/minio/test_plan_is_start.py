@@ -11,6 +11,7 @@ import socket
 
 import pytest
 
+from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.faults.points import armed
 from tests.support.s3.conversion import Server, backdate, fill_small, keys
@@ -220,6 +221,48 @@ def test_a_plan_counts_the_drives_of_an_existing_store(tmp_path):
     shutil.rmtree(start.drives[1])
     (obstacle,) = start.plan()["obstacles"]
     assert "only 1 of the store's 3 voting drives" in obstacle
+
+
+@pytest.mark.parametrize(("drive_count", "is_single"), [(1, "true"), (1, "false"), (3, "false")])
+def test_a_running_store_frees_only_its_own_ports(tmp_path, drive_count, is_single):
+    server = Server(tmp_path, [tmp_path / f"d{number}" for number in range(drive_count)])
+    for drive in server.drives:
+        drive.mkdir()
+    with server.serving(SOS_SINGLE_PROCESS=is_single):
+        done = server.run("plan")
+        assert done.returncode == 0, done.stdout
+        (server.admin_port,) = free_ports(1)
+        with socket.create_server(("127.0.0.1", server.admin_port)):
+            assert "in use" in server.run("plan").stderr
+
+
+def test_a_hidden_minio_frees_no_port_of_a_visible_program(tmp_path):
+    server = Server(tmp_path, [fs_volume(tmp_path / "d")])
+    (tmp_path / "d/.minio.sys/format.json").touch()
+    with socket.create_server(("127.0.0.1", server.admin_port)):
+        assert "in use" in server.run("plan").stderr
+
+
+def test_a_minio_on_other_drives_frees_no_port(tmp_path):
+    server = Server(tmp_path, [fs_volume(tmp_path / "d")])
+    with serve_minio(tmp_path, program=program("2025.01"), port=server.port):
+        assert "in use" in server.run("plan").stderr
+
+
+def test_a_plan_states_the_short_wait_after_minios_stop(tmp_path):
+    server = Server(tmp_path, [fs_volume(tmp_path / "d")])
+    assert "to make sure" not in server.run("plan").stdout
+    layout = tmp_path / "d/.minio.sys/format.json"
+    layout.touch()
+    modified_ns = layout.stat().st_mtime_ns
+    plan = server.run("plan", MINIO_SCANNER_SPEED="slowest").stdout
+    assert "wait up to 17 s to make sure that MinIO has stopped" in plan
+    assert "MINIO_SCANNER_SPEED" in plan
+    assert "ignored" not in plan
+    with server.serving(MINIO_SCANNER_SPEED="slowest"):
+        assert "waiting 17 s to make sure that MinIO has stopped" in server.log
+    assert layout.stat().st_mtime_ns == modified_ns
+    assert json.loads(server.run("plan", "--json").stdout)["action"] == "serve"
 
 
 def test_urls_of_several_hosts_lead_to_an_import(tmp_path):

@@ -58,10 +58,9 @@ def test_cleanup_deletes_nothing_while_minio_serves_reads(tmp_path, release):
     assert not layout.exists()
 
 
-@pytest.mark.long
 def test_conversion_does_not_finish_while_minio_serves_reads(tmp_path):
     (drive,) = stopped_volume(tmp_path, fill_small).drives
     server = Server(tmp_path, [drive])
-    with reading_minio(tmp_path, [drive], NEWEST, {}):
+    with reading_minio(tmp_path, [drive], NEWEST, {"MINIO_SCANNER_SPEED": "slowest"}):
         assert "MinIO is running on this volume" in server.refusal()
     assert not (drive / ".sos/.conversion/README").exists()

@@ -1,7 +1,6 @@
-"""`sos doctor` names the keys that 0.8.0 converted although LDAP or etcd had replaced them."""
+"""Conversions by 0.8.0, which read neither LDAP's variables nor MinIO's stored region."""
 
 import json
-import re
 
 import pytest
 
@@ -12,21 +11,16 @@ from tests.support.s3.conversion import (
     Server,
     fill_with_keys,
     mc,
+    named_keys,
     stopped_volume,
     working_keys,
 )
+from tests.support.s3.start_inputs import REGION, fs_volume, write_files
 
 pytestmark = pytest.mark.timeout(600)
 
 LDAP = {"MINIO_IDENTITY_LDAP_SERVER_ADDR": "127.0.0.1:1"}
 ETCD = {"MINIO_ETCD_ENDPOINTS": "http://127.0.0.1:1"}
-
-
-def named_keys(server):
-    findings = json.loads(server.doctor("--json").stdout)
-    named = [row for row in findings if row["code"] == "converted-keys-were-locked-out"]
-    assert all(row["fails_strict"] and row["severity"] == "note" for row in named)
-    return {name for row in named for name in re.findall(r"'([\w-]+)'", row["what"])}
 
 
 @pytest.mark.parametrize("drive_count", [1, pytest.param(4, marks=pytest.mark.long)])
@@ -52,3 +46,25 @@ def test_doctor_names_converted_keys_until_they_are_disabled(tmp_path, drive_cou
         assert named_keys(server) == {"of-ann"}
         mc(server.store, tmp_path, "mc admin user disable store ann")
         assert named_keys(server) == set()
+
+
+def test_interrupted_conversion_continues_without_the_stored_region(tmp_path):
+    drive = fs_volume(tmp_path / "drive")
+    stored = {"site": {"_": [{"key": "region", "value": REGION}]}}
+    write_files(drive, {".minio.sys/config/config.json": json.dumps(stored)})
+    server = Server(tmp_path, [drive])
+    server.tree = checkout(RELEASE_0_8_0, tmp_path)
+    server.kill_at("convert.before_finish")
+
+    server.tree = REPOSITORY
+    plan = server.run("plan")
+    assert plan.returncode == 0, plan.stdout
+    assert "is not carried over: 'site'" in plan.stdout
+    server.kill_at("convert.before_finish")
+    with server.serving() as s3:
+        assert "is not carried over: 'site'" in server.log
+        assert not s3.get_bucket_location(Bucket="texts")["LocationConstraint"]
+
+    plan = server.run("plan").stdout
+    assert "what a new conversion would do" in plan
+    assert "'site'" not in plan

@@ -268,3 +268,11 @@ def working_keys(store):
         return outcome(s3.get_object, Bucket="photos", Key="cat") == "ok"
 
     return set(filter(works, LOCAL_KEYS))
+
+
+def named_keys(server):
+    """Return the keys in the doctor's note on keys that LDAP or etcd had locked out."""
+    findings = json.loads(server.doctor("--json").stdout)
+    named = [row for row in findings if row["code"] == "converted-keys-were-locked-out"]
+    assert all(row["fails_strict"] and row["severity"] == "note" for row in named)
+    return {name for row in named for name in re.findall(r"'([\w-]+)'", row["what"])}

@@ -108,7 +108,7 @@ def test_other_key_of_a_carried_subsystem_is_named():
     files = config("api", "cors_allow_origin", "https://a.test")
     files = system({"config.json": files, "history/1.kv": b"api requests_max=5"})
     (note,) = server_settings(files, {}, {"API_CORS_ALLOW_ORIGIN": "https://a.test"})
-    assert "'api'" in note
+    assert "not carried over: 'api requests_max'." in note
 
 
 @pytest.mark.parametrize(

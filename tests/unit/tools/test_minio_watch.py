@@ -1,5 +1,6 @@
 """How long a silent MinIO could still be running."""
 
+import errno
 import json
 import os
 import time
@@ -62,6 +63,23 @@ def test_minio_that_has_stopped_causes_no_wait(tmp_path, capsys, wrote_s_ago, st
     found = watch(tmp_path, wrote_s_ago=wrote_s_ago, stopped_s_ago=stopped_s_ago)
     before = (tmp_path / ".minio.sys/format.json").stat()
     found.wait_for_silence()
+    found.wait_briefly()
     found.rule_out_reads()
     assert capsys.readouterr().err == ""
     assert (tmp_path / ".minio.sys/format.json").stat().st_ctime_ns == before.st_ctime_ns
+
+
+def test_conversion_that_cannot_watch_reads_waits_only_for_an_idle_minio(
+    tmp_path, capsys, monkeypatch
+):
+    found = watch(tmp_path, wrote_s_ago=30, variables={"SCANNER_SPEED": "slowest"})
+    refused = []
+
+    def refuse(path, **_):
+        refused.append(path)
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    monkeypatch.setattr("os.utime", refuse)
+    found.wait_briefly()
+    assert refused
+    assert "waiting" not in capsys.readouterr().err
