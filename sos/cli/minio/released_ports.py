@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 
 from sos.cli.target.directories import is_listening
@@ -28,14 +29,9 @@ def is_released(request: Request, route: Route, port: int) -> bool:
 
     A port without a visible holder passes only while one of those two may run out of sight.
     """
-    programs = list(running_programs(""))
     minio = _minio_pids(request, route)
-    store = _with_descendants(
-        _supervisor(program.pid)
-        for program in programs
-        if any(program.has_open(Path(path, LOCK_NAME)) for path in route.stores)
-    )
-    listeners = {program.pid: program.listeners() for program in programs}
+    store = _store_pids(route.stores)
+    listeners = _listeners()
 
     def held_by(pids: Iterable[int]) -> set[Listener]:
         return {found for pid in pids for found in listeners.get(pid) or () if found.port == port}
@@ -47,6 +43,23 @@ def is_released(request: Request, route: Route, port: int) -> bool:
     if not store and any(map(is_listening, route.stores)):
         return True
     return route.is_inner and not minio and may_be_running(request)
+
+
+# A plan asks about several ports, and one reading of all processes can take seconds.
+@cache
+def _listeners() -> dict[int, set[Listener] | None]:
+    return {program.pid: program.listeners() for program in running_programs("")}
+
+
+@cache
+def _store_pids(stores: tuple[str, ...]) -> set[int]:
+    return _with_descendants(
+        {
+            _supervisor(program.pid)
+            for program in running_programs("")
+            if any(program.has_open(Path(path, LOCK_NAME)) for path in stores)
+        }
+    )
 
 
 def _minio_pids(request: Request, route: Route) -> set[int]:
