@@ -57,7 +57,9 @@ def declare(scope: Scope, wanted: DeclaredIssuer, public_url: str = "") -> Provi
 
 def _declared(scope: Scope) -> dict[str, ProviderRecord]:
     return {
-        url: each for each in scope.draft.providers() if (url := dict(each.tags).get(ISSUER_TAG))
+        url: provider
+        for provider in scope.draft.providers()
+        if (url := dict(provider.tags).get(ISSUER_TAG))
     }
 
 

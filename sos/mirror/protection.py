@@ -68,8 +68,8 @@ def current_differences(
     current = sides.completed(sides.current())
     source = protection_of(present or mirror.states[-1], mirror.bucket)
     return [
-        replace(one, message=f"The mirror is more open now. {one.message}{advice}")
-        for one in access_differences(source, current, Consequence.MORE_OPEN)
+        replace(difference, message=f"The mirror is more open now. {difference.message}{advice}")
+        for difference in access_differences(source, current, Consequence.MORE_OPEN)
     ]
 
 

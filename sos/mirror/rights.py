@@ -39,7 +39,9 @@ def rights_differences(
         return
     comparison = RuleComparison(sides, result, state, rights)
     holders = sorted(holders_of(sides.rows, sides.bucket.owner), key=lambda holder: holder.label)
-    identities, keys, groups = [], [], []
+    identities = []
+    keys = []
+    groups = []
     for holder in holders:
         match holder:
             case IdentityHolder():

@@ -63,7 +63,7 @@ def plan_for(
         and (age := age_difference(mirror, fetched, now_ms))
     ):
         found += in_bucket(mirror.bucket, [age])
-    differences = [one.as_json() for one in found + planned]
+    differences = [difference.as_json() for difference in found + planned]
     handover = plan.handover
     if view.level() >= LEVEL_TEAMS:  # A failover must not rule out a downgrade for this record.
         inherited = protection.inherited_denies(view, mirror, plan)

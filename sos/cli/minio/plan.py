@@ -61,7 +61,9 @@ def show_plan(server: click.Command, given: Mapping[str, Any]) -> int:
 
 
 def _make_plan(start: Start, stack: ExitStack) -> Plan:
-    request, route, objections = start.request, start.route, start.objections
+    request = start.request
+    route = start.route
+    objections = start.objections
     survey = None
     obstacles = []
     is_estimate = False

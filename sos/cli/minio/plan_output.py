@@ -86,6 +86,11 @@ def _lines(plan: Plan) -> Iterator[str]:
             "The volume is already converted. This list shows what a new conversion would do; "
             "`sos minio cleanup --dry-run` shows what was not carried."
         )
+    if plan.host_count and (plan.route is None or plan.route.action is Action.CREATE):
+        yield (
+            "On several hosts, SOS starts empty and converts nothing. Copy MinIO's data with "
+            "`sos import --from URL --identities` (see `sos help import`)."
+        )
     yield from plan.conversion_obstacles
     yield _verdict(plan)
 

@@ -58,7 +58,7 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
         found = list(dict.fromkeys(_problems(view, bucket, site, rules, context)))
         may_list = access.allows(LIST) and not exchange.caller.key.prefixes
         if not (may_list and access.allows("s3:getbucketpolicy")):
-            found = [_UNDISCLOSED] if any(each.blocks_front_page for each in found) else []
+            found = [_UNDISCLOSED] if any(problem.blocks_front_page for problem in found) else []
         return found + [
             _Problem("unmatched_rule", message, blocks_front_page=False)
             for message in unmatched_rules(site, rules)

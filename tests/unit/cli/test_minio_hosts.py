@@ -53,8 +53,10 @@ def test_a_host_waits_for_its_name(configure, tmp_path, dns, monkeypatch):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="a plan needs Linux")
-def test_a_plan_does_not_wait_for_its_name(tmp_path):
-    (tmp_path / "d/.minio.sys").mkdir(parents=True)
+@pytest.mark.parametrize("has_volume", [True, False])
+def test_a_plan_does_not_wait_for_its_name(tmp_path, has_volume):
+    if has_volume:
+        (tmp_path / "d/.minio.sys").mkdir(parents=True)
     ports = free_ports(3)
     variables = {f"MINIO_{name}": text for name, text in test_minio_server.ROOT.items()}
     variables |= {"SOS_ADMIN": f"127.0.0.2:{ports[0]}", "SOS_LISTEN": f"127.0.0.2:{ports[1]}"}
