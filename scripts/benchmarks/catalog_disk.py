@@ -24,8 +24,8 @@ from benchmarks.local_store import BUCKET, Layout, StartFailed
 from benchmarks.slow_store import Send, SlowStore, enter_mount_namespace, started
 from sos.admin.client import AdminUnreachable
 from sos.base.limits import KIB
-from sos.tools.bench.client import RequestFailed
-from sos.tools.prove.client import Connection, HttpResponse
+from sos.tools.checkers.bench.client import RequestFailed
+from sos.tools.checkers.prove.client import Connection, HttpResponse
 from tests.support.faults.hard_disk import FLUSH_S
 from tests.support.s3.steady_load import TIMEOUT_S
 

@@ -11,7 +11,7 @@ from html import escape
 from typing import Any, Final
 
 from benchmarks.tables import number
-from sos.tools.bench.plan import size_text
+from sos.tools.checkers.bench.plan import size_text
 
 Document = Mapping[str, Any]
 

@@ -23,9 +23,13 @@ if _HAS_INVENTORY := (_WORKERS / "inventory").is_dir():
     from sos.workers.inventory.listing import LocalListing
     from sos.workers.inventory.walk import InventoryWalk
 if _WALKS_RANGES:
-    from sos.service.replica_plan import Conditions
     from sos.workers.repair.messages import Counts, Order, Task
     from sos.workers.repair.ranges import MemberFiles, RangeWalk
+
+    if (_WORKERS.parent / "service" / "replicas").is_dir():
+        from sos.service.replicas.plan import Conditions
+    else:
+        from sos.service.replica_plan import Conditions
 
 _PAGE_IDS = 4096
 

@@ -18,8 +18,8 @@ from benchmarks.figures import Figures, Options
 from benchmarks.local_store import Layout, LocalStore
 from benchmarks.usage import cpu_s
 from sos.admin.client import send_request
-from sos.tools.bench.client import RequestFailed
-from sos.tools.prove.client import Connection
+from sos.tools.checkers.bench.client import RequestFailed
+from sos.tools.checkers.prove.client import Connection
 
 _TIMEOUT_S: Final = 600.0
 

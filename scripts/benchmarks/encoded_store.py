@@ -21,7 +21,7 @@ from benchmarks import usage
 from benchmarks.local_store import BUCKET, POLL_S, LocalStore, until
 from sos.admin.client import send_request
 from sos.base.limits import MIB
-from sos.tools.bench.client import WrongResponse, make_bodies
+from sos.tools.checkers.bench.client import WrongResponse, make_bodies
 
 _PROBES: Final = 5
 

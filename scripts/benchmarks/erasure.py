@@ -23,8 +23,8 @@ from benchmarks.local_store import BUCKET, POLL_S, WAIT_S, Layout, LocalStore
 from sos.base.limits import MIB
 from sos.catalog.schema.model import Scheme
 from sos.testing._clients import new_client
-from sos.tools.bench.bucket import run_all
-from sos.tools.bench.client import Body, Client, RequestFailed, WrongResponse, make_bodies
+from sos.tools.checkers.bench.bucket import run_all
+from sos.tools.checkers.bench.client import Body, Client, RequestFailed, WrongResponse, make_bodies
 
 _SSE_HEADER: Final = "x-amz-server-side-encryption"
 _Request = Callable[[Client, str, Body], Awaitable[None]]

@@ -19,7 +19,7 @@ from _environment import say
 from benchmarks import lineup
 from benchmarks.figures import Figures, Options
 from benchmarks.local_store import WAIT_S, Layout, LocalStore, until
-from sos.tools.bench.client import RequestFailed
+from sos.tools.checkers.bench.client import RequestFailed
 
 _FREEZES: Final = 3  # In each round, because the election timeout is random.
 _PAUSE_S: Final = 2.0

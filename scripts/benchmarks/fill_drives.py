@@ -34,10 +34,10 @@ from sos.cluster.bootstrap.identity import read_identity
 from sos.host.storage.disk import SystemDisk
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import open_journal
-from sos.service.replica_plan import Conditions, Planner
-from sos.tools.backup.packs import PIECE_BYTES, PackWriter, Piece
-from sos.tools.backup.repository import Repository
-from sos.tools.backup.uploads import Uploads
+from sos.service.replicas.plan import Conditions, Planner
+from sos.tools.movers.backup.packs import PIECE_BYTES, PackWriter, Piece
+from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.backup.uploads import Uploads
 from sos.tools.transfer.directory_destination import DirectoryDestination
 
 _AGE_DAYS: Final = 30

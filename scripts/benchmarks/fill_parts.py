@@ -19,7 +19,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema import codec, commands, model
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.service.replica_plan import Conditions, Planner
+from sos.service.replicas.plan import Conditions, Planner
 
 
 def fill_parts(drives: Sequence[Path], bucket: str, key: str, count: int, size_bytes: int) -> None:

@@ -21,8 +21,8 @@ from benchmarks import launchers, usage
 from benchmarks.fill_drives import fill_drives
 from benchmarks.local_store import BUCKET, Layout, LocalStore, until
 from sos.admin.client import AdminUnreachable, request_json
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.processes import free_ports
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.processes import free_ports
 
 DRIVES: Final = 4
 _FIRST_PASS_S: Final = 5.0  # A new scheme starts a rebalancing pass, which should not see the fill.

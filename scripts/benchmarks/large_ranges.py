@@ -19,8 +19,8 @@ from benchmarks.fill_parts import fill_parts
 from benchmarks.local_store import BUCKET, WAIT_S, Layout, LocalStore, until
 from sos.admin.client import AdminUnreachable
 from sos.base.limits import PARTS_MAX
-from sos.tools.bench.client import WrongResponse
-from sos.tools.prove.client import signed_head
+from sos.tools.checkers.bench.client import WrongResponse
+from sos.tools.checkers.prove.client import signed_head
 
 _KEY: Final = "video"
 _PART_BYTES: Final = 20_000_000

@@ -23,7 +23,7 @@ from benchmarks.tables import number
 from benchmarks.walk_costs import CostMeter
 from benchmarks.walks import LOADS, Walks
 from sos.admin.client import AdminRefused, AdminUnreachable
-from sos.tools.bench.client import RequestFailed
+from sos.tools.checkers.bench.client import RequestFailed
 from tests.support.faults.slow_disks import slow_volume_supply
 
 

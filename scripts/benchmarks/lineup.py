@@ -20,8 +20,8 @@ from benchmarks.local_store import Layout, LocalStore, StartFailed
 from benchmarks.network import enter_private_network
 from sos.admin.client import AdminUnreachable
 from sos.host.memory.allocator import reuse_large_buffers
-from sos.tools.bench.client import RequestFailed, WrongResponse
-from sos.tools.prove.processes import free_ports
+from sos.tools.checkers.bench.client import RequestFailed, WrongResponse
+from sos.tools.checkers.prove.processes import free_ports
 
 _NAMES: Final = {
     "sos": "SOS",

@@ -12,8 +12,8 @@ import uvloop
 from benchmarks import lineup, usage
 from benchmarks.figures import Figures, Options
 from benchmarks.local_store import Layout, LocalStore
-from sos.tools.bench.bucket import run_all
-from sos.tools.bench.client import Client, WrongResponse
+from sos.tools.checkers.bench.bucket import run_all
+from sos.tools.checkers.bench.client import Client, WrongResponse
 
 _KEYS: Final = 1000
 _WRITERS: Final = 16

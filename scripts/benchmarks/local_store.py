@@ -19,10 +19,10 @@ from sos.admin.client import send_request
 from sos.catalog.schema.model import Scheme
 from sos.host.process.child import die_with_parent
 from sos.net.address import Address
-from sos.tools.bench.client import Client, RequestFailed, make_bodies
-from sos.tools.bench.plan import Store
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.s3 import Endpoint
+from sos.tools.checkers.bench.client import Client, RequestFailed, make_bodies
+from sos.tools.checkers.bench.plan import Store
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.s3 import Endpoint
 
 POLL_S: Final = 0.25
 WAIT_S: Final = 120.0

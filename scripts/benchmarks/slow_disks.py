@@ -31,8 +31,8 @@ from sos.admin.client import AdminUnreachable
 from sos.base.limits import KIB, MIB
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
-from sos.tools.bench.client import RequestFailed
-from sos.tools.prove.client import Connection, ConnectionLost, HttpResponse
+from sos.tools.checkers.bench.client import RequestFailed
+from sos.tools.checkers.prove.client import Connection, ConnectionLost, HttpResponse
 from tests.support.faults.hard_disk import FLUSH_S
 from tests.support.faults.slow_disks import SlowVolume
 from tests.support.faults.volumes import run

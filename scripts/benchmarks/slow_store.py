@@ -18,8 +18,8 @@ from benchmarks.figures import Options
 from benchmarks.local_store import BUCKET, Layout, LocalStore, StartFailed, until
 from sos.admin.client import AdminUnreachable
 from sos.blob.ids import is_fragment_id
-from sos.tools.bench.client import RequestFailed
-from sos.tools.prove.client import Connection, HttpResponse
+from sos.tools.checkers.bench.client import RequestFailed
+from sos.tools.checkers.prove.client import Connection, HttpResponse
 from tests.support.faults.capabilities import missing
 from tests.support.faults.control_groups import memory_limit
 from tests.support.faults.slow_disks import SlowVolume, slow_volume_supply

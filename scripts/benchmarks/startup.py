@@ -19,7 +19,7 @@ from benchmarks.figures import Figures, Options
 from sos.testing import Cluster
 from sos.testing._clients import new_client
 from sos.testing._keeper import _close_spare
-from sos.tools.prove.processes import reserve_ports
+from sos.tools.checkers.prove.processes import reserve_ports
 
 MOTO = "first bucket: moto_server"
 ONE_NODE = "first bucket: Cluster(nodes=1)"

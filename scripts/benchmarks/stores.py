@@ -22,7 +22,7 @@ from _environment import fail, say
 from benchmarks import lineup, usage
 from benchmarks.local_store import Layout, LocalStore
 from sos.config.parsers import SIZE
-from sos.tools.bench.plan import (
+from sos.tools.checkers.bench.plan import (
     SIZE_BYTES_MAX,
     STANDARD_LOADS,
     Load,
@@ -31,7 +31,7 @@ from sos.tools.bench.plan import (
     choose_loads,
     sweep_loads,
 )
-from sos.tools.bench.run import Run
+from sos.tools.checkers.bench.run import Run
 
 _TURN_S: Final = 3.0
 _IDLE_S: Final = 1.5  # Both the pause after start-up and the window for idle CPU use.

@@ -16,7 +16,7 @@ from typing import Final
 from benchmarks.costed_node import CostedNode, at_each_size
 from benchmarks.figures import Figures, Options
 from benchmarks.fill import fill_versions
-from sos.tools.bench.client import RequestFailed
+from sos.tools.checkers.bench.client import RequestFailed
 
 _SIZES: Final = (10_000, 100_000)
 _BUCKET: Final = "versions"

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from benchmarks import usage
 from benchmarks.filled_store import FilledStore
-from sos.tools.bench.client import RequestFailed
+from sos.tools.checkers.bench.client import RequestFailed
 from tests.support.faults.slow_disks import SlowVolume
 
 Status = Mapping[str, Any]

@@ -29,7 +29,7 @@ from benchmarks.local_store import BUCKET, until
 from benchmarks.walk_costs import CostMeter, Status
 from sos.base.limits import INVENTORY_PERIOD_S_MAX, SCRUB_PERIOD_S_MAX
 from sos.base.names.node_id import name_of
-from sos.tools.bench.client import RequestFailed
+from sos.tools.checkers.bench.client import RequestFailed
 from tests.support.faults.hard_disk import FLUSH_S
 from tests.support.faults.slow_disks import SlowVolume
 

@@ -20,8 +20,8 @@ from benchmarks import lineup, usage
 from benchmarks.figures import Figures, Options
 from benchmarks.local_store import WAIT_S, WEBSITE_BUCKET, Layout, LocalStore
 from sos.base.limits import KIB
-from sos.tools.bench.bucket import run_all
-from sos.tools.bench.client import Client, WrongResponse, make_bodies
+from sos.tools.checkers.bench.bucket import run_all
+from sos.tools.checkers.bench.client import Client, WrongResponse, make_bodies
 
 _CONNECTIONS: Final = 16
 _TURNS: Final = 12  # Of each load in a round.

@@ -8,26 +8,26 @@ from typing import Any, TypeVar
 from sos.base.packing import PackingError
 from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import NodeId
-from sos.cluster import messages as m
-from sos.cluster.drive_scrape import DriveScrape
-from sos.cluster.feed_notifier import FeedNotifier
-from sos.cluster.inventory_state import InventoryState
+from sos.cluster.inventory.state import InventoryState
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.requests import ChangeRequests
-from sos.cluster.messages import (
+from sos.cluster.monitors.write_checks import WriteChecks
+from sos.cluster.node_tls.coordinator import TlsCoordinator
+from sos.cluster.node_tls.key_state import ClusterKey
+from sos.cluster.peers import messages as m
+from sos.cluster.peers.drive_scrape import DriveScrape
+from sos.cluster.peers.messages import (
     InvalidMessage,
     UnknownKind,
 )
-from sos.cluster.node_tls.coordinator import TlsCoordinator
-from sos.cluster.node_tls.key_state import ClusterKey
-from sos.cluster.peer_state import PeerState, check_leader
-from sos.cluster.proposer import Proposer, RemoteOrigin
+from sos.cluster.peers.state import PeerState, check_leader
+from sos.cluster.requests.feed_notifier import FeedNotifier
+from sos.cluster.requests.proposer import Proposer, RemoteOrigin
+from sos.cluster.requests.trace_relay import TraceRelay
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
-from sos.cluster.trace_relay import TraceRelay
-from sos.cluster.write_checks import WriteChecks
 from sos.raft.node import RaftNode
 
 _Message = TypeVar("_Message", bound=m.Message)

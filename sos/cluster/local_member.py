@@ -19,16 +19,11 @@ from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import FormationRecord, NodeId
 from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.clocks import ClusterClock
-from sos.cluster.drive_scrape import DriveScrape
-from sos.cluster.feature_gate import FeatureGate
-from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.inventory_state import InventoryState
-from sos.cluster.jobs import Jobs
-from sos.cluster.local_master_keys import LocalMasterKeys
+from sos.cluster.health.local_master_keys import LocalMasterKeys
+from sos.cluster.inventory.state import InventoryState
 from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
@@ -40,22 +35,27 @@ from sos.cluster.monitors.mirrors import MirrorMonitor
 from sos.cluster.monitors.partitions import PartitionDetector
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.monitors.webhooks import WebhookMonitor
+from sos.cluster.monitors.write_checks import WriteChecks
 from sos.cluster.node_tls.coordinator import TlsCoordinator
-from sos.cluster.peer_state import PeerState
-from sos.cluster.proposer import CoreProposals, Proposer
-from sos.cluster.read_barrier import Barriers
+from sos.cluster.peers.drive_scrape import DriveScrape
+from sos.cluster.peers.state import PeerState
+from sos.cluster.requests.feature_gate import FeatureGate
+from sos.cluster.requests.feed_notifier import FeedNotifier
+from sos.cluster.requests.proposer import CoreProposals, Proposer
+from sos.cluster.requests.read_barrier import Barriers
+from sos.cluster.requests.trace_relay import TraceRelay
 from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
+from sos.cluster.schedulers.jobs import Jobs
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
 from sos.cluster.schedulers.resync import ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch
-from sos.cluster.ticker import Ticker
+from sos.cluster.time.clocks import ClusterClock
+from sos.cluster.time.ticker import Ticker
 from sos.cluster.time.trusted_clock import TrustedClock
-from sos.cluster.trace_relay import TraceRelay
-from sos.cluster.write_checks import WriteChecks
 from sos.link.server import LinkServer
 from sos.raft.api import BarrierDone
 from sos.raft.log.journal import FileJournal

@@ -29,7 +29,7 @@ from sos.cluster.health.drive_types import DriveState
 from sos.cluster.health.status_types import MemberStatus, parse_status
 from sos.cluster.health.stop_check import is_down, reasons_not_to_stop
 from sos.cluster.local_member import LocalMember
-from sos.cluster.write_checks import CHECK_PAUSE_S
+from sos.cluster.monitors.write_checks import CHECK_PAUSE_S
 
 _STATUS_PAUSE_S: Final = 0.1  # A status is built on Raft's event loop.
 _NO_CHANGE: Final = RaiseGcWatermark(watermark_index=0)

@@ -1,7 +1,8 @@
 """Typed background jobs: work that the core delegates to gateway 0, because it does no blob I/O.
 
-The core starts a job in a ``sos.cluster.jobs.JobSlot``, and ``sos.node.gateway_jobs`` registers its
-handler. Both processes run the same release, so a job's types may change freely. Pure.
+The core starts a job in a ``sos.cluster.schedulers.jobs.JobSlot``, and
+``sos.node.gateway_wiring.jobs`` registers its handler. Both processes run the same release, so a
+job's types may change freely. Pure.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """MinIO's own protocols and files: ``admin`` serves `mc admin`, and ``volume`` reads its drives.
 
 - The settings that its server applies: ``settings``.
-- Its command line and variables: ``sos.cli.minio``. Its metrics: ``sos.node.minio_metrics``.
+- Its command line and variables: ``sos.cli.minio``.
+- Its metrics: ``sos.node.gateway_wiring.minio_metrics``.
 - Its policies and identities: ``sos.s3.access.policy.minio`` and ``sos.iam.actions.minio``.
-- Moving its data: ``sos.tools.importer`` and ``sos.tools.conversion``.
+- Moving its data: ``sos.tools.movers.importer`` and ``sos.tools.movers.conversion``.
 """

@@ -19,8 +19,8 @@ from sos.service.encryption.key_requests import CustomerKeyError
 from sos.service.ingest.messages import encode
 from sos.service.mirror.inventory import digest, read_inventory, stored_segments
 from sos.service.mirror.messages import Comparison, Facts, Inventory, Mismatch
-from sos.service.parts import PartsStream, Segment
-from sos.service.requests import FoundObject
+from sos.service.objects.parts import PartsStream, Segment
+from sos.service.objects.requests import FoundObject
 from sos.service.services import Services
 
 _T = TypeVar("_T")

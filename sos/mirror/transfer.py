@@ -44,8 +44,8 @@ from sos.service.ingest.operator import OperatorAuthorization
 from sos.service.mirror.bodies import DIGEST_RANGE_BYTES, HINT_BYTES, range_digest
 from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import Entry, Page, RangeDigest
-from sos.service.parts import Segment
-from sos.service.server_side_copy import one_piece
+from sos.service.objects.parts import Segment
+from sos.service.objects.server_side_copy import one_piece
 
 _Chunks = AsyncIterator[bytes | memoryview]
 

@@ -28,7 +28,7 @@ from sos.host.cpu import event_loop
 from sos.host.imports import preload
 from sos.net.tls import Certificate
 from sos.node.drives.health import TICK_S
-from sos.node.inheritance import Inheritance, receive, until_signal
+from sos.node.startup.inheritance import Inheritance, receive, until_signal
 
 if TYPE_CHECKING:
     from sos.admin.http_server import ConsoleApp

@@ -42,11 +42,11 @@ from sos.host.kernel_clock import node_clock
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import misplaced_path_refusal, start_refusal
 from sos.link.disk_waits import running_time_memory
-from sos.node import systemd
 from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
 from sos.node.core.watchdogs import watch_directory
-from sos.node.inheritance import Inheritance, receive, until_signal
+from sos.node.startup.inheritance import Inheritance, receive, until_signal
+from sos.node.supervision import systemd
 
 # Operations allocate many objects but create no reference cycles. With the default thresholds, a
 # full collection would run after every 700 * 10 * 10 allocations.

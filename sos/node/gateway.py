@@ -2,7 +2,7 @@
 
 The supervisor starts a gateway with inherited sockets, and restarts it if it dies. The S3 port
 answers 503, or holds requests, until the cluster is formed. A gateway never writes the catalog.
-``gateway_services`` builds its components, and ``gateway_jobs`` its background work.
+``gateway_wiring`` builds its components and its background work.
 """
 
 from __future__ import annotations
@@ -50,20 +50,26 @@ from sos.host.storage.io_errors import is_disk_fault, is_no_space, misplaced_pat
 from sos.link import CoreLink
 from sos.link.disk_waits import DiskWaits
 from sos.net.tls import Certificate
-from sos.node.device_probe import DeviceProbe
+from sos.node.bulk.server import open_bulk
 from sos.node.drives.health import GatewayHealth
-from sos.node.folder_buckets import FolderBuckets
-from sos.node.gateway_bulk import open_bulk
-from sos.node.gateway_jobs import open_jobs, run_in_background
-from sos.node.gateway_services import Gateway, GatewayPlatform, memory_sizes, open_app, open_gateway
-from sos.node.inheritance import Inheritance, receive, until_signal
-from sos.node.s3_settings import s3_settings
+from sos.node.gateway_wiring.jobs import open_jobs, run_in_background
+from sos.node.gateway_wiring.s3_settings import s3_settings
+from sos.node.gateway_wiring.services import (
+    Gateway,
+    GatewayPlatform,
+    memory_sizes,
+    open_app,
+    open_gateway,
+)
+from sos.node.startup.folder_buckets import FolderBuckets
+from sos.node.startup.inheritance import Inheritance, receive, until_signal
+from sos.node.supervision.device_probe import DeviceProbe
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
 from sos.s3.tracer import Tracer
 from sos.s3.upload_health import UploadHealth
 from sos.s3.website.port import WebsitePort
-from sos.workers.snapshot_transfer import verify_in_child
+from sos.workers.resync.snapshot_transfer import verify_in_child
 
 T = TypeVar("T")
 

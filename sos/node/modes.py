@@ -9,7 +9,7 @@ from sos.base.errors import StartRefused
 from sos.config.model import Config
 from sos.host.imports import preload
 from sos.host.platform import needs_supervisor
-from sos.node.launcher import PORT_FLAGS
+from sos.node.startup.launcher import PORT_FLAGS
 
 
 def serve(config: Config, port_flags: Mapping[str, str] = PORT_FLAGS) -> int:

@@ -39,10 +39,10 @@ from sos.link.address import InProcessAddress
 from sos.link.disk_waits import running_time_memory
 from sos.net.in_process import InProcessListener
 from sos.node import admin_main, core_main, gateway
-from sos.node.disk_errors import has_space_again, record_disk_error
-from sos.node.inheritance import Inheritance
-from sos.node.launcher import PRIVATE_SOCKETS, SystemLauncher
-from sos.node.starts import (
+from sos.node.startup.inheritance import Inheritance
+from sos.node.startup.launcher import PRIVATE_SOCKETS, SystemLauncher
+from sos.node.supervision.disk_errors import has_space_again, record_disk_error
+from sos.node.supervision.starts import (
     FULL_AGAIN_DELAY_S,
     RESTART_WINDOW_S,
     SPACE_POLL_S,
@@ -51,7 +51,7 @@ from sos.node.starts import (
     report_full_disk,
     report_repeated_failure,
 )
-from sos.node.stop_deadline import STOP_POLL_S, stop_deadline, unclosed_message
+from sos.node.supervision.stop_deadline import STOP_POLL_S, stop_deadline, unclosed_message
 
 _CORE_STOP_S: Final = 2.0  # The part of DRAIN_S_MAX that the gateway must leave for the core.
 _ADMIN_STOP_S: Final = 0.4
@@ -85,7 +85,7 @@ def _serve(start: _Start) -> NoReturn:
     ports = launcher.open_ports()
     directory = DirectoryMark(config.node.data)
     if config.node.https:
-        from sos.node import https  # Imported late: other nodes do not need X.509 in memory.
+        from sos.node.startup import https  # Imported late: others do not need X.509 in memory.
 
         https.prepare_certificate(config)
     anchor_directory(config.node.data)
@@ -128,7 +128,7 @@ async def _run(shared: Inheritance, stop: asyncio.Event, opened: OpenDirectory) 
 
     on_stop_signal(on_signal, hangup=True)
     if shared.config.node.https:
-        from sos.node import https
+        from sos.node.startup import https
 
         https.keep_renewed(shared.config, asyncio.get_running_loop().call_later)
     cpu = track_cpu_waits(running_time_memory(shared.waits_memory))

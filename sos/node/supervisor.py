@@ -1,7 +1,8 @@
 """The supervisor process of `sos serve`, and its policy for restarting a node that has exited.
 
-``sos.node.processes`` manages the core and gateways of one node, ``sos.node.supervisor_loop`` is
-the event loop, and ``sos.node.launcher`` opens ports and starts processes.
+``sos.node.supervision.processes`` manages the core and gateways of one node,
+``sos.node.supervision.loop`` is the event loop, and ``sos.node.startup.launcher`` opens ports and
+starts processes.
 """
 
 from __future__ import annotations
@@ -29,11 +30,12 @@ from sos.config.model import Config
 from sos.host.filesystem.path_events import PathEvents
 from sos.host.imports import preload
 from sos.host.storage.disk import DirectoryMark
-from sos.node.disk_errors import has_space_again, record_disk_error
-from sos.node.inheritance import from_plain, to_plain
-from sos.node.launcher import PORT_FLAGS, SharedPorts, SystemLauncher
-from sos.node.processes import NodeProcesses
-from sos.node.starts import (
+from sos.node.startup.inheritance import from_plain, to_plain
+from sos.node.startup.launcher import PORT_FLAGS, SharedPorts, SystemLauncher
+from sos.node.supervision.disk_errors import has_space_again, record_disk_error
+from sos.node.supervision.loop import SupervisorLoop
+from sos.node.supervision.processes import NodeProcesses
+from sos.node.supervision.starts import (
     FULL_AGAIN_DELAY_S,
     RESTART_WINDOW_S,
     SPACE_POLL_S,
@@ -42,7 +44,6 @@ from sos.node.starts import (
     report_full_disk,
     report_repeated_failure,
 )
-from sos.node.supervisor_loop import SupervisorLoop
 
 assert sys.platform == "linux"
 
@@ -178,7 +179,7 @@ def serve(
     supervision = SupervisorLoop([node])
     supervision.on_dead = RestartPolicy(supervision).on_dead
     if config.node.https:
-        from sos.node import https  # Imported late: other nodes do not need X.509 in memory.
+        from sos.node.startup import https  # Imported late: others do not need X.509 in memory.
 
         https.prepare_certificate(config)
         https.keep_renewed(config, supervision.later)

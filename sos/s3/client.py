@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
     from sos.s3.audit import ChangeAudit
     from sos.s3.auth.caller import Caller
-    from sos.service.session import CatalogSession
+    from sos.service.catalog_access.session import CatalogSession
 
 
 class Client(Protocol):

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import FormationRecord, VersionNumber
     from sos.catalog.store.views import View
     from sos.s3.protocol.copy_source import CopySource
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 
 # S3 uses this canonical id for anonymous requests (S3 User Guide, ACL overview).

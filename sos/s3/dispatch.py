@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange, Response
     from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.settings import S3Settings
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.service.services import Services
 
 _DELETES: Final = (ops.DeleteObject, ops.DeleteObjects)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sos.s3.client import Client
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target
-    from sos.service.session import CatalogSession
+    from sos.service.catalog_access.session import CatalogSession
 
 XML = ("Content-Type", "application/xml")
 

@@ -63,9 +63,9 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, ObjectLock, StoredHeaders
     from sos.catalog.store.views import View
-    from sos.service.buckets import BucketService
+    from sos.service.buckets.service import BucketService
+    from sos.service.catalog_access.session import CatalogSession
     from sos.service.ingest.messages import ImportedVersion, NewBucket, NewVersion, Revision
-    from sos.service.session import CatalogSession
 
 _TIME_MS_MAX: Final = 253_402_300_799_999  # The end of 9999, after which no date can be rendered.
 _ETAG: Final = re.compile(r"[\w.+/=:-]{1,128}", re.ASCII)

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.s3.protocol.copy_source import CopySource
     from sos.s3.protocol.xml import DeleteRequest
-    from sos.service.session import CatalogSession
-    from sos.service.transaction_requests import Step, TransactionRequest
+    from sos.service.catalog_access.session import CatalogSession
+    from sos.service.objects.transaction_requests import Step, TransactionRequest
 
 # These operations name a key in a header or in the query.
 WITH_OTHER_KEY: Final = frozenset(

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from sos.s3.http.head import RequestHead
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 _MINIO_BUCKET: Final = "minio"
 # "_sos" is not a valid bucket name, so these paths hide no object.

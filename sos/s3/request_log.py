@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from sos.s3.http.connection import Connection
     from sos.s3.http.head import RequestHead
     from sos.s3.http.parser import WireHead
-    from sos.service.session import CatalogSession
+    from sos.service.catalog_access.session import CatalogSession
 
 _PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
 _TEXT_CHARS_MAX: Final = 256

@@ -5,9 +5,9 @@ proposes one command. A read passes a read barrier and then queries one catalog 
 rejected only on the evidence of the log or of a view taken after a barrier. The layer knows
 nothing of HTTP, XML or S3 error codes.
 
-Read ``session`` first: every service method takes a ``CatalogSession``, which authorizes each read
-and proposal. ``objects``, ``object_reader``, ``object_copy``, ``multipart``, ``buckets``,
-``transactions`` and ``changes`` hold the services, and ``services`` wires them together.
+Read ``catalog_access.session`` first: every service method takes a ``CatalogSession``, which
+authorizes each read and proposal. ``objects``, ``buckets`` and ``feed`` hold the services,
+``replicas`` reaches the members that store the bytes, and ``services`` wires them together.
 
 Any method may raise ``Unavailable`` (certainly not applied), ``OutcomeUnknown`` (possibly applied)
 or ``NotAllowed``. See docs/internals/architecture.md.

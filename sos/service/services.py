@@ -6,21 +6,21 @@ from typing import TYPE_CHECKING, Self
 
 from sos.base.values import value
 from sos.config.master_key import MasterKeys
-from sos.service.bodies import BodyStore, Encoder
-from sos.service.bucket_snapshots import SnapshotService
-from sos.service.buckets import BucketService
-from sos.service.changes import ChangeService
+from sos.service.buckets.service import BucketService
+from sos.service.buckets.snapshots import SnapshotService
+from sos.service.catalog_access.session import SessionFactory
 from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
+from sos.service.feed.changes import ChangeService
 from sos.service.ingest.versions import IngestService
-from sos.service.long_reads import LongReads
-from sos.service.multipart import UploadService
-from sos.service.object_copy import CopyService
-from sos.service.object_reader import ObjectReader
-from sos.service.objects import ObjectService
-from sos.service.placed_writer import PlacedWriter
-from sos.service.session import SessionFactory
-from sos.service.transactions import TransactionService
+from sos.service.objects.bodies import BodyStore, Encoder
+from sos.service.objects.copying import CopyService
+from sos.service.objects.long_reads import LongReads
+from sos.service.objects.multipart import UploadService
+from sos.service.objects.reader import ObjectReader
+from sos.service.objects.service import ObjectService
+from sos.service.objects.transactions import TransactionService
+from sos.service.replicas.placed_writer import PlacedWriter
 
 if TYPE_CHECKING:
     from concurrent.futures import Executor
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock, IdSource
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.reader import BlobReader
-    from sos.service.catalog_client import CatalogClient
-    from sos.service.peers import MemberAddresses
-    from sos.service.server_side_copy import Copier
+    from sos.service.catalog_access.client import CatalogClient
+    from sos.service.objects.server_side_copy import Copier
+    from sos.service.replicas.peers import MemberAddresses
 
 
 @value()

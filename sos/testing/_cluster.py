@@ -33,7 +33,7 @@ from sos.testing import _clients
 from sos.testing._keeper import Keeper, KeptProcess, borrow_keeper
 from sos.testing._local_keeper import LocalKeeper
 from sos.testing._node import HOST, ClusterError, Node
-from sos.tools.prove.processes import reserve_ports
+from sos.tools.checkers.prove.processes import reserve_ports
 
 if TYPE_CHECKING:
     from botocore.config import Config

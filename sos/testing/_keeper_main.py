@@ -29,7 +29,7 @@ from sos.host.process.fork import fork_main
 from sos.host.process.running import child_pids
 from sos.testing._keeper import MESSAGE_BYTES_MAX
 from sos.testing._s3_proxy import S3Proxy
-from sos.tools.prove.links import LinkFault, Links
+from sos.tools.checkers.prove.links import LinkFault, Links
 
 assert sys.platform == "linux"
 

@@ -16,7 +16,7 @@ from sos.host.process.child import child_command
 from sos.host.process.detached import start_detached, stop_detached
 from sos.testing._keeper import inherited_variables
 from sos.testing._node import HOST, ClusterError
-from sos.tools.prove.processes import free_ports
+from sos.tools.checkers.prove.processes import free_ports
 
 # The tests and the node both hold this program's input, so the input ends once both have died.
 # Windows may release their files a moment later.

@@ -1,7 +1,7 @@
 """The work behind the commands that run outside a node. No node process imports this package.
 
-- ``backup``, ``restore`` and ``importer`` move data, with the clients in ``transfer``.
-- ``conversion`` imports a MinIO volume in place. Like ``restore``, it runs a ``private_store``.
-- ``prove`` checks the consistency of any running S3 store, and ``bench`` measures its speed.
-- ``verify`` checks the files of a stopped node.
+- ``movers`` move data: backup, restore, import, and the conversion of a MinIO volume.
+- ``checkers`` check a store: its consistency, its speed, and the files of a stopped node.
+- ``transfer`` has the clients through which the movers read and write. Released Helm charts import
+  some of its modules, so they keep their names.
 """

@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from sos.blob.store.quarantine import QuarantinedFile
     from sos.catalog.schema.backups import GcHold
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogClient
-    from sos.service.peers import MemberAddresses
+    from sos.service.catalog_access.client import CatalogClient
+    from sos.service.replicas.peers import MemberAddresses
 
 _PAGE: Final = 1000
 _POLL_S: Final = 1.0

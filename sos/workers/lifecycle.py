@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord, UploadId
     from sos.catalog.schema.results import ListedObject
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 _Due = TypeVar("_Due", DueVersion, DueUpload)
 

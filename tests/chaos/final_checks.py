@@ -21,8 +21,8 @@ from sos.catalog.schema.model import BlobRecord, Fragment
 from sos.cluster.bootstrap.identity import read_identity
 from sos.host.storage.disk import SystemDisk
 from sos.raft.log.journal import open_journal
-from sos.tools.verify.directory import verify_directory
-from sos.tools.verify.readonly import ReadOnlyDisk
+from sos.tools.checkers.verify.directory import verify_directory
+from sos.tools.checkers.verify.readonly import ReadOnlyDisk
 from tests.chaos.cluster import ChaosCluster
 from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.cluster.nodes import CLUSTER_KEY, MASTER_KEY, ROOT_SECRET_KEY, TestNode

@@ -11,12 +11,12 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from sos.tools.prove.explanation import explain_finding
-from sos.tools.prove.extensions.evidence import Extension
-from sos.tools.prove.properties import Property
-from sos.tools.prove.run import Plan, Report, Run
-from sos.tools.prove.s3 import Endpoint
-from sos.tools.prove.verdict import Finding, Verdict
+from sos.tools.checkers.prove.explanation import explain_finding
+from sos.tools.checkers.prove.extensions.evidence import Extension
+from sos.tools.checkers.prove.properties import Property
+from sos.tools.checkers.prove.run import Plan, Report, Run
+from sos.tools.checkers.prove.s3 import Endpoint
+from sos.tools.checkers.prove.verdict import Finding, Verdict
 from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.operator import run_json
 from tests.support.s3.load_client import Credentials

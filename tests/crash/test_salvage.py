@@ -48,8 +48,8 @@ from sos.raft.epochs import count_of
 from sos.raft.log.format import HEADER_BYTES, RECORD_BYTES
 from sos.raft.log.journal import open_journal
 from sos.raft.snapshot import SnapshotPoint, check_attached
-from sos.tools.verify.directory import verify_directory
-from sos.tools.verify.findings import Progress
+from sos.tools.checkers.verify.directory import verify_directory
+from sos.tools.checkers.verify.findings import Progress
 from tests.support.clock import ManualClock
 from tests.support.samples.catalog import (
     ROOT,

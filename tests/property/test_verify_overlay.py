@@ -4,7 +4,7 @@ import random
 
 import lmdb
 
-from sos.tools.verify.overlay import Overlay
+from sos.tools.checkers.verify.overlay import Overlay
 
 
 def _read_around(transaction, key):

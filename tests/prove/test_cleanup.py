@@ -8,10 +8,10 @@ import re
 import ssl
 import time
 
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.run import Plan, Report, Run
-from sos.tools.prove.s3 import parse_endpoint
-from sos.tools.prove.verdict import Verdict
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.run import Plan, Report, Run
+from sos.tools.checkers.prove.s3 import parse_endpoint
+from sos.tools.checkers.prove.verdict import Verdict
 from tests.support.prove.memory_store import (
     Handler,
     MemoryStore,

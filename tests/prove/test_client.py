@@ -8,7 +8,7 @@ from math import inf
 
 import pytest
 
-from sos.tools.prove.client import (
+from sos.tools.checkers.prove.client import (
     Connection,
     ConnectionLost,
     Credentials,

@@ -21,7 +21,7 @@ import click
 import pytest
 
 from sos.cli.trials.prove import prove
-from sos.tools.prove.run import Report, Run
+from sos.tools.checkers.prove.run import Report, Run
 from tests.support.prove import faulty_stores, inconsistent_stores
 from tests.support.prove.memory_store import (
     Handler,

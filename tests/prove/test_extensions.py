@@ -9,13 +9,13 @@ import pytest
 from rich.console import Console
 
 from sos.cli.trials.prove_output import print_report
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.extensions.evidence import Extension
-from sos.tools.prove.html_report import render
-from sos.tools.prove.json_report import to_document
-from sos.tools.prove.run import Plan, Run
-from sos.tools.prove.s3 import parse_endpoint
-from sos.tools.prove.verdict import Verdict
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.extensions.evidence import Extension
+from sos.tools.checkers.prove.html_report import render
+from sos.tools.checkers.prove.json_report import to_document
+from sos.tools.checkers.prove.run import Plan, Run
+from sos.tools.checkers.prove.s3 import parse_endpoint
+from sos.tools.checkers.prove.verdict import Verdict
 from tests.support.prove import snapshot_store
 from tests.support.prove import transaction_store as stores
 from tests.support.prove.memory_store import MemoryStore, Server

@@ -14,14 +14,14 @@ from pathlib import Path
 
 import pytest
 
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.html_report import render
-from sos.tools.prove.processes import free_ports
-from sos.tools.prove.properties import Property
-from sos.tools.prove.run import Plan, Report, Run
-from sos.tools.prove.s3 import Outcome, OutcomeKind, Store, parse_endpoint, xml_text
-from sos.tools.prove.text_report import verdict_on
-from sos.tools.prove.verdict import ANSWERS_MIN, HistoryChecker, Verdict
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.html_report import render
+from sos.tools.checkers.prove.processes import free_ports
+from sos.tools.checkers.prove.properties import Property
+from sos.tools.checkers.prove.run import Plan, Report, Run
+from sos.tools.checkers.prove.s3 import Outcome, OutcomeKind, Store, parse_endpoint, xml_text
+from sos.tools.checkers.prove.text_report import verdict_on
+from sos.tools.checkers.prove.verdict import ANSWERS_MIN, HistoryChecker, Verdict
 from tests.support.prove import faulty_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Request, Response, Server
 from tests.support.s3.tls import make_certificate

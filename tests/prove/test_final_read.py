@@ -6,13 +6,13 @@ import asyncio
 import ssl
 from dataclasses import replace
 
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.explanation import explain_finding
-from sos.tools.prove.history import NONE, Kind, Op
-from sos.tools.prove.properties import Property, contradicts_writes
-from sos.tools.prove.run import Plan, Report, Run
-from sos.tools.prove.s3 import parse_endpoint
-from sos.tools.prove.verdict import PropertyResult, Verdict
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.explanation import explain_finding
+from sos.tools.checkers.prove.history import NONE, Kind, Op
+from sos.tools.checkers.prove.properties import Property, contradicts_writes
+from sos.tools.checkers.prove.run import Plan, Report, Run
+from sos.tools.checkers.prove.s3 import parse_endpoint
+from sos.tools.checkers.prove.verdict import PropertyResult, Verdict
 from tests.support.prove import faulty_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Server
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.tools.prove.history import Kind, Op
-from sos.tools.prove.linearizability import find_culprit
-from sos.tools.prove.properties import Property, find_broken
+from sos.tools.checkers.prove.history import Kind, Op
+from sos.tools.checkers.prove.linearizability import find_culprit
+from sos.tools.checkers.prove.properties import Property, find_broken
 
 
 def _op(number: int, kind: Kind, called: float, *, key: str = "a", value: str = "") -> Op:

@@ -12,12 +12,12 @@ from functools import partial
 
 import pytest
 
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.explanation import explain_finding
-from sos.tools.prove.properties import Property
-from sos.tools.prove.run import Plan, Report, Run
-from sos.tools.prove.s3 import parse_endpoint
-from sos.tools.prove.verdict import ANSWERS_MIN, HistoryChecker, Verdict
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.explanation import explain_finding
+from sos.tools.checkers.prove.properties import Property
+from sos.tools.checkers.prove.run import Plan, Report, Run
+from sos.tools.checkers.prove.s3 import parse_endpoint
+from sos.tools.checkers.prove.verdict import ANSWERS_MIN, HistoryChecker, Verdict
 from tests.support.prove import faulty_stores, inconsistent_stores
 from tests.support.prove.memory_store import Handler, MemoryStore, Server
 

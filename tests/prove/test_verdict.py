@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from sos.tools.prove.history import UNMET, Kind, Op
-from sos.tools.prove.linearizability import Undecided, find_culprit
-from sos.tools.prove.properties import Property
-from sos.tools.prove.recording import Cell
-from sos.tools.prove.verdict import HistoryChecker, Verdict
-from sos.tools.prove.workload import Tally
+from sos.tools.checkers.prove.history import UNMET, Kind, Op
+from sos.tools.checkers.prove.linearizability import Undecided, find_culprit
+from sos.tools.checkers.prove.properties import Property
+from sos.tools.checkers.prove.recording import Cell
+from sos.tools.checkers.prove.verdict import HistoryChecker, Verdict
+from sos.tools.checkers.prove.workload import Tally
 
 
 def _op(kind: Kind, answer: str | None, **more: Any) -> Op:
@@ -80,7 +80,7 @@ def test_single_order_is_tried_when_the_search_is_too_large(
     other histories pass.
     """
     monkeypatch.setattr(
-        "sos.tools.prove.verdict.find_culprit", partial(find_culprit, expansions_max=20)
+        "sos.tools.checkers.prove.verdict.find_culprit", partial(find_culprit, expansions_max=20)
     )
     checker, cell = HistoryChecker(), Cell("any", "", ("a",), started=0.0)
     cell.ops = [replace(_PUT, id=n, returned=9, value=f"w{n}") for n in range(9)]
@@ -104,7 +104,7 @@ def test_violation_stands_when_its_classification_is_undecided(
     def too_hard(_: list[Op]) -> bool:
         raise Undecided
 
-    monkeypatch.setattr("sos.tools.prove.verdict.breaks_only_extras", too_hard)
+    monkeypatch.setattr("sos.tools.checkers.prove.verdict.breaks_only_extras", too_hard)
     checker = HistoryChecker()
     _take(checker, _PUT, replace(_GET, is_final_read=True))
     _take(checker, _PUT, _op(Kind.GET, None, is_final_read=True), times=1)

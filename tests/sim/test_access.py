@@ -17,9 +17,9 @@ from sos.s3.access.evaluation import SharedState
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.auth.callers import Callers
-from sos.service.requests import FoundObject, ObjectRef, PutRequest
+from sos.service.catalog_access.session import CatalogSession
+from sos.service.objects.requests import FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
-from sos.service.session import CatalogSession
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Fault, Injector
 from tests.support.node_sim.schedule import capturing_logs, draw_faults, run_plain

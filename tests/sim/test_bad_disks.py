@@ -24,7 +24,7 @@ from sos.catalog.store.environment import DATA_FILE
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.node.core import startup
 from sos.raft.log.vote import VOTE_NAME
-from sos.service.requests import CreateUploadRequest
+from sos.service.objects.requests import CreateUploadRequest
 from tests.support.crash.calls import PATHS, Run, _read, _target
 from tests.support.faults.corruption import corrupt_inline_body, overwrite_bytes
 from tests.support.faults.simdisk import SimDisk
@@ -413,7 +413,7 @@ def test_node_with_a_corrupt_inline_body_is_in_sync_only_after_repair(
     run: Run, monkeypatch: pytest.MonkeyPatch, corrupt_bytes: int, *, is_repaired: bool
 ) -> None:
     """Otherwise a rolling restart would go on, and two members could be empty at once."""
-    monkeypatch.setattr("sos.workers.inline_repair.PASSES_MAX", 8)
+    monkeypatch.setattr("sos.workers.resync.inline_repair.PASSES_MAX", 8)
     machine, body = run.machine, body_of(1, 3_000)
     run.put("key", len(body))
     run.until(run.cluster.is_whole)

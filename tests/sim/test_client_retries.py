@@ -6,7 +6,7 @@ import pytest
 
 from sos.catalog.schema.model import AccessKeyId, Stored, WriteCondition
 from sos.catalog.schema.results import Rejection
-from sos.service.requests import FoundObject, Invocation, ObjectRef, PutRequest
+from sos.service.objects.requests import FoundObject, Invocation, ObjectRef, PutRequest
 from tests.sim.test_access import ANSWER_S, FAULTS
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.faults import Injector

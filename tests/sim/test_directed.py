@@ -24,7 +24,7 @@ from sos.catalog.store.views import View
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.reporting.status import formed_status
 from sos.raft.api import Applied, ProposeOutcome
-from sos.service.requests import CopyRequest, FoundObject, ObjectRef, PutRequest
+from sos.service.objects.requests import CopyRequest, FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run
 from tests.support.crash.uploads import upload

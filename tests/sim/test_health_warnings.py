@@ -14,7 +14,7 @@ from sos.base.limits import MIB
 from sos.blob.replica_pull import ReplicaPuller
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
-from sos.workers.resync_pull import Puller
+from sos.workers.resync.pull import Puller
 from tests.support.crash.calls import Run
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.machine import Machine

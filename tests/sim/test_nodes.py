@@ -10,9 +10,9 @@ from typing import Any, Final
 import pytest
 
 from sos.catalog.schema.results import DeletedMany, Done, KeyPage, Rejection, Result
-from sos.service.buckets import BucketService
-from sos.service.multipart import UploadService
-from sos.service.objects import ObjectService
+from sos.service.buckets.service import BucketService
+from sos.service.objects.multipart import UploadService
+from sos.service.objects.service import ObjectService
 from tests.support.node_sim.configuration import CHOICES, draw_configuration
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import Report, draw_faults, run_plain, run_seed

@@ -16,7 +16,7 @@ import pytest
 
 from sos.base.errors import Unavailable
 from sos.catalog.schema.commands import RaiseGcWatermark
-from sos.cluster.read_barrier import Barriers
+from sos.cluster.requests.read_barrier import Barriers
 from sos.link.position import Position, PositionReader
 from sos.service.quorum_read.connections import Reply
 from sos.service.services import Services

@@ -20,7 +20,7 @@ from sos.catalog.store.environment import read_pointer
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.reporting.member_status import member_views
-from sos.service.requests import CreateUploadRequest
+from sos.service.objects.requests import CreateUploadRequest
 from sos.service.services import Services
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.faults.calls import failing

@@ -22,7 +22,7 @@ from sos.catalog.store.environment import generation_directory
 from sos.catalog.store.reader import CatalogReader
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.service.services import Services
-from sos.workers.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
+from sos.workers.resync.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.node_sim.status import status, warnings
 from tests.support.node_sim.workloads.clients import etag_of
@@ -171,7 +171,7 @@ def slow_link(monkeypatch: pytest.MonkeyPatch) -> None:
         is_snapshot = exchange.path.startswith(SNAPSHOT_ROUTE)
         await answer_body(exchange, delayed(pieces) if is_snapshot else pieces, **options)
 
-    monkeypatch.setattr("sos.workers.snapshot_transfer.BLOCK_BYTES", 4 * KIB)
+    monkeypatch.setattr("sos.workers.resync.snapshot_transfer.BLOCK_BYTES", 4 * KIB)
     monkeypatch.setattr(PeerExchange, "answer_body", slowly)
 
 

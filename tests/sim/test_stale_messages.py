@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
-from sos.service.requests import ObjectRef, PutRequest
+from sos.service.objects.requests import ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.schedule import capturing_logs

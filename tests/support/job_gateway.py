@@ -2,7 +2,7 @@
 
 from msgspec import msgpack
 
-from sos.cluster.jobs import Jobs
+from sos.cluster.schedulers.jobs import Jobs
 from sos.link.jobs import Job
 from sos.link.protocol import CancelJob, JobDone, JobReport
 

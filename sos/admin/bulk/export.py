@@ -45,8 +45,8 @@ from sos.blob.reader import BlobReader
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BlobRecord
-from sos.service.catalog_client import CatalogClient
-from sos.service.peers import MemberAddresses
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.replicas.peers import MemberAddresses
 
 # How long a call waits for unreachable holders before it reports their blobs as missing. The time
 # begins anew only after a wait has succeeded, because the next disk may have to spin up too.

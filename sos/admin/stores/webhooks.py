@@ -35,7 +35,7 @@ from sos.cluster.local_member import LocalMember
 from sos.s3.protocol.dates import format_iso_ms
 
 if TYPE_CHECKING:
-    from sos.workers.webhook_sender import WebhookSender
+    from sos.workers.webhooks.sender import WebhookSender
 
 _KEY_BYTES: Final = 32
 _BUCKETS_NAMED_MAX: Final = 5  # in an error message
@@ -142,7 +142,7 @@ class Webhooks:
         event = {"Service": "Amazon S3", "Event": "s3:TestEvent", "Time": now, "Records": []}
         message_id = f"test_{secrets.token_hex(16)}"
         # Loading the CA certificates would stall the event loop.
-        module = await asyncio.to_thread(importlib.import_module, "sos.workers.webhook_sender")
+        module = await asyncio.to_thread(importlib.import_module, "sos.workers.webhooks.sender")
         sender: WebhookSender = module.WebhookSender(self._clock)
         try:
             failure = await sender.post(target, message_id, json.dumps(event).encode())

@@ -20,11 +20,11 @@ from sos.cli.target.directories import cluster_of, is_listening
 from sos.cli.target.resolver import Target, cluster_at
 from sos.config.addresses_file import read_addresses
 from sos.config.drive_paths import store_of
-from sos.tools.conversion import state
-from sos.tools.conversion.cleanup import Cleanup, ConvertedStore
-from sos.tools.conversion.request import Request
-from sos.tools.conversion.source import RunningStore
-from sos.tools.conversion.watch import MinioWatch
+from sos.tools.movers.conversion import state
+from sos.tools.movers.conversion.cleanup import Cleanup, ConvertedStore
+from sos.tools.movers.conversion.request import Request
+from sos.tools.movers.conversion.source import RunningStore
+from sos.tools.movers.conversion.watch import MinioWatch
 from sos.tools.transfer.runner import arm_failpoints
 
 assert sys.platform == "linux"

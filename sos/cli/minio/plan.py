@@ -27,17 +27,17 @@ from sos.cli.minio.released_ports import is_released
 from sos.cli.minio.start import Start, read_start
 from sos.config.assembly import ACCESS_KEY_PATTERN
 from sos.config.model import Config
-from sos.node.objections import Objections
-from sos.node.preflight import check_like
-from sos.tools.conversion import state
-from sos.tools.conversion.findings import Fate, Finding, Findings, Subject, temporary_files
-from sos.tools.conversion.obstacles import conversion_obstacles
-from sos.tools.conversion.request import Request, say
-from sos.tools.conversion.review import compare_volume, judge_writes
-from sos.tools.conversion.source import Source
-from sos.tools.conversion.start import Action, keeping_folders
-from sos.tools.conversion.survey import Survey
-from sos.tools.conversion.watch import conversion_wait_s, may_be_running
+from sos.node.startup.objections import Objections
+from sos.node.startup.preflight import check_like
+from sos.tools.movers.conversion import state
+from sos.tools.movers.conversion.findings import Fate, Finding, Findings, Subject, temporary_files
+from sos.tools.movers.conversion.obstacles import conversion_obstacles
+from sos.tools.movers.conversion.request import Request, say
+from sos.tools.movers.conversion.review import compare_volume, judge_writes
+from sos.tools.movers.conversion.source import Source
+from sos.tools.movers.conversion.start import Action, keeping_folders
+from sos.tools.movers.conversion.survey import Survey
+from sos.tools.movers.conversion.watch import conversion_wait_s, may_be_running
 from sos.tools.transfer.runner import Interrupted
 
 assert sys.platform == "linux"

@@ -13,10 +13,10 @@ import click
 
 from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes, format_count
-from sos.node.objections import Objections
-from sos.tools.conversion.findings import Fate, Findings
-from sos.tools.conversion.start import Action, Route
-from sos.tools.conversion.survey import Survey
+from sos.node.startup.objections import Objections
+from sos.tools.movers.conversion.findings import Fate, Findings
+from sos.tools.movers.conversion.start import Action, Route
+from sos.tools.movers.conversion.survey import Survey
 
 assert sys.platform == "linux"
 

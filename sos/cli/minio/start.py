@@ -27,9 +27,9 @@ from sos.host.imports import preload
 from sos.host.platform import can_supervise
 from sos.node.drives import layout
 from sos.node.drives.files import Inspector
-from sos.node.objections import Objections
-from sos.tools.conversion.request import Request
-from sos.tools.conversion.start import (
+from sos.node.startup.objections import Objections
+from sos.tools.movers.conversion.request import Request
+from sos.tools.movers.conversion.start import (
     Action,
     Route,
     carried_settings,
@@ -40,7 +40,7 @@ from sos.tools.conversion.start import (
     overlooked_authority,
     stored_settings,
 )
-from sos.tools.conversion.state import DriveState
+from sos.tools.movers.conversion.state import DriveState
 
 _PORT_FLAGS: Final = {
     "s3": "--address",
@@ -243,8 +243,8 @@ class _Reader:
         are_drives_unknown = route.stores[1:] and not self._findings
         if are_drives_unknown or not (self._is_plan or converts or objections.refusals):
             return
-        preload(["sos.node.preflight"])
-        from sos.node.preflight import Preflight
+        preload(["sos.node.startup.preflight"])
+        from sos.node.startup.preflight import Preflight
 
         preflight = Preflight(config, self._findings, self._inspector, objections)
         preflight.check_directories(may_be_unfinished=route.is_inner)

@@ -17,7 +17,7 @@ from sos.cli.minio.host_urls import S3_PORT_DEFAULT, drives_by_host
 from sos.cli.minio.variables import Variables, kms_key, root_login
 from sos.config.drive_paths import expand_paths
 from sos.host.shell import split_words
-from sos.tools.conversion.request import Request
+from sos.tools.movers.conversion.request import Request
 from sos.tools.transfer.meter import Meter
 
 SWITCHES: Final = ("accept_loss", "accept_lost_settings", "ignore_minio_writes")

@@ -14,9 +14,9 @@ from sos.base.errors import EXIT_USAGE
 from sos.cli.options import UserPath, fail
 from sos.cli.progress import LiveLine
 from sos.config.drive_paths import expand_paths, store_of
-from sos.tools.verify.directory import NotVerifiable, VerifyReport, verify_directory
-from sos.tools.verify.findings import Finding, Progress
-from sos.tools.verify.supply import count_unavailable
+from sos.tools.checkers.verify.directory import NotVerifiable, VerifyReport, verify_directory
+from sos.tools.checkers.verify.findings import Finding, Progress
+from sos.tools.checkers.verify.supply import count_unavailable
 
 _MIB = 1024 * 1024
 _ADVICE = (

@@ -25,14 +25,14 @@ from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.backup_create import create
 from sos.cli.transfer.backup_options import destination_options, open_repository, read_passphrase
 from sos.cli.verbs import Verbs
-from sos.tools.backup.damaged_objects import DamagedObject
-from sos.tools.backup.errors import DamagedFile
-from sos.tools.backup.inventory import Manifests, read_manifests
-from sos.tools.backup.manifest import Manifest
-from sos.tools.backup.prune import PruneSummary, prune_backups
-from sos.tools.backup.repository import DAMAGED
-from sos.tools.backup.retention import Retention
-from sos.tools.backup.verify import Verification, verify_backups
+from sos.tools.movers.backup.damaged_objects import DamagedObject
+from sos.tools.movers.backup.errors import DamagedFile
+from sos.tools.movers.backup.inventory import Manifests, read_manifests
+from sos.tools.movers.backup.manifest import Manifest
+from sos.tools.movers.backup.prune import PruneSummary, prune_backups
+from sos.tools.movers.backup.repository import DAMAGED
+from sos.tools.movers.backup.retention import Retention
+from sos.tools.movers.backup.verify import Verification, verify_backups
 from sos.tools.transfer.locks import WAIT_S_DEFAULT, LockKind, hold_lock
 
 

@@ -25,8 +25,8 @@ from sos.cli.transfer.backup_options import (
     warn_if_memory_is_short,
 )
 from sos.net.address import Address
-from sos.tools.backup.create import BackupRequest, BackupResult, create_backup
-from sos.tools.backup.damaged_objects import DamagedObject
+from sos.tools.movers.backup.create import BackupRequest, BackupResult, create_backup
+from sos.tools.movers.backup.damaged_objects import DamagedObject
 from sos.tools.transfer.locations import open_destination
 
 

@@ -13,8 +13,8 @@ from sos.cli.credentials import from_environment
 from sos.cli.options import TRIMMED, UserPath, fail, warn
 from sos.cli.target.profile import profile_flag
 from sos.host.filesystem.user_files import read_file
-from sos.tools.backup.memory import shortage_warning
-from sos.tools.backup.repository import Repository
+from sos.tools.movers.backup.memory import shortage_warning
+from sos.tools.movers.backup.repository import Repository
 from sos.tools.transfer.locations import open_destination
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -43,7 +43,7 @@ def read_passphrase(path: str | None) -> str | None:
     """Return the passphrase from the file ``path`` or the environment, or None if there is none.
 
     Line ends at its end do not count, so that both sources give the same passphrase. Other blanks
-    remain, because an existing destination may need them: see ``sos.tools.backup.config``.
+    remain, because an existing destination may need them: see ``sos.tools.movers.backup.config``.
     """
     if path is None:
         return from_environment(PASSPHRASE_VARIABLE).rstrip("\r\n") or None

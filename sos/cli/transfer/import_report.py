@@ -11,8 +11,8 @@ import click
 
 from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes, format_count
-from sos.tools.importer.bucket import Options
-from sos.tools.importer.report import ComparisonCounts, Counts, Problem, Report
+from sos.tools.movers.importer.bucket import Options
+from sos.tools.movers.importer.report import ComparisonCounts, Counts, Problem, Report
 
 _Counts = TypeVar("_Counts", bound=Counts | ComparisonCounts)
 

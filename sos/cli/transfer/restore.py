@@ -35,15 +35,15 @@ from sos.config.parsers import DIRECTORY_LIST
 from sos.config.root_keys_file import SECRET_VARIABLE
 from sos.host.platform import require_linux
 from sos.net.address import Address
-from sos.tools.backup.repository import Repository
-from sos.tools.restore.bucket import BucketRequest, RestoredBucket, restore_bucket
-from sos.tools.restore.missing import RestoredBlobs, restore_missing
-from sos.tools.restore.staging import DamagedBackup, OnOmission
+from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.restore.bucket import BucketRequest, RestoredBucket, restore_bucket
+from sos.tools.movers.restore.missing import RestoredBlobs, restore_missing
+from sos.tools.movers.restore.staging import DamagedBackup, OnOmission
 from sos.tools.transfer.locations import open_destination
 from sos.tools.transfer.locks import LockKind, hold_lock
 
 if TYPE_CHECKING:
-    from sos.tools.restore.node import NodeRequest, RestoredNode
+    from sos.tools.movers.restore.node import NodeRequest, RestoredNode
 
 _INTERRUPTED: Final = "interrupted: run the same command again to continue"
 _Result: TypeAlias = "RestoredNode | RestoredBucket | RestoredBlobs"
@@ -226,7 +226,7 @@ def restore(
             raise click.UsageError("give --data DIR, --missing, or --bucket NAME with --into NEW")
         if reuse_disks and not blob_dirs:
             raise click.UsageError("--reuse-disks needs a --blob-dir for each disk")
-        from sos.tools.restore.node import NodeRequest, restore_node
+        from sos.tools.movers.restore.node import NodeRequest, restore_node
 
         minio = Variables(os.environ)
         if (user := root_login(minio)[0]) or any("KMS_SECRET_KEY" in one for one in minio.unused):
@@ -299,8 +299,8 @@ def _onto_drives(
     """Also return the backup of an unfinished restore, which may no longer be the latest."""
     require_linux("a store of several drives")
     from sos.node.drives.settings import absolute_paths
-    from sos.tools.restore.drive_targets import read_plan
-    from sos.tools.restore.drives import restore_drives
+    from sos.tools.movers.restore.drive_targets import read_plan
+    from sos.tools.movers.restore.drives import restore_drives
 
     paths = tuple(absolute_paths(arguments))
     plan = read_plan(paths[0])

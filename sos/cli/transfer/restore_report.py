@@ -17,13 +17,13 @@ from sos.base.text.units import format_bytes, format_count
 from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.host.shell import join_words, with_variables
-from sos.tools.backup.manifest import Manifest
-from sos.tools.restore.bucket import RestoredBucket
-from sos.tools.restore.missing import RestoredBlobs
-from sos.tools.restore.staging import Omission
+from sos.tools.movers.backup.manifest import Manifest
+from sos.tools.movers.restore.bucket import RestoredBucket
+from sos.tools.movers.restore.missing import RestoredBlobs
+from sos.tools.movers.restore.staging import Omission
 
 if TYPE_CHECKING:
-    from sos.tools.restore.node import RestoredNode
+    from sos.tools.movers.restore.node import RestoredNode
 
 
 class RestoreReport:

@@ -25,7 +25,7 @@ from sos.cli.tool_runner import run_tool
 from sos.cli.trials.prove import announce_raised_levels, client_tls_context
 from sos.host.cpu.event_loop import new_event_loop
 from sos.host.filesystem.user_files import read_file
-from sos.tools.bench.plan import (
+from sos.tools.checkers.bench.plan import (
     CONNECTIONS_MAX,
     SIZE_BYTES_MAX,
     Operation,
@@ -34,10 +34,10 @@ from sos.tools.bench.plan import (
     choose_loads,
     sweep_loads,
 )
-from sos.tools.bench.report import Report
-from sos.tools.bench.run import Run
-from sos.tools.prove.client import Credentials
-from sos.tools.prove.s3 import parse_endpoint
+from sos.tools.checkers.bench.report import Report
+from sos.tools.checkers.bench.run import Run
+from sos.tools.checkers.prove.client import Credentials
+from sos.tools.checkers.prove.s3 import parse_endpoint
 
 _PIPE_WIDTH: Final = 160  # The line width if the output is not a terminal.
 _KEY_OPTIONS: Final = ("access_key", "secret_key", "session_token", "region")

@@ -15,9 +15,9 @@ from sos.base.timing.clock import SystemClock
 from sos.cli.trials.demo_control import DemoControl, serving_console
 from sos.cli.trials.demo_running import Walk, last_log_line, wait_and_walk
 from sos.cli.trials.demo_setup import PORT_FLAGS, demo_configs, preparing
-from sos.node.launcher import SystemLauncher
-from sos.node.processes import NodeProcesses
-from sos.node.supervisor_loop import SupervisorLoop
+from sos.node.startup.launcher import SystemLauncher
+from sos.node.supervision.loop import SupervisorLoop
+from sos.node.supervision.processes import NodeProcesses
 
 assert sys.platform == "linux"
 

@@ -18,9 +18,9 @@ from sos.cli.progress import StartupProgress, Watched
 from sos.cli.trials.demo_running import READY_S_MAX, RunningDemo, last_log_line
 from sos.console.demo_control import REQUEST_BYTES_MAX, DemoRequest
 from sos.link.address import LinkAddress
-from sos.node.processes import NodePhase, NodeProcesses
+from sos.node.supervision.loop import SupervisorLoop
+from sos.node.supervision.processes import NodePhase, NodeProcesses
 from sos.node.supervisor import DiskSpaceWaiter
-from sos.node.supervisor_loop import SupervisorLoop
 
 assert sys.platform == "linux"
 

@@ -17,7 +17,7 @@ from rich.console import Console
 from sos.config.model import Config
 from sos.host.shell import PROGRAM_SUFFIX, export_command, program_command
 from sos.net.address import Address
-from sos.node.banner import console_url
+from sos.node.startup.banner import console_url
 
 
 def show_endpoints(

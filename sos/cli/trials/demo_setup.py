@@ -19,7 +19,7 @@ from sos.config.loader import load
 from sos.config.model import Config
 from sos.host.storage.atomic_file import write_file
 from sos.host.storage.disk import SystemDisk
-from sos.node.launcher import prepare_directory
+from sos.node.startup.launcher import prepare_directory
 
 # Node ports are stored in the data directory, so another directory gets other ports.
 PORT_FLAGS: Final = {

@@ -25,15 +25,15 @@ from sos.cli.trials.prove_output import PipeSafeOutput, print_report, show_progr
 from sos.host.platform import require_linux
 from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
 from sos.net.trust import verifying_context
-from sos.tools.prove.client import Credentials, raised_levels
-from sos.tools.prove.html_report import render
-from sos.tools.prove.json_report import to_document
-from sos.tools.prove.local import LocalCluster, NodeNotReady
-from sos.tools.prove.nemesis import FAULTS, check_local
-from sos.tools.prove.properties import EXTRAS
-from sos.tools.prove.run import BucketInUse, Plan, Report, Run
-from sos.tools.prove.s3 import Endpoint, parse_endpoint
-from sos.tools.prove.verdict import Verdict
+from sos.tools.checkers.prove.client import Credentials, raised_levels
+from sos.tools.checkers.prove.html_report import render
+from sos.tools.checkers.prove.json_report import to_document
+from sos.tools.checkers.prove.local import LocalCluster, NodeNotReady
+from sos.tools.checkers.prove.nemesis import FAULTS, check_local
+from sos.tools.checkers.prove.properties import EXTRAS
+from sos.tools.checkers.prove.run import BucketInUse, Plan, Report, Run
+from sos.tools.checkers.prove.s3 import Endpoint, parse_endpoint
+from sos.tools.checkers.prove.verdict import Verdict
 
 _EXIT: Final = {Verdict.HELD: 0, Verdict.VIOLATED: 1, Verdict.INCONCLUSIVE: 2}
 _EXIT_INTERRUPTED: Final = 130

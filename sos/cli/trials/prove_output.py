@@ -11,11 +11,11 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from sos.tools.prove.explanation import explain_finding
-from sos.tools.prove.extensions.evidence import EXTENSION_TEXTS
-from sos.tools.prove.properties import PROPERTY_TEXTS, Property
-from sos.tools.prove.run import Report, Run
-from sos.tools.prove.text_report import (
+from sos.tools.checkers.prove.explanation import explain_finding
+from sos.tools.checkers.prove.extensions.evidence import EXTENSION_TEXTS
+from sos.tools.checkers.prove.properties import PROPERTY_TEXTS, Property
+from sos.tools.checkers.prove.run import Report, Run
+from sos.tools.checkers.prove.text_report import (
     basis,
     broken_meanwhile,
     extension_cells,
@@ -26,8 +26,8 @@ from sos.tools.prove.text_report import (
     title_of,
     verdict_on,
 )
-from sos.tools.prove.timeline import format_time
-from sos.tools.prove.verdict import Finding, Verdict
+from sos.tools.checkers.prove.timeline import format_time
+from sos.tools.checkers.prove.verdict import Finding, Verdict
 
 _COLOURS: Final = {
     Verdict.HELD: "green",

@@ -20,7 +20,7 @@ from sos.blob.store.layout import FAN_OUT, blob_id_of_name
 from sos.cluster.disks.enrolment import with_disk
 from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.probe import in_thread
-from sos.cluster.jobs import Jobs, JobSlot
+from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.host.filesystem import files
 from sos.host.storage.disk_usage import DiskState
 from sos.workers.disk_moves import MoveBlobs, MoveStep

@@ -188,7 +188,7 @@ class WaitingNode(Struct, frozen=True, kw_only=True):
 class LeaderTable(Struct, frozen=True, kw_only=True):
     """What the leader sends to its peers twice a second, so that all nodes show the same status.
 
-    ``sos.cluster.messages.CommitProgress`` reads a few fields of the same message.
+    ``sos.cluster.peers.messages.CommitProgress`` reads a few fields of the same message.
     """
 
     members: list[MemberStatus] | None = None

@@ -19,7 +19,7 @@ from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.wrapped_keys import next_batch
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.status import member_keys
-from sos.cluster.peer_state import REPORT_S
+from sos.cluster.peers.state import REPORT_S
 
 # A member reports a changed key file within this many report intervals.
 _REPORTS_AWAITED: Final = 4

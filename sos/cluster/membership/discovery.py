@@ -23,12 +23,12 @@ from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster import messages
 from sos.cluster.health.status_types import LeaderTable
-from sos.cluster.join_candidates import JoinCandidate, JoinCandidates
 from sos.cluster.membership.own_address import OwnAddress
 from sos.cluster.membership.promotion import Absent
-from sos.cluster.peer_state import PeerState
+from sos.cluster.peers import messages
+from sos.cluster.peers.join_candidates import JoinCandidate, JoinCandidates
+from sos.cluster.peers.state import PeerState
 from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector
 from sos.config.model import Config
 from sos.link.protocol import MemberState

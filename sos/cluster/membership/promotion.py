@@ -31,8 +31,8 @@ from sos.catalog.census import Census
 from sos.catalog.schema.model import Member, NodeId, Removal, Scheme
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.health.capacity_types import MoveProgress
-from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
+from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList
 from sos.raft.messages import MEMBERS_MAX

@@ -22,7 +22,6 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.rebalancing import current_pass, has_passes
 from sos.cluster.health.capacity_types import MoveProgress
-from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership import promotion
 from sos.cluster.membership.addresses import follow, misplaced
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -31,7 +30,8 @@ from sos.cluster.membership.promotion import LeaderView, ProposeList, TransferLe
 from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
-from sos.cluster.peer_state import PeerState
+from sos.cluster.peers.join_candidates import JoinCandidate
+from sos.cluster.peers.state import PeerState
 from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.raft.api import Applied, ProposeOutcome
 from sos.raft.messages import encode_members

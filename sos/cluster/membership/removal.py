@@ -27,7 +27,6 @@ from typing import Final
 from sos.base.limits import MIB
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import write_quorum
-from sos.cluster.clocks import unchecked_clocks
 from sos.cluster.membership.change_types import Change
 from sos.cluster.membership.promotion import (
     LeaderView,
@@ -52,6 +51,7 @@ from sos.cluster.membership.verdicts import (
     was_removed,
     working,
 )
+from sos.cluster.time.clocks import unchecked_clocks
 from sos.raft.member_list import MemberList
 
 _NEAR_ENTRIES: Final = 1000

@@ -22,7 +22,7 @@ from sos.cluster.membership.change_types import (
 )
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import LeaderView
-from sos.cluster.messages import InvalidMessage, MemberAnswer, MemberRequest
+from sos.cluster.peers.messages import InvalidMessage, MemberAnswer, MemberRequest
 from sos.net.address import parse_address
 from sos.net.resolver import Resolved, Resolver
 from sos.raft.member_list import MemberList

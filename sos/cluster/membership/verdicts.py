@@ -9,9 +9,9 @@ from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
-from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.change_types import ChangeResponse, ChangeState
 from sos.cluster.membership.promotion import LeaderView, Step, Wait
+from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList
 
 MEMBER_GONE_S: Final = 60.0  # A member that is unreachable for this long is not merely restarting.

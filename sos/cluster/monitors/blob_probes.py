@@ -15,10 +15,10 @@ from sos.base.timing.clock import Clock
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.catalog.schema.model import Member, NodeId
-from sos.cluster.jobs import Jobs, JobSlot
-from sos.cluster.join_candidates import JoinCandidate
+from sos.cluster.peers.join_candidates import JoinCandidate
+from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.link.jobs import Job, JobFailed
-from sos.service.peers import MemberAddresses
+from sos.service.replicas.peers import MemberAddresses
 
 _PROBE_PERIOD_S: Final = 10.0  # The delay after a successful probe of a member.
 # Fewer consecutive failures are not reported, because the peer's gateway may just be restarting.

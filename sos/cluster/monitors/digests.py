@@ -10,8 +10,8 @@ from sos.base.errors import EXIT_DAMAGE, FatalStop
 from sos.base.reporting.telemetry import log
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.quarantine import ONLY_COPY
-from sos.cluster.messages import NodeReport
-from sos.cluster.peer_state import PeerState
+from sos.cluster.peers.messages import NodeReport
+from sos.cluster.peers.state import PeerState
 from sos.raft.member_list import MemberList
 
 _REPORTED_DIGESTS: Final = 4

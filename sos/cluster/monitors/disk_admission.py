@@ -8,7 +8,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.peer_state import PeerState
+from sos.cluster.peers.state import PeerState
 from sos.cluster.schedulers.compaction import Compaction
 from sos.raft.member_list import MemberList
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import Member, NodeId
-from sos.cluster.messages import ConnectivityReport
+from sos.cluster.peers.messages import ConnectivityReport
 
 # A shorter partition is not reported, because a restarted member connects to the leader slightly
 # before the others, and reports can be seconds old.

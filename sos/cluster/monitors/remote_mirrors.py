@@ -18,7 +18,7 @@ from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.security.signers import shown_key
 from sos.catalog.store.views import View
 from sos.cluster.health.mirror_types import RemoteMirror
-from sos.service.lookups import CALLER_PREFIX, managed_key_id
+from sos.service.catalog_access.lookups import CALLER_PREFIX, managed_key_id
 from sos.service.mirror.messages import WAIT_S_MAX
 
 _OVERDUE_S: Final = RENEWAL_S_MAX + WAIT_S_MAX + 10  # A renewal can wait for one long poll.

@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from sos.cluster import messages
-from sos.cluster.messages import CommitProgress, InvalidMessage, MemberProgress
+from sos.cluster.peers import messages
+from sos.cluster.peers.messages import CommitProgress, InvalidMessage, MemberProgress
 from sos.raft.api import NodeId
 from sos.raft.messages import App, decode
 

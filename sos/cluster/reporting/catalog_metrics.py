@@ -17,7 +17,7 @@ from sos.catalog.schema.backups import BackupState, CompletedBackup
 from sos.catalog.schema.results import BucketUsage
 from sos.catalog.store.changes import event_times_ms, feeds_from
 from sos.catalog.store.views import View
-from sos.cluster.local_master_keys import LocalMasterKeys
+from sos.cluster.health.local_master_keys import LocalMasterKeys
 
 BUCKETS_EXPORTED_MAX: Final = 100
 BUCKETS_EXAMINED_MAX: Final = 500  # For each scrape, which runs on Raft's event loop.

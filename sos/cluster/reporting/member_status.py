@@ -14,15 +14,15 @@ from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
 from sos.cluster.health.capacity import balance_ratios
 from sos.cluster.health.capacity_types import StorageReport
+from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.health.status_types import (
     LeaderTable,
     MemberStatus,
     SnapshotDownload,
     WaitingNode,
 )
-from sos.cluster.join_candidates import JoinCandidate
-from sos.cluster.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
+from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.cluster.reporting.replication import counted_replication
 from sos.cluster.reporting.stalls import leader_warnings
 from sos.cluster.schedulers.resync import MemberView

@@ -26,7 +26,7 @@ from sos.base.timing.clock import Clock
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.messages import Outcome
+from sos.cluster.peers.messages import Outcome
 from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
 from sos.host.storage.io_errors import is_disk_fault
 

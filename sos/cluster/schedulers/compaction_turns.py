@@ -20,7 +20,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore, Space
 from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.messages import (
+from sos.cluster.peers.messages import (
     CompactionReport,
     CompactionRequest,
     CompactionState,

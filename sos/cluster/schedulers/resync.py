@@ -2,7 +2,7 @@
 
 A resync is one member's share of the repair, and runs as a job of ``workers/repair``. Repair trusts
 the catalog's holder lists, and a full comparison corrects them. A member keeps the result and
-reports it to every leader (``sos.cluster.inventory_state``). The leader orders a comparison:
+reports it to every leader (``sos.cluster.inventory.state``). The leader orders a comparison:
 
 - when the member reports no valid result;
 - before another member is removed;
@@ -32,11 +32,11 @@ from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.cluster.health.status_types import ResyncProgress
-from sos.cluster.jobs import Jobs, JobSlot
-from sos.cluster.messages import Compared, Comparison
+from sos.cluster.peers.messages import Compared, Comparison
+from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
-from sos.service.replica_plan import Conditions
+from sos.service.replicas.plan import Conditions
 from sos.workers.repair.messages import Backlog, Counts, Lost, ResyncMember
 
 _LATE_REPLICA_S: Final = 1.0  # Late replica writes complete within this time, and need no resync.

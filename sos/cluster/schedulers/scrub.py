@@ -15,10 +15,10 @@ from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
-from sos.cluster import messages
-from sos.cluster.jobs import Jobs, JobSlot
+from sos.cluster.peers import messages
+from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.link.jobs import JobFailed
-from sos.workers.scrub import ScrubForever, ScrubNow
+from sos.workers.scrub.worker import ScrubForever, ScrubNow
 
 # An unchanged state is sent again at this interval, because a peer may have just connected.
 _BROADCAST_S: Final = 2.0

@@ -24,8 +24,8 @@ from sos.catalog.store.catalog_store import (
     check_snapshot,
     snapshot_members,
 )
-from sos.cluster.jobs import Jobs, JobSlot
-from sos.cluster.messages import HoldLog, PointQuestion
+from sos.cluster.peers.messages import HoldLog, PointQuestion
+from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.log_holds import RENEW_S
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.host.filesystem.anchor import anchored
@@ -33,7 +33,7 @@ from sos.link.jobs import JobFailed
 from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
 from sos.raft.snapshot import InstallDecision, SnapshotPoint
-from sos.workers.snapshot_transfer import Downloaded, FetchSnapshot
+from sos.workers.resync.snapshot_transfer import Downloaded, FetchSnapshot
 
 _RETRY_S: Final = 1.0
 _POINT_S_MAX: Final = 10.0

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from sos.iam.sessions import SessionIssuer
     from sos.s3.auth.callers import Callers
     from sos.s3.auth.session_token import SessionClaims
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 
 class TokenService:

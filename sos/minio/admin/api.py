@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sos.s3.http.head import RequestHead
     from sos.s3.request_log import RequestRecord
     from sos.s3.settings import S3Settings
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 _PATH: Final = re.compile(r"/minio/(?:admin|kms)/v\d/")
 _EMPTY_REGION: Final = "//s3/aws4_request"

@@ -39,11 +39,11 @@ from sos.link.server import LinkServer
 from sos.net.tls import CertificateWarnings
 from sos.node.core.replica import Replica
 from sos.node.core.state import CoreState
-from sos.node.s3_settings import s3_settings
+from sos.node.gateway_wiring.s3_settings import s3_settings
 from sos.peer.refusals import RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
-from sos.service.dating_clock import DatingClock
+from sos.service.catalog_access.dating_clock import DatingClock
 
 if TYPE_CHECKING:
     from sos.admin.stores.identities import Identities

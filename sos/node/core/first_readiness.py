@@ -13,11 +13,11 @@ from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
-from sos.node import systemd
-from sos.node.banner import console_url, print_banner, s3_url
 from sos.node.core.drive_defaults import apply_drive_defaults
 from sos.node.core.gateway_state import GatewayState
 from sos.node.core.provisioner import Provisioner
+from sos.node.startup.banner import console_url, print_banner, s3_url
+from sos.node.supervision import systemd
 
 _POLL_S_MIN: Final = 0.02
 _POLL_S_MAX: Final = 0.25

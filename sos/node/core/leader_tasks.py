@@ -14,10 +14,10 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
 from sos.catalog.schema.trusted_time import RecordTime
 from sos.catalog.store.views import View
-from sos.cluster import messages
+from sos.cluster.health.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.health.status_types import LeaderTable, Pending
-from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
+from sos.cluster.peers import messages
 from sos.cluster.reporting.member_status import leader_table, member_views, reporting_members
 from sos.cluster.schedulers.capacities import changed_capacities
 from sos.cluster.schedulers.deferred_work import DEFERRED_PARTS, INDEX_BACKFILLS
@@ -29,7 +29,7 @@ from sos.cluster.schedulers.resync import MemberView
 from sos.cluster.schedulers.steps import StepRunner, StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
 from sos.config.model import Config
-from sos.node.leader_jobs import LEADER_JOBS
+from sos.node.gateway_wiring.leader_jobs import LEADER_JOBS
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
 

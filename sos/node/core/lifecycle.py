@@ -34,11 +34,11 @@ from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.formation import form
 from sos.cluster.bootstrap.formation_record import FormationConfig, member_nodes
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, damaged_message
-from sos.cluster.clean_mark import CleanMark
 from sos.cluster.disks.monitor import DiskMonitor
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.disks.survey import check_flagged_disks
 from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.inventory.clean_mark import CleanMark
 from sos.cluster.local_member import LocalMember
 from sos.cluster.node_tls.key_delivery import KeyDelivery
 from sos.cluster.node_tls.local import LocalTls
@@ -65,7 +65,7 @@ from sos.node.core.link_handler import CoreLinkHandler
 from sos.node.core.listed_hosts import LastLogin
 from sos.node.core.state import CoreState
 from sos.node.core.wiring import CoreResources, build_replica
-from sos.node.inheritance import Inheritance
+from sos.node.startup.inheritance import Inheritance
 from sos.raft.log.journal import FileJournal
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity

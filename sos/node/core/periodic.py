@@ -15,12 +15,12 @@ from sos.base.reporting.level_notice import last_release_lost
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
-from sos.cluster import messages
 from sos.cluster.health.capacity_types import StorageReport
-from sos.cluster.leader_transfer import DiskReport
+from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
-from sos.cluster.messages import ConnectivityReport, NodeReport
-from sos.cluster.peer_state import REPORT_S
+from sos.cluster.peers import messages
+from sos.cluster.peers.messages import ConnectivityReport, NodeReport
+from sos.cluster.peers.state import REPORT_S
 from sos.cluster.reporting.member_status import reporting_members
 from sos.cluster.reporting.storage_report import own_storage
 from sos.config.model import Config

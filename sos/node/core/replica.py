@@ -15,9 +15,9 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.inbox import Inbox
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.rotation import MasterKeyRotation
-from sos.cluster.messages import LogEnd
-from sos.cluster.peer_state import ApplyBacklog
-from sos.cluster.prefetch import Prefetcher
+from sos.cluster.peers.messages import LogEnd
+from sos.cluster.peers.state import ApplyBacklog
+from sos.cluster.requests.prefetch import Prefetcher
 from sos.cluster.root_key_sync import RootKeySync
 from sos.node.core.epoch_fencing import EpochFence
 from sos.node.core.first_readiness import FirstReadiness

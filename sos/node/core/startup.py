@@ -42,8 +42,8 @@ from sos.host.storage.disk_interface import Disk
 from sos.host.storage.io_errors import is_disk_fault, start_refusal
 from sos.link.address import SOCKET_NAME
 from sos.net.address import local_address
-from sos.node.banner import admin_url, s3_url
 from sos.node.core.host_name import take_host_name
+from sos.node.startup.banner import admin_url, s3_url
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.transport.boot_numbers import BOOTS_NAME
 

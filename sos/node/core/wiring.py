@@ -23,17 +23,12 @@ from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
-from sos.cluster.clocks import ClusterClock
-from sos.cluster.drive_scrape import DriveScrape
-from sos.cluster.feature_gate import FeatureGate
-from sos.cluster.feed_notifier import FeedNotifier
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.health.drive_types import DriveStatus
+from sos.cluster.health.local_master_keys import LocalMasterKeys
 from sos.cluster.inbox import Inbox
-from sos.cluster.inventory_state import InventoryState
-from sos.cluster.jobs import Jobs
-from sos.cluster.local_master_keys import LocalMasterKeys
+from sos.cluster.inventory.state import InventoryState
 from sos.cluster.local_member import (
     Consensus,
     CorruptBodiesMarker,
@@ -48,7 +43,6 @@ from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.membership.requests import ChangeRequests
-from sos.cluster.messages import Compared, Comparison
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.digests import DigestMonitor
 from sos.cluster.monitors.disk_admission import DiskAdmission
@@ -56,27 +50,33 @@ from sos.cluster.monitors.mirrors import MirrorMonitor
 from sos.cluster.monitors.partitions import PartitionDetector
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.monitors.webhooks import WebhookMonitor
+from sos.cluster.monitors.write_checks import WriteChecks
 from sos.cluster.node_tls.coordinator import TlsCoordinator
 from sos.cluster.node_tls.local import LocalTls
-from sos.cluster.peer_state import PeerState
-from sos.cluster.prefetch import Prefetcher
-from sos.cluster.proposer import CoreProposals, Proposer, Row
-from sos.cluster.read_barrier import Barriers
+from sos.cluster.peers.drive_scrape import DriveScrape
+from sos.cluster.peers.messages import Compared, Comparison
+from sos.cluster.peers.state import PeerState
 from sos.cluster.reporting.member_status import member_views
+from sos.cluster.requests.feature_gate import FeatureGate
+from sos.cluster.requests.feed_notifier import FeedNotifier
+from sos.cluster.requests.prefetch import Prefetcher
+from sos.cluster.requests.proposer import CoreProposals, Proposer, Row
+from sos.cluster.requests.read_barrier import Barriers
+from sos.cluster.requests.trace_relay import TraceRelay
 from sos.cluster.root_key_sync import RootKeySync
 from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.checkpoints import UPDATE_S, CheckpointScheduler
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import CompactionTurns
+from sos.cluster.schedulers.jobs import Jobs
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
 from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
-from sos.cluster.ticker import Ticker
+from sos.cluster.time.clocks import ClusterClock
+from sos.cluster.time.ticker import Ticker
 from sos.cluster.time.trusted_clock import RunningTime, TrustedClock
-from sos.cluster.trace_relay import TraceRelay
-from sos.cluster.write_checks import WriteChecks
 from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
 from sos.config.drive_paths import INSIDE_RESTORE
@@ -94,7 +94,7 @@ from sos.node.core.periodic import PeriodicTask, Reporter, periodic_tasks
 from sos.node.core.position_publisher import PositionPublisher
 from sos.node.core.provisioner import Provisioner
 from sos.node.core.replica import Replica
-from sos.node.s3_settings import s3_settings
+from sos.node.gateway_wiring.s3_settings import s3_settings
 from sos.raft.api import RaftListener, RaftSettings
 from sos.raft.log.journal import FileJournal
 from sos.raft.member_list import MemberList

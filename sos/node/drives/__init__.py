@@ -6,5 +6,5 @@ frees the clients of a hung node. See docs/operating/drives.md.
 
 - Paths: ``sos.config.drive_paths``. Redundancy: ``sos.cluster.health.drive_plan``.
 - Reports: ``sos.cluster.health.drives`` and ``sos.cli.operations.drive_table``.
-- Stopped drives: ``sos.cli.offline.drives`` and ``sos.tools.restore.drives``.
+- Stopped drives: ``sos.cli.offline.drives`` and ``sos.tools.movers.restore.drives``.
 """

@@ -19,7 +19,7 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.identity import DataDirectory, lock_stopped
 from sos.cluster.disks.enrolment import check_new_flags, load_record
 from sos.cluster.health.drive_plan import REPLICAS, default_scheme
-from sos.cluster.local_master_keys import LocalMasterKeys
+from sos.cluster.health.local_master_keys import LocalMasterKeys
 from sos.cluster.recovery.force_recover import listed_members, open_probed_catalog
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config

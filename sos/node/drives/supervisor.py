@@ -45,10 +45,10 @@ from sos.node.drives.settings import (
     drive_ports,
     with_recorded_listen,
 )
-from sos.node.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
-from sos.node.stop_deadline import stop_deadline
+from sos.node.startup.launcher import PORT_FLAGS, SharedPorts, preload_processes, prepare_directory
+from sos.node.supervision.loop import SupervisorLoop
+from sos.node.supervision.stop_deadline import stop_deadline
 from sos.node.supervisor import preload_node_tls, serve
-from sos.node.supervisor_loop import SupervisorLoop
 
 assert sys.platform == "linux"
 
@@ -100,7 +100,7 @@ def serve_drives(
         log.warning("config.warning", text=warning)
     authority = b""
     if config.node.https:
-        from sos.node import https  # Imported late: other nodes do not need it in memory.
+        from sos.node.startup import https  # Imported late: others do not need it in memory.
 
         authority = https.common_authority(config, [one.authority for one in findings.values()])
     if first is not None:
@@ -433,7 +433,7 @@ def _run_node(
         write_record(record, path)
         prepare(path)
         if authority:
-            from sos.node import https
+            from sos.node.startup import https
 
             https.install_authority(config, authority)
         return serve(config, dict.fromkeys(PORT_FLAGS, "--listen (SOS_LISTEN)"), ports)

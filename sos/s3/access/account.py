@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from sos.s3.client import Client
     from sos.s3.documents.create_bucket import BucketConfiguration
     from sos.s3.http.head import RequestHead
-    from sos.service.lookups import Lookups
+    from sos.service.catalog_access.lookups import Lookups
 
 _ARN_PREFIX: Final = "arn:aws:s3:::"
 _OTHER_ACCOUNT: Final = "it belongs to another account: add it by name with a key of that account"
@@ -40,7 +40,7 @@ _DENIED: Final = (
 
 
 class AccountAuthorization:
-    """The authorization state of one request. Implements ``sos.service.session.Authorization``."""
+    """The authorization state of one request. Implements the session's ``Authorization``."""
 
     needs_precheck = True
     depends_on_object = False

@@ -1,7 +1,8 @@
 """Authorizes one request: its operation, the source of a copy, and each key of a batch delete.
 
-``sos.service.session`` calls ``authorize`` in each view that answers the request, and ``fence`` on
-each command that it proposes. ``sos.s3.access.evaluation`` evaluates policies and ACLs.
+``sos.service.catalog_access.session`` calls ``authorize`` in each view that answers the
+request, and ``fence`` on each command that it proposes. ``sos.s3.access.evaluation`` evaluates
+policies and ACLs.
 
 A bucket whose access settings have never changed has access epoch 0. Only its owner may use it, so
 the common case needs one comparison. That shortcut never applies to a restricted caller, whose
@@ -59,13 +60,13 @@ if TYPE_CHECKING:
     from sos.s3.auth.caller import Caller
     from sos.s3.client import Client
     from sos.s3.http.head import RequestHead
-    from sos.service.lookups import Lookups
+    from sos.service.catalog_access.lookups import Lookups
 
 Check = Callable[[Principal, BucketRules], None]  # raises NotAllowed
 
 
 class RequestAuthorization:
-    """The authorization state of one request. Implements ``sos.service.session.Authorization``.
+    """The authorization state of one request. Implements the session's ``Authorization``.
 
     The defaults are class attributes, because most requests never change them and need not pay to
     initialize them.

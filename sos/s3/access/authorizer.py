@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.operations import Operation
-    from sos.service.session import CatalogSession, SessionFactory
+    from sos.service.catalog_access.session import CatalogSession, SessionFactory
 
 # These concern the caller's own account, so no bucket policy or ACL applies to them.
 _ACCOUNT_OPERATIONS: Final = (ops.ListBuckets, ops.ListMirrorBuckets, ops.CreateBucket)

@@ -82,7 +82,7 @@ if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.documents.tagging import Tags
     from sos.s3.http.head import RequestHead
-    from sos.service.lookups import Lookups
+    from sos.service.catalog_access.lookups import Lookups
 
 _NO_CONTEXT: Final[dict[str, str]] = {}
 _NO_BUCKET: Final = -1  # No bucket has this id.

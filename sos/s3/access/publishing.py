@@ -16,7 +16,7 @@ from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access import public_read
 from sos.s3.access.bucket_settings import PublicAccessBlock, pack_block
-from sos.service.session import conflict_attempts
+from sos.service.catalog_access.session import conflict_attempts
 
 # An S3 request changes a setting only while the bucket's ``Access`` has the digest in this header.
 IF_ACCESS_HEADER: Final = "x-sos-if-access"

@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.access.fencing import FencingToken
-    from sos.service.lookups import Lookups
-    from sos.service.transaction_requests import PutData, Step
+    from sos.service.catalog_access.lookups import Lookups
+    from sos.service.objects.transaction_requests import PutData, Step
 
 _NO_BODY: Final = BodyPlan(UNSIGNED, DigestPlan(ChecksumAlgorithm.CRC64NVME), 0, 0, False)
 _IF_ABSENT: Final = CopySourceCondition(if_none_match=(ANY,))

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target
     from sos.s3.settings import S3Settings
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 _CALLERS_MAX: Final = 2048
 # Bounds how long revoked credentials count as authenticated in requests that read no catalog.

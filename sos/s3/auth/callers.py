@@ -26,7 +26,7 @@ from sos.s3.auth.caller import Caller, unlimited_key
 from sos.s3.auth.session_endings import LAST_ENDING, is_ended
 from sos.s3.auth.session_token import SessionClaims, SessionKind, open_token
 from sos.s3.errors import InvalidAccessKeyId, InvalidToken, S3Error, SignatureDoesNotMatch
-from sos.service.lookups import caller_id, managed_key_id
+from sos.service.catalog_access.lookups import caller_id, managed_key_id
 
 if TYPE_CHECKING:
     from sos.base.crypto.key_wrapping import KeyWrapper

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject
     from sos.catalog.schema.snapshots.history import BucketSnapshot
     from sos.catalog.store.list_past import PastPage
-    from sos.service.bucket_snapshots import SnapshotPage
+    from sos.service.buckets.snapshots import SnapshotPage
 
 Json = dict[str, object]
 _KEEP_ENCRYPTION: Final = (

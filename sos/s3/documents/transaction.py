@@ -33,13 +33,13 @@ from sos.s3.errors import (
 from sos.s3.http.head import check_header
 from sos.s3.protocol.conditional import parse_single_etag
 from sos.s3.protocol.metadata import META_PREFIX, parse_stored_headers
-from sos.service.transaction_requests import PutData, TransactionRequest
+from sos.service.objects.transaction_requests import PutData, TransactionRequest
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence, Set
 
     from sos.catalog.schema.model import StoredHeaders
-    from sos.service.transaction_requests import Step
+    from sos.service.objects.transaction_requests import Step
 
 _Item = TypeVar("_Item")
 TOKEN_CHARS_MAX: Final = 128

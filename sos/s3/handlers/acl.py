@@ -23,16 +23,16 @@ from sos.s3.routing.operations import (
     PutBucketAcl,
     PutObjectAcl,
 )
-from sos.service.session import conflict_attempts
+from sos.service.catalog_access.session import conflict_attempts
 
 if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.settings import S3Settings
-    from sos.service.buckets import BucketService
-    from sos.service.object_reader import ObjectReader
-    from sos.service.objects import ObjectService
+    from sos.service.buckets.service import BucketService
+    from sos.service.objects.reader import ObjectReader
+    from sos.service.objects.service import ObjectService
 
 
 class AclHandlers:

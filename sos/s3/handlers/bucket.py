@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.settings import S3Settings
-    from sos.service.buckets import BucketService
+    from sos.service.buckets.service import BucketService
 
 # In this region, creating one's own bucket again succeeds (S3 API: CreateBucket).
 _LENIENT_REGION: Final = "us-east-1"

@@ -116,9 +116,9 @@ if TYPE_CHECKING:
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target
     from sos.s3.settings import S3Settings
-    from sos.service.buckets import BucketService
+    from sos.service.buckets.service import BucketService
+    from sos.service.catalog_access.session import SessionFactory
     from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.session import SessionFactory
 
 _CORS_REFUSED: Final = (
     "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket matches its Origin,"

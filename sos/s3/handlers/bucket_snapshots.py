@@ -20,14 +20,14 @@ from sos.s3.protection.tasks import task_differences
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing import operations as ops
-from sos.service.bucket_snapshots import BucketCall
-from sos.service.lost_objects import find_unprotected_key, lost_in_diff
+from sos.service.buckets.lost_objects import find_unprotected_key, lost_in_diff
+from sos.service.buckets.snapshots import BucketCall
 
 if TYPE_CHECKING:
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.settings import S3Settings
-    from sos.service.bucket_snapshots import SnapshotService
+    from sos.service.buckets.snapshots import SnapshotService
 
 T = TypeVar("T")
 _HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))

@@ -18,7 +18,7 @@ from sos.s3.errors import ChangeFeedNotEnabled, CursorExpired, InvalidArgument, 
 from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
 from sos.s3.routing.operations import GetBucketChanges, ListenBucketNotification
-from sos.service.changes import FeedPage, FeedQuery
+from sos.service.feed.changes import FeedPage, FeedQuery
 
 if TYPE_CHECKING:
     import asyncio
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.service.changes import ChangeService
+    from sos.service.feed.changes import ChangeService
 
 _PAGE_HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))
 _STREAM_HEADERS: Final = (

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.errors import S3Error
     from sos.s3.routing.operations import BucketOperation
-    from sos.service.buckets import BucketService
-    from sos.service.requests import Invocation
+    from sos.service.buckets.service import BucketService
+    from sos.service.objects.requests import Invocation
 
 
 DELETE_MARKER_HEADER: Final = ("x-amz-delete-marker", "true")

@@ -14,7 +14,7 @@ from sos.s3.exchange import Response
 from sos.s3.handlers.common import handles, rejected
 from sos.s3.protection.mirror_source import describe_source
 from sos.s3.routing import operations as ops
-from sos.service.bucket_snapshots import BucketCall
+from sos.service.buckets.snapshots import BucketCall
 from sos.service.ingest.messages import encode
 from sos.service.mirror.bodies import cut, range_digest
 from sos.service.mirror.inventory import read_inventory
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.service.parts import Segment
+    from sos.service.objects.parts import Segment
     from sos.service.services import Services
 
 T = TypeVar("T")

@@ -50,7 +50,7 @@ from sos.s3.routing.operations import (
     UploadPart,
     UploadPartCopy,
 )
-from sos.service.requests import (
+from sos.service.objects.requests import (
     CompleteRequest,
     CreateUploadRequest,
     FoundObject,
@@ -69,7 +69,7 @@ if TYPE_CHECKING:
     from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.settings import S3Settings
     from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.multipart import UploadService
+    from sos.service.objects.multipart import UploadService
 
 
 class MultipartHandlers:

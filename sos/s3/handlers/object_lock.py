@@ -19,15 +19,15 @@ from sos.s3.handlers.common import handles
 from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
 from sos.s3.routing.operations import GetObjectLock, PutObjectLock
-from sos.service.requests import LockRequest
+from sos.service.objects.requests import LockRequest
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.service.object_reader import ObjectReader
-    from sos.service.objects import ObjectService
+    from sos.service.objects.reader import ObjectReader
+    from sos.service.objects.service import ObjectService
 
 _LEGAL_HOLD: Final = "legal-hold"
 

@@ -41,7 +41,7 @@ from sos.s3.routing.operations import (
     VersionOperation,
 )
 from sos.service.encryption.key_requests import check_customer_key
-from sos.service.requests import ObjectRef
+from sos.service.objects.requests import ObjectRef
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
@@ -51,8 +51,8 @@ if TYPE_CHECKING:
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
-    from sos.service.object_reader import ObjectReader
-    from sos.service.requests import FoundObject
+    from sos.service.objects.reader import ObjectReader
+    from sos.service.objects.requests import FoundObject
 
 # A key can be overwritten, and its blob deleted, between the read barrier and the first byte.
 READ_ATTEMPTS_MAX: Final = 3

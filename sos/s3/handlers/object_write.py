@@ -36,8 +36,8 @@ from sos.s3.routing.operations import (
     PutObjectTagging,
     VersionOperation,
 )
-from sos.service.requests import CopyRequest, Invocation, ObjectRef, PutRequest
-from sos.service.session import conflict_attempts
+from sos.service.catalog_access.session import conflict_attempts
+from sos.service.objects.requests import CopyRequest, Invocation, ObjectRef, PutRequest
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
@@ -50,8 +50,8 @@ if TYPE_CHECKING:
     from sos.s3.http.upload_admission import UploadAdmission
     from sos.s3.protocol.xml import DeleteRequest
     from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.object_copy import CopyService
-    from sos.service.objects import ObjectService
+    from sos.service.objects.copying import CopyService
+    from sos.service.objects.service import ObjectService
 
 # This marks a version id that SOS never issued, so that apply cannot take it for "null".
 _FOREIGN_ID_PREFIX: Final = "?"

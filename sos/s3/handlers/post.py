@@ -48,7 +48,7 @@ from sos.s3.routing.addressing import object_url
 from sos.s3.routing.operations import PostObject
 from sos.s3.routing.operations.common import parse_new_object_acl
 from sos.s3.routing.unsupported_headers import refuse_headers
-from sos.service.requests import ObjectRef, PutRequest, UploadDigests
+from sos.service.objects.requests import ObjectRef, PutRequest, UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
@@ -64,9 +64,9 @@ if TYPE_CHECKING:
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target as RequestTarget
     from sos.s3.settings import S3Settings
+    from sos.service.catalog_access.session import SessionFactory
     from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.objects import ObjectService
-    from sos.service.session import SessionFactory
+    from sos.service.objects.service import ObjectService
 
 # A form is not authenticated by these HTTP headers, and they do not affect what it stores.
 _INEFFECTIVE_HEADERS: Final = ("x-amz-", "if-", "authorization")

@@ -30,9 +30,9 @@ from sos.s3.leading_slash import resolve_transaction
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing.operations import RenameObject, Transaction
-from sos.service.session import conflict_attempts
-from sos.service.transaction_requests import PutData, TransactionRequest
-from sos.service.transactions import Commit, TransactionTooLarge
+from sos.service.catalog_access.session import conflict_attempts
+from sos.service.objects.transaction_requests import PutData, TransactionRequest
+from sos.service.objects.transactions import Commit, TransactionTooLarge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from sos.s3.http.upload_admission import UploadAdmission
     from sos.service.encryption.defaults import EncryptionDefaults
     from sos.service.encryption.key_requests import EncryptionRequest
-    from sos.service.transaction_requests import Step
-    from sos.service.transactions import Call, TransactionService
+    from sos.service.objects.transaction_requests import Step
+    from sos.service.objects.transactions import Call, TransactionService
 
 _Part = TypeVar("_Part")
 _Answer = TypeVar("_Answer")

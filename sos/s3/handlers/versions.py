@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 from sos.catalog.schema.results import Rejection
 from sos.s3.error_map import Subject, s3_error_for
-from sos.service.requests import ObjectRef
+from sos.service.objects.requests import ObjectRef
 
 if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.errors import S3Error
     from sos.s3.exchange import Exchange
     from sos.s3.routing.operations import VersionOperation
-    from sos.service.object_reader import ObjectReader
-    from sos.service.requests import FoundObject
+    from sos.service.objects.reader import ObjectReader
+    from sos.service.objects.requests import FoundObject
 
 
 class VersionFinder:

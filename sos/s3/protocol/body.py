@@ -25,7 +25,7 @@ from sos.s3.errors import (
 from sos.s3.http.request_body import BodyTruncated, ClientTimeout, RequestBody
 from sos.s3.protocol.checksums import BodyDigests
 from sos.s3.protocol.chunked import AwsChunkedDecoder, ChunkSigning
-from sos.service.requests import UploadDigests
+from sos.service.objects.requests import UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator

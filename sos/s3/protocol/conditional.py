@@ -26,7 +26,7 @@ from sos.s3.errors import (
     PreconditionFailed,
 )
 from sos.s3.protocol.dates import parse_http_date
-from sos.service.unless_etag import UnlessETag
+from sos.service.catalog_access.unless_etag import UnlessETag
 
 ANY: Final = "*"
 PART_NUMBER_MAX: Final = 10_000

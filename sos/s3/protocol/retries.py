@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from sos.service.requests import Invocation
+from sos.service.objects.requests import Invocation
 
 _ATTEMPT: Final = re.compile(r"\battempt=(\d{1,6})", re.ASCII)
 

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from sos.s3.dispatch import Handlers
     from sos.s3.http.head import RequestHead
     from sos.s3.request_log import RequestRecord
+    from sos.service.catalog_access.session import CatalogSession
     from sos.service.services import Services
-    from sos.service.session import CatalogSession
 
 _RESTRICTIONS: Final = re.compile("private|no-store|no-transform", re.IGNORECASE)
 _ALLOW: Final = (("Allow", "GET, HEAD"),)

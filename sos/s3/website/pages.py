@@ -15,7 +15,7 @@ from sos.s3.errors import AccessDenied, NoSuchKey, NoSuchWebsiteConfiguration, S
 from sos.s3.protocol.conditional import UNCONDITIONAL
 from sos.s3.routing.operations import GetObject
 from sos.s3.website.redirects import LookupFailure, add_slash, find_rule, follow_object, follow_rule
-from sos.service.requests import FoundObject
+from sos.service.objects.requests import FoundObject
 
 if TYPE_CHECKING:
     from sos.catalog.schema.buckets.website import Website

@@ -20,9 +20,9 @@ from sos.service.encryption.key_requests import SSE_S3
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.store.views import View
+    from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.encryption.keys import DataKeys
-    from sos.service.session import CatalogSession
 
 
 class EncryptionDefaults:

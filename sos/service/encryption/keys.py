@@ -30,7 +30,7 @@ from sos.service.encryption.key_requests import (
 if TYPE_CHECKING:
     from sos.base.crypto.key_wrapping import KeyWrapper, MasterKey
     from sos.base.timing.clock import Clock, IdSource
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 _MD5_BYTES: Final = 16
 _KEY_ID_CACHE_S: Final = 0.1

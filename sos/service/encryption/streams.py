@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sos.blob.reader import BlobStream
     from sos.service.encryption.blocks import BodyCipher, Buffer
     from sos.service.encryption.keys import DataKey
-    from sos.service.requests import UploadBody, UploadDigests
+    from sos.service.objects.requests import UploadBody, UploadDigests
 
 T = TypeVar("T")
 _ON_LOOP_BYTES_MAX: Final = 256 * KIB  # A thread would cost more than the cipher.

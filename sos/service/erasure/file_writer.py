@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.format import Buffer
     from sos.service.erasure.encoding import Rows
-    from sos.service.peers import MemberAddresses
+    from sos.service.replicas.peers import MemberAddresses
 
 Progress = Callable[[int], None]  # Receives the size of each block that was written.
 

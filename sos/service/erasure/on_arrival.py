@@ -31,7 +31,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
 from sos.catalog.schema.security.encryption import stored_size
 from sos.service.erasure.encoding import check_slices, encode
-from sos.service.replica_plan import Conditions, Planner
+from sos.service.replicas.plan import Conditions, Planner
 
 if TYPE_CHECKING:
     from sos.base.reporting.metrics import Metrics
@@ -42,10 +42,10 @@ if TYPE_CHECKING:
     from sos.blob.upload_memory import UploadMemory
     from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
     from sos.catalog.store.views import View
-    from sos.service.bodies import Replicate
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.service.erasure.streaming import StreamingEncoder
-    from sos.service.peers import MemberAddresses
+    from sos.service.objects.bodies import Replicate
+    from sos.service.replicas.peers import MemberAddresses
 
 # A client is slow if it sends less than this share of its body in one interval.
 _CLIENT_SHARE_MIN: Final = 0.1

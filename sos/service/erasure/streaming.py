@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
-    from sos.service.peers import MemberAddresses
+    from sos.service.replicas.peers import MemberAddresses
 
 
 class _Body:

@@ -14,15 +14,15 @@ from sos.catalog.schema.results import Rejection
 from sos.service.encryption.key_requests import CustomerKeyError
 from sos.service.ingest.messages import Status
 from sos.service.ingest.outcomes import ChangeRefused
-from sos.service.requests import ObjectRef
+from sos.service.objects.requests import ObjectRef
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator
 
+    from sos.service.catalog_access.session import CatalogSession
     from sos.service.ingest.messages import NewVersion
-    from sos.service.object_reader import ObjectReader
-    from sos.service.requests import UploadBody, UploadDigests
-    from sos.service.session import CatalogSession
+    from sos.service.objects.reader import ObjectReader
+    from sos.service.objects.requests import UploadBody, UploadDigests
 
 _MD5_ETAG: Final = re.compile(r"[0-9a-fA-F]{32}")
 

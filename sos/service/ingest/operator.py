@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
-    from sos.service.lookups import Lookups
+    from sos.service.catalog_access.lookups import Lookups
 
 
 class OperatorAuthorization:

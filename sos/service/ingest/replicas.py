@@ -34,11 +34,11 @@ if TYPE_CHECKING:
     from sos.blob.fanout import WrittenBlob
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
     from sos.catalog.store.views import View
-    from sos.service.bodies import Encoder
-    from sos.service.catalog_client import CatalogClient
-    from sos.service.missing_blobs import MissingBlobs
-    from sos.service.peers import MemberAddresses
-    from sos.service.placed_writer import PlacedWriter
+    from sos.service.catalog_access.client import CatalogClient
+    from sos.service.objects.bodies import Encoder
+    from sos.service.replicas.missing_blobs import MissingBlobs
+    from sos.service.replicas.peers import MemberAddresses
+    from sos.service.replicas.placed_writer import PlacedWriter
 
 _DELETED: Final = Outcome(status=Status.NOT_FOUND, reason="the blob has been deleted")
 _POLL_S: Final = 0.1

@@ -32,7 +32,7 @@ from sos.service.ingest.bodies import (
 )
 from sos.service.ingest.messages import Part, Status
 from sos.service.ingest.outcomes import ChangeRefused, outcome_of
-from sos.service.requests import ObjectRef, UploadDigests
+from sos.service.objects.requests import ObjectRef, UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -41,12 +41,12 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord, Encryption, UploadId, UploadRecord
     from sos.catalog.schema.results import Result
     from sos.catalog.store.views import View
-    from sos.service.bodies import BodyStore
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
+    from sos.service.catalog_access.session import CatalogSession
     from sos.service.ingest.messages import NewVersion
-    from sos.service.multipart import UploadService
-    from sos.service.server_side_copy import Copier
-    from sos.service.session import CatalogSession
+    from sos.service.objects.bodies import BodyStore
+    from sos.service.objects.multipart import UploadService
+    from sos.service.objects.server_side_copy import Copier
 
 _IMPORT_MARK: Final = b"imported"
 IDLE_UPLOAD_MS: Final = 3600 * 1000  # An import that stores no part for this long has died.

@@ -24,7 +24,7 @@ from sos.service.ingest.bodies import CiphertextBody, Splitter, VerifiedBody
 from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion, Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused, outcome_of
 from sos.service.ingest.uploads import ImportUploads, parts_of
-from sos.service.requests import UploadDigests
+from sos.service.objects.requests import UploadDigests
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -33,14 +33,14 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
     from sos.catalog.schema.results import Result, VersionPosition
     from sos.catalog.store.views import View
-    from sos.service.bodies import BodyStore
+    from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.keys import DataKey, DataKeys
     from sos.service.encryption.streams import BodyEncryption
     from sos.service.ingest.messages import ImportedVersion, NewVersion, Revision
-    from sos.service.multipart import UploadService
-    from sos.service.requests import UploadBody
-    from sos.service.server_side_copy import Copier
-    from sos.service.session import CatalogSession
+    from sos.service.objects.bodies import BodyStore
+    from sos.service.objects.multipart import UploadService
+    from sos.service.objects.requests import UploadBody
+    from sos.service.objects.server_side_copy import Copier
 
 
 class IngestService:

@@ -16,7 +16,7 @@ from sos.catalog.store.views import View
 from sos.service.encryption.keys import DataKeys
 from sos.service.ingest.records import parts_of
 from sos.service.mirror.messages import Facts, Inventory
-from sos.service.parts import Segment, stored_crc64, stored_segment
+from sos.service.objects.parts import Segment, stored_crc64, stored_segment
 
 _ROWS_MAX: Final = 500  # The objects and parts of a page, which is read on the event loop.
 

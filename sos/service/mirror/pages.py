@@ -18,7 +18,7 @@ from sos.service.ingest.records import parts_of, version_of
 from sos.service.mirror.bodies import identity_of
 from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import Entry, Page
-from sos.service.parts import stored_crc64
+from sos.service.objects.parts import stored_crc64
 
 _PAGE_BYTES: Final = 4 * MIB  # The entry that reaches this size is the last.
 

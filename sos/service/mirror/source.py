@@ -59,7 +59,7 @@ from sos.service.ingest.records import settings_of
 from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import Buckets, Description, Page, Round, sealing_key
 from sos.service.mirror.pages import PageQuery, PageReader
-from sos.service.parts import Segment
+from sos.service.objects.parts import Segment
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -67,7 +67,7 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord
     from sos.catalog.store.views import View
-    from sos.service.bucket_snapshots import BucketCall
+    from sos.service.buckets.snapshots import BucketCall
     from sos.service.encryption.keys import DataKeys
 
 T = TypeVar("T")

@@ -22,8 +22,8 @@ from sos.base.timing.clock import Clock
 from sos.blob.rpc.client import PeerClient
 from sos.link import Barrier, CoreLink, NodeState
 from sos.link.position import Page, Position, PositionReader, members_digest
-from sos.service.peers import MemberAddresses
 from sos.service.quorum_read.connections import OpenStreams, PositionPeer, Reply, Standing
+from sos.service.replicas.peers import MemberAddresses
 
 # One timer serves all rounds. A round that is in flight at two checks in a row is late.
 _CHECK_S: Final = 0.02

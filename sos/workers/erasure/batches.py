@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from sos.base.concurrency import batches
 from sos.base.limits import MIB, RESYNC_BUNDLE_BLOBS
 from sos.catalog.schema.model import BlobRecord
-from sos.service.replica_plan import Change, Replace
+from sos.service.replicas.plan import Change, Replace
 
 # The new fragments of a batch wait in memory. A batch ends once it has reached this size.
 _BATCH_BYTES: Final = 8 * MIB

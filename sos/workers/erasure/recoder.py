@@ -32,7 +32,7 @@ from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceF
 from sos.catalog.schema.results import Done
 from sos.service.erasure.encoding import Rows, check_slices, encode, whole_blocks
 from sos.service.erasure.file_writer import FileWriter, NewFile, Progress
-from sos.service.replica_plan import Change, Encode, Replace, Replicate, freed_by
+from sos.service.replicas.plan import Change, Encode, Replace, Replicate, freed_by
 from sos.workers.erasure.batches import Recoding
 
 if TYPE_CHECKING:
@@ -41,8 +41,8 @@ if TYPE_CHECKING:
     from sos.blob.reader import BlobReader
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogClient
-    from sos.service.peers import MemberAddresses
+    from sos.service.catalog_access.client import CatalogClient
+    from sos.service.replicas.peers import MemberAddresses
 
 # Batches in flight. One is computed while others wait for syncs or for the log.
 _PARALLEL: Final = 3

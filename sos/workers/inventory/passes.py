@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import NodeId
     from sos.catalog.store.views import View
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.workers.gc import GarbageCollector
 
 _SMALL_STORE_BLOBS: Final = 10_000  # Below this, the size of the store delays no pass.

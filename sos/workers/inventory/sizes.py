@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from sos.blob.rate_limit import DiskStep
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.inventory import SortedIds
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 _NEWEST_FILES: Final = 1024
 _ONE_IN: Final = 64

@@ -21,11 +21,11 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.holdings import read_holdings
 from sos.catalog.store.views import View
-from sos.workers.pull_protocol import Outcomes
+from sos.workers.resync.protocol import Outcomes
 
 if TYPE_CHECKING:
     from sos.blob.rate_limit import DiskStep
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.workers.inventory.listing import Listing, Window
     from sos.workers.inventory.sizes import SizeCheck
     from sos.workers.repair.messages import Counts

@@ -2,5 +2,5 @@
 
 The leader finds out which members have work (``survey``), and hands each of them ranges of blobs
 (``resync`` and ``rebalance``). A member carries out a range (``ranges``) by asking
-``sos.service.replica_plan`` whether it should gain or lose each replica.
+``sos.service.replicas.plan`` whether it should gain or lose each replica.
 """

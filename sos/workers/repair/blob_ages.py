@@ -15,7 +15,7 @@ from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 _STEPS: Final = 16  # A blob is encoded up to a sixteenth of the age late.
 _MARKS_MAX: Final = 2 * _STEPS  # Only changes of the age or of the clock lead to so many.

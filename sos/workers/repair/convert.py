@@ -25,18 +25,18 @@ from sos.base.timing.progress_deadline import progress_timeout
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.views import View
-from sos.service.replica_plan import Conditions, Planner
-from sos.workers import unindexed
+from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.blob_ages import settled_index
 from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.ranges import PAGE_PAUSE_S, records_of
 from sos.workers.repair.rebalance import yield_to
-from sos.workers.resync_pull import ROWS
+from sos.workers.replicas import unindexed
+from sos.workers.resync.pull import ROWS
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 0.5

@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from sos.catalog.schema.model import BlobId, NodeId, Scheme
 from sos.link.jobs import Job
-from sos.service.replica_plan import Conditions
+from sos.service.replicas.plan import Conditions
 
 
 class Task(StrEnum):

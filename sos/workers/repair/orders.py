@@ -28,9 +28,9 @@ from sos.catalog.rules.drops import may_have_drops
 from sos.catalog.rules.placement import placement_policy
 from sos.workers.inventory.listing import PeerListing
 from sos.workers.inventory.walk import InventoryWalk
-from sos.workers.pull_protocol import request_outcomes
 from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.repair.ranges import MemberFiles, RangeWalk
+from sos.workers.resync.protocol import request_outcomes
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import IdSource
@@ -40,12 +40,12 @@ if TYPE_CHECKING:
     from sos.blob.rpc.server import PeerServer
     from sos.catalog.schema.model import NodeId
     from sos.link.jobs import Report
-    from sos.service.catalog_client import CatalogClient
-    from sos.service.peers import MemberAddresses
+    from sos.service.catalog_access.client import CatalogClient
+    from sos.service.replicas.peers import MemberAddresses
     from sos.workers.erasure.recoder import Recoder
     from sos.workers.inventory.passes import Inventory
-    from sos.workers.replica_drop import ReplicaDropper
-    from sos.workers.resync_pull import Puller
+    from sos.workers.replicas.replica_drop import ReplicaDropper
+    from sos.workers.resync.pull import Puller
 
 ROUTE: Final = "/range"
 _REPLY_S: Final = 0.5

@@ -19,15 +19,15 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drops import Surplus
 from sos.catalog.store.views import View
-from sos.service.replica_plan import Change, Encode, Planner, Replace
-from sos.workers import unindexed
+from sos.service.replicas.plan import Change, Encode, Planner, Replace
 from sos.workers.erasure.batches import Recoding, in_batches
-from sos.workers.pull_protocol import Outcomes
 from sos.workers.repair.messages import Counts, Order, Task
-from sos.workers.resync_pull import ROWS
+from sos.workers.replicas import unindexed
+from sos.workers.resync.protocol import Outcomes
+from sos.workers.resync.pull import ROWS
 
 if TYPE_CHECKING:
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
 
 PAGE_PAUSE_S: Final = 0.001  # Leaves half of the gateway's time to clients.
 # Batches in flight. The second keeps the member busy while the first waits for its last blobs.

@@ -35,16 +35,16 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.placement import RebalancePass, RecordRebalance
 from sos.catalog.store.rebalancing import current_pass, has_passes
 from sos.catalog.store.views import View
-from sos.service.replica_plan import Conditions, Planner
-from sos.workers import unindexed
+from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.ranges import PAGE_PAUSE_S, placed_blobs
-from sos.workers.resync_pull import ROWS
+from sos.workers.replicas import unindexed
+from sos.workers.resync.pull import ROWS
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import NodeId
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 1.0

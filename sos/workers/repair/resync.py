@@ -21,16 +21,16 @@ from msgspec.structs import replace
 
 from sos.base.concurrency import task_group
 from sos.catalog.store.views import View
-from sos.service.replica_plan import Planner
-from sos.workers import unindexed
+from sos.service.replicas.plan import Planner
 from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
+from sos.workers.replicas import unindexed
 
 if TYPE_CHECKING:
     from sos.base.reporting.metrics import Metrics
     from sos.catalog.schema.model import NodeId, Scheme
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.workers.repair.orders import Orders
 
 _ORDER_SETS: Final = 64  # Keeps an order within one frame.

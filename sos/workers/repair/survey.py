@@ -15,8 +15,7 @@ from sos.base.reporting.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.store.views import View
-from sos.service.replica_plan import Conditions, Planner
-from sos.workers import unindexed
+from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.convert import Converter
 from sos.workers.repair.messages import (
     Backlog,
@@ -28,13 +27,14 @@ from sos.workers.repair.messages import (
     describe_failure,
 )
 from sos.workers.repair.rebalance import Rebalancer
+from sos.workers.replicas import unindexed
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BlobId, NodeId
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report
-    from sos.service.catalog_client import CatalogClient
+    from sos.service.catalog_access.client import CatalogClient
     from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 0.5

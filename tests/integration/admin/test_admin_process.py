@@ -17,7 +17,7 @@ import pytest
 
 from sos.admin.client import request_json
 from sos.net.address import Address
-from sos.tools.prove.client import signed_head
+from sos.tools.checkers.prove.client import signed_head
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.cluster.objects import MIB, ROOT, content, until
 from tests.support.s3.tls import make_certificate

@@ -21,8 +21,8 @@ from rich.console import Console
 
 from sos.base.errors import EXIT_FULL
 from sos.cli.trials import demo_cluster
-from sos.node.processes import NodePhase
-from sos.node.supervisor_loop import SupervisorLoop
+from sos.node.supervision.loop import SupervisorLoop
+from sos.node.supervision.processes import NodePhase
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import (
     REPOSITORY,

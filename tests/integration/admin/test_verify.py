@@ -20,8 +20,8 @@ import pytest
 from sos.blob.store.layout import blob_path
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import BlobId
-from sos.tools.verify.directory import NotVerifiable, verify_directory
-from sos.tools.verify.findings import FINDINGS_MAX, Progress
+from sos.tools.checkers.verify.directory import NotVerifiable, verify_directory
+from sos.tools.checkers.verify.findings import FINDINGS_MAX, Progress
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (

@@ -10,8 +10,8 @@ import os
 from contextlib import ExitStack, suppress
 
 from sos.base.limits import KIB, MIB
-from sos.tools.backup.repository import Repository
-from sos.tools.backup.runs import read_rows
+from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.backup.runs import read_rows
 from sos.tools.transfer.locations import open_destination
 from tests.support.cluster.encryption import BUCKET_DEFAULT, CUSTOMER_KEY, SSE_C
 from tests.support.cluster.nodes import CLUSTER_KEY, MASTER_KEY, ROOT_SECRET_KEY, Cluster

@@ -23,8 +23,8 @@ from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.service.erasure.on_arrival import ArrivalEncoder
 from sos.service.erasure.streaming import StreamingEncoder
-from sos.service.peers import MemberAddresses
-from sos.service.placed_writer import PlacedWriter
+from sos.service.replicas.peers import MemberAddresses
+from sos.service.replicas.placed_writer import PlacedWriter
 from tests.support.cluster.blob_nodes import body, chunked, run, until
 
 SCHEME = Scheme(2, 1)

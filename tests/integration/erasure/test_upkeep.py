@@ -8,7 +8,7 @@ from itertools import combinations
 
 import pytest
 
-from sos.tools.backup.hold import hold_garbage
+from sos.tools.movers.backup.hold import hold_garbage
 from sos.tools.transfer.export_client import open_export
 from sos.tools.transfer.missing_client import MissingClient
 from tests.support.cluster.backups import admin, restored, run, succeed

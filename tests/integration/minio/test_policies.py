@@ -16,7 +16,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from sos.tools.importer.minio_policy import translate_policy
+from sos.tools.movers.importer.minio_policy import translate_policy
 from tests.integration.minio import test_admin
 from tests.integration.minio.test_admin import ARN, SECRET, call, grant, new_user, signed_by, status
 from tests.support.cluster.identity import allow, aws_client, policy

@@ -7,9 +7,13 @@ from dataclasses import replace
 import pytest
 
 from sos.base.errors import SosError
-from sos.tools.importer.local_store import open_tree
-from sos.tools.importer.minio_iam import read_identities
-from sos.tools.importer.minio_system import bucket_documents, effective_documents, server_settings
+from sos.tools.movers.importer.local_store import open_tree
+from sos.tools.movers.importer.minio_iam import read_identities
+from sos.tools.movers.importer.minio_system import (
+    bucket_documents,
+    effective_documents,
+    server_settings,
+)
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.objects import until
 from tests.support.s3.minio import outcome, run_script

@@ -1,7 +1,7 @@
 """An object's website redirect in a mirror's later rounds, and with a released target."""
 
 from sos.admin.client import request_json
-from sos.tools.importer import run
+from sos.tools.movers.importer import run
 from tests.integration.moves.test_leading_slash import import_bucket
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.moves.callers import boto_client, key_of

@@ -29,8 +29,8 @@ from sos.blob.store.format import Buffer
 from sos.blob.store.writer import StoredBlob
 from sos.blob.upload_memory import UploadMemory
 from sos.catalog.schema.model import BlobId
-from sos.service.parts import PartsStream, PinnedSegments, Segment, SourceStream
-from sos.service.server_side_copy import one_piece
+from sos.service.objects.parts import PartsStream, PinnedSegments, Segment, SourceStream
+from sos.service.objects.server_side_copy import one_piece
 from tests.support.clock import ManualClock
 from tests.support.cluster.blob_nodes import (
     DeafPeer,

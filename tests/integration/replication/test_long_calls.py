@@ -17,7 +17,7 @@ from sos.blob.rpc.errors import PeerUnreachable
 from sos.catalog.integrity import scan
 from sos.host.gateway_locks import GatewayLocks
 from sos.host.storage.disk import SystemDisk
-from sos.workers.snapshot_transfer import SnapshotFetcher, SnapshotServer
+from sos.workers.resync.snapshot_transfer import SnapshotFetcher, SnapshotServer
 from tests.support.cluster.blob_nodes import blob, run
 
 

@@ -8,7 +8,7 @@ from sos.base.errors import NoMajority
 from sos.base.timing.clock import SystemIds
 from sos.blob.rpc.put_channel import PutReceiver
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
-from sos.service.bodies import BodyStore
+from sos.service.objects.bodies import BodyStore
 from tests.integration.replication.test_small_writes import stalled, write
 from tests.support.cluster.blob_nodes import blob, run, until
 

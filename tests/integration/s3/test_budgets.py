@@ -311,7 +311,7 @@ def test_disks_hang_until_the_uploads_time_out(store, method, kinds):
         probes.constant(first, "sos.blob.fanout", "BLOB_DURABLE_S_MAX", 0.5),
         probes.constant(first, "sos.blob.erasure.writer", "_STALL_S", 0.1),
         probes.constant(first, "sos.blob.upload_memory", "BODY_IDLE_S_MAX", 0.5),
-        probes.constant(first, "sos.service.write_window", "WAIT_S_MAX", 0.5),
+        probes.constant(first, "sos.service.replicas.write_window", "WAIT_S_MAX", 0.5),
         probes.fault(store.nodes, "break_files", method, "hang", 0),
     ):
         assert store.upload_all(kinds) == {"SlowDown"}

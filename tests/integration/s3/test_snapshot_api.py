@@ -12,7 +12,7 @@ import pytest
 from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.explain import explain
-from sos.service import bucket_snapshots
+from sos.service.buckets import snapshots as bucket_snapshots
 from tests.integration.access.test_access_races import add_guest
 from tests.integration.access.test_cross_account import OWNED_BY_WRITERS, Bucket
 from tests.support.cluster.identity import allow, policy

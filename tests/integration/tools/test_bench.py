@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from sos.tools.prove.processes import reserve_ports
+from sos.tools.checkers.prove.processes import reserve_ports
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until

@@ -10,10 +10,10 @@ from contextlib import contextmanager
 import pytest
 
 from sos.catalog.schema import keys, records
-from sos.tools.backup.body_index import BodyIndex
-from sos.tools.backup.body_reader import Piece, read_bodies
-from sos.tools.backup.repository import Repository
-from sos.tools.backup.runs import read_rows
+from sos.tools.movers.backup.body_index import BodyIndex
+from sos.tools.movers.backup.body_reader import Piece, read_bodies
+from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.backup.runs import read_rows
 from sos.tools.transfer.directory_destination import DirectoryDestination
 from tests.support.cluster import backups
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster

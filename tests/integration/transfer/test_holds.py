@@ -6,7 +6,7 @@ import pytest
 
 from sos.admin.client import AdminRefused
 from sos.net.address import Address
-from sos.tools.backup.hold import HoldLost, hold_garbage
+from sos.tools.movers.backup.hold import HoldLost, hold_garbage
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import (
     BUCKET,

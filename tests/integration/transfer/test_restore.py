@@ -9,8 +9,8 @@ import pytest
 
 from sos.base.limits import KIB
 from sos.config.root_keys_file import read_file
-from sos.tools.restore.staging import TooLittleSpace
-from sos.tools.restore.target import Target
+from sos.tools.movers.restore.staging import TooLittleSpace
+from sos.tools.movers.restore.target import Target
 from tests.support.cluster.membership import address_of, join
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import catalog_view, check_disk, content

@@ -13,7 +13,7 @@ from sos.catalog.schema.model import AccessKeyId, NodeId, Stored, StoredHeaders
 from sos.cluster.reporting.member_status import member_views
 from sos.raft.log.format import HEADER_BYTES
 from sos.raft.messages import encode_members
-from sos.service.requests import ObjectRef, PutRequest
+from sos.service.objects.requests import ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine

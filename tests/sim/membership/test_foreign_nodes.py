@@ -240,7 +240,7 @@ _RESTART_S = 5.0  # instead of ten minutes
 @pytest.fixture
 def mixed(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
     """Three nodes, of which n2 reports the feature level of the first release."""
-    monkeypatch.setattr("sos.cluster.peer_state.ABSENT_LEVEL_S", _RESTART_S)
+    monkeypatch.setattr("sos.cluster.peers.state.ABSENT_LEVEL_S", _RESTART_S)
     run = Run(PATHS["put_elsewhere"])
     _report_as_old(run.cluster.machines["n2"], monkeypatch)
     with capturing_logs(run.cluster), closing(run.cluster):

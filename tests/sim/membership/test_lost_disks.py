@@ -10,7 +10,7 @@ import pytest
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
-from sos.service.requests import FoundObject, ObjectRef, PutRequest
+from sos.service.objects.requests import FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine

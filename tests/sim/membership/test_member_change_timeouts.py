@@ -12,9 +12,9 @@ import pytest
 from sos.base.limits import KIB, MIB
 from sos.blob.rpc.exchange import PeerExchange
 from sos.catalog.schema.model import Stored
-from sos.workers.pull_protocol import Outcomes
-from sos.workers.resync_pull import Puller
-from sos.workers.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
+from sos.workers.resync.protocol import Outcomes
+from sos.workers.resync.pull import Puller
+from sos.workers.resync.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
 from tests.support.crash.calls import Run
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import warnings

@@ -19,8 +19,8 @@ from sos.cli.operations.status import show
 from sos.cluster.bootstrap.quarantine import DamageNote, leave_note
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.raft.node import RaftNode
-from sos.service.bodies import StagedBlob
-from sos.service.requests import PutRequest
+from sos.service.objects.bodies import StagedBlob
+from sos.service.objects.requests import PutRequest
 from tests.support.crash.calls import Run, _target
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import status, warnings

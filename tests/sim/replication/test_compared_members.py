@@ -106,7 +106,7 @@ def stop_with_an_unsent_loss(cluster, machine, monkeypatch):
 
 
 def overflow(cluster, machine, monkeypatch):
-    monkeypatch.setattr("sos.workers.replica_reports._KEPT_MAX", 0)
+    monkeypatch.setattr("sos.workers.replicas.reports._KEPT_MAX", 0)
     gateway = machine.gateways[0]
     gateway.loop.call_soon(gateway.parts.notices.lost, lose_file(cluster, machine))
 

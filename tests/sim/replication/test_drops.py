@@ -12,7 +12,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import BeginHold, EndHold
 from sos.catalog.schema.replicas.placement import SetNodeOut, SetReplicas
 from sos.catalog.store.drops import list_dropped
-from sos.workers.replica_drop import ReplicaDropper, Surplus
+from sos.workers.replicas.replica_drop import ReplicaDropper, Surplus
 
 _HOLD = b"h" * 16
 _SEVERAL_DELAYS_S = 15.0

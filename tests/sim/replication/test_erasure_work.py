@@ -123,7 +123,7 @@ def test_member_is_in_sync_only_once_its_fragments_are_back():
 
         fragments = [one for record in cluster.parents() for one in record.fragments]
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("sos.service.replica_plan.Planner.fragment_repair", lambda *_: None)
+            patch.setattr("sos.service.replicas.plan.Planner.fragment_repair", lambda *_: None)
             cluster.lose(one for one in fragments if one.holder == victim.node_id)
             cluster.wait(lambda: not held())
             cluster.world.run_for(3.0)

@@ -22,7 +22,7 @@ from sos.catalog.schema.model import (
     UploadId,
 )
 from sos.catalog.schema.results import PartFault, PartRefused, Result
-from sos.service.requests import (
+from sos.service.objects.requests import (
     CompleteRequest,
     CopyRequest,
     CreateUploadRequest,

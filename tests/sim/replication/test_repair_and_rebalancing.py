@@ -11,8 +11,8 @@ from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.schema.replicas.placement import RecordRebalance, SetAwayTime
-from sos.workers.pull_protocol import Outcomes, Pulled
-from sos.workers.resync_pull import Puller
+from sos.workers.resync.protocol import Outcomes, Pulled
+from sos.workers.resync.pull import Puller
 from tests.support.node_sim.scenario import KEY, Scenario, filled
 from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.status import status

@@ -18,7 +18,7 @@ from sos.blob.store.layout import FAN_OUT, blob_path
 from sos.catalog.schema.model import AccessKeyId, NodeId, WriteCondition
 from sos.cluster.reporting.metrics import CoreMetrics
 from sos.cluster.reporting.status import formed_status
-from sos.service.requests import ObjectRef
+from sos.service.objects.requests import ObjectRef
 from sos.service.services import Services
 from tests.support.crash.calls import Run
 from tests.support.node_sim.cluster import ACCESS_KEY

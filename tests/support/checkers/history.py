@@ -1,4 +1,4 @@
-"""The history types that the checkers use, re-exported from ``sos.tools.prove.history``."""
+"""The history types that the checkers use, from ``sos.tools.checkers.prove.history``."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
 
-from sos.tools.prove.history import ANY, NONE, READS, WRITES, Kind, Op, groups
-from sos.tools.prove.model import verdict
+from sos.tools.checkers.prove.history import ANY, NONE, READS, WRITES, Kind, Op, groups
+from sos.tools.checkers.prove.model import verdict
 
 __all__ = ["ANY", "NONE", "READS", "WRITES", "Kind", "Op", "groups", "verdict", "write_history"]
 

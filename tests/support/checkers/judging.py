@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from sos.tools.prove.total_order import finds_order
+from sos.tools.checkers.prove.total_order import finds_order
 from tests.support.checkers import linearizability, witness
 from tests.support.checkers.history import Kind, Op
 

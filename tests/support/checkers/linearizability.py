@@ -1,7 +1,7 @@
-"""The per-key linearizability checker, re-exported from ``sos.tools.prove.linearizability``."""
+"""The per-key linearizability checker, from ``sos.tools.checkers.prove.linearizability``."""
 
-from sos.tools.prove.history import Kind, Op
-from sos.tools.prove.linearizability import EXPANSIONS_MAX, CheckResult, check
+from sos.tools.checkers.prove.history import Kind, Op
+from sos.tools.checkers.prove.linearizability import EXPANSIONS_MAX, CheckResult, check
 
 __all__ = ["EXPANSIONS_MAX", "CheckResult", "check", "explain"]
 

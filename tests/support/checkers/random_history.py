@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
-from sos.tools.prove.history import UNMET, UNSEEN, part_name
+from sos.tools.checkers.prove.history import UNMET, UNSEEN, part_name
 from tests.support.checkers import linearizability
 from tests.support.checkers.history import ANY, NONE, WRITES, Kind, Op, verdict
 

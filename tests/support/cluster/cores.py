@@ -34,7 +34,7 @@ from sos.config.model import Config
 from sos.link import CoreLink
 from sos.link.address import LinkAddress
 from sos.net.private_socket import open_private_socket
-from sos.node.inheritance import prepare
+from sos.node.startup.inheritance import prepare
 from tests.support.cluster.nodes import (
     CLUSTER_KEY,
     REPOSITORY,

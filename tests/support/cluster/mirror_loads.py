@@ -9,12 +9,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
-from sos.tools.prove.extensions.bank import Bank, put_operation, transaction
-from sos.tools.prove.extensions.evidence import Evidence
-from sos.tools.prove.extensions.replay import Change
-from sos.tools.prove.extensions.session import Session
-from sos.tools.prove.s3 import Endpoint, Store
-from sos.tools.prove.workload import RequestRateLimiter, Tally
+from sos.tools.checkers.prove.extensions.bank import Bank, put_operation, transaction
+from sos.tools.checkers.prove.extensions.evidence import Evidence
+from sos.tools.checkers.prove.extensions.replay import Change
+from sos.tools.checkers.prove.extensions.session import Session
+from sos.tools.checkers.prove.s3 import Endpoint, Store
+from sos.tools.checkers.prove.workload import RequestRateLimiter, Tally
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import ROOT
 

@@ -27,7 +27,7 @@ from sos.host.platform import can_supervise
 from sos.host.process.running import child_pids, is_alive
 from sos.testing._cluster import poll_intervals_s, seed_list
 from sos.testing._node import Node
-from sos.tools.prove import processes
+from sos.tools.checkers.prove import processes
 from tests.support.check.cpu_meter import CPU_METER
 from tests.support.cluster.fork_server import FORK_SERVERS, ForkedProcess
 from tests.support.faults.points import armed

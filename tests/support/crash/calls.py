@@ -26,7 +26,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.results import Rejection
 from sos.config.model import Config
-from sos.service.requests import ObjectRef, PutRequest
+from sos.service.objects.requests import ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import ANY_CHANGE

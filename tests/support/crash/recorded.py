@@ -32,7 +32,7 @@ from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.store.apply import Entry
 from sos.host.storage.disk import SystemDisk
 from sos.raft import messages as m
-from sos.service.requests import ObjectRef, PutRequest
+from sos.service.objects.requests import ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import SimDisk

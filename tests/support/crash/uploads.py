@@ -8,7 +8,7 @@ from typing import Any, Final
 from sos.catalog.schema.commands import ListedPart
 from sos.catalog.schema.model import StoredHeaders, WriteCondition
 from sos.catalog.schema.results import UploadCreated
-from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef
+from sos.service.objects.requests import CompleteRequest, CreateUploadRequest, ObjectRef
 from sos.service.services import Services
 from tests.support.node_sim.workloads.clients import Body, body_of, etag_of
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from sos.tools.prove.links import LinkProxy, Links
+from sos.tools.checkers.prove.links import LinkProxy, Links
 from tests.support.faults.links import Direction, NetworkFault, UnsupportedFault
 
 __all__ = ["LinkProxy", "Links", "Proxies"]

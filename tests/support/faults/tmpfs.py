@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from sos.tools.prove.disk import fill, free
+from sos.tools.checkers.prove.disk import fill, free
 
 
 @contextmanager

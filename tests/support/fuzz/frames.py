@@ -19,9 +19,9 @@ from sos.catalog.schema.codec import (
     decode_result,
     encode_command,
 )
-from sos.cluster import messages
 from sos.cluster.bootstrap import formation_messages
-from sos.cluster.messages import InvalidMessage
+from sos.cluster.peers import messages
+from sos.cluster.peers.messages import InvalidMessage
 from sos.link import protocol
 from sos.peer.compat import blob as released_blob
 from sos.peer.frames import FrameError

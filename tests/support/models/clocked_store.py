@@ -24,11 +24,11 @@ from sos.catalog.schema.model import ALWAYS, BucketSetting, LockMode, Versioning
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import SetSnapshotSchedule
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.peer_state import PeerState
+from sos.cluster.peers.state import PeerState
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.history_steps import HistorySteps
 from sos.cluster.time.trusted_clock import TrustedClock
-from sos.service.dating_clock import DatingClock
+from sos.service.catalog_access.dating_clock import DatingClock
 from tests.support.samples.catalog import ROOT, Log, create_bucket, formation, put, run
 from tests.support.samples.history import create_snapshot, delete_snapshot, set_window
 from tests.support.samples.uploads import NOW, Catalog

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 from sos.base.features import LEVEL
 from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member, NodeId
-from sos.cluster.join_candidates import JoinCandidate
+from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList
 
 PLACES: Final = (0, 1, 2)

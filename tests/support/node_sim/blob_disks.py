@@ -17,7 +17,7 @@ from unittest.mock import patch
 
 from sos.blob.disks import choice
 from sos.cluster.disks import monitor, moves, probe, requests, survey
-from sos.node import device_probe
+from sos.node.supervision import device_probe
 
 _BLOCKS: Final = 1 << 24
 _SPACE: Final = os.statvfs_result((4096, 4096, _BLOCKS, _BLOCKS, _BLOCKS, 0, 0, 0, 0, 255))

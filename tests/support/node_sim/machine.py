@@ -26,7 +26,7 @@ from sos.host.memory.memory_file import new_memory_file
 from sos.link.disk_waits import new_waits_memory
 from sos.link.position import new_page
 from sos.node.core import startup
-from sos.node.inheritance import Inheritance
+from sos.node.startup.inheritance import Inheritance
 from sos.raft.api import NodeId
 from sos.raft.log.journal import FileJournal
 from tests.support.faults.simdisk import Inode, PlannedFault, SimDisk

@@ -33,10 +33,10 @@ from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
 from sos.catalog.store import wrapped_keys
-from sos.cluster import ticker
-from sos.cluster.feature_gate import FeatureGate
-from sos.cluster.peer_state import REPORT_S
-from sos.node import leader_jobs
+from sos.cluster.peers.state import REPORT_S
+from sos.cluster.requests.feature_gate import FeatureGate
+from sos.cluster.time import ticker
+from sos.node.gateway_wiring import leader_jobs
 from sos.service.services import Services
 from sos.workers import gc as collector
 from sos.workers import lifecycle as lifecycle_scan

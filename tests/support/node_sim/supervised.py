@@ -11,8 +11,8 @@ from collections.abc import Callable
 from typing import Final
 
 from sos.base.errors import EXIT_DISK, StartRefused
-from sos.node.disk_errors import check_disk_errors, record_disk_error
-from sos.node.processes import NodePhase, NodeProcesses
+from sos.node.supervision.disk_errors import check_disk_errors, record_disk_error
+from sos.node.supervision.processes import NodePhase, NodeProcesses
 from tests.support.node_sim.cluster import Cluster
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.machine import Machine
@@ -73,7 +73,7 @@ class _AdminProcess:
 
 
 class SupervisedMachine(Machine):
-    """A machine that also acts as the ``sos.node.launcher.Launcher`` of its node."""
+    """A machine that also acts as the ``sos.node.startup.launcher.Launcher`` of its node."""
 
     node: NodeProcesses | None = None  # set while `sos serve` runs
     exit_code: int | None = None  # of the last `sos serve` that exited by itself

@@ -8,9 +8,9 @@ next disk is wiped only after the previous node is a member again.
 from __future__ import annotations
 
 from sos.catalog.schema.model import NodeId, Removal
-from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership import promotion
 from sos.cluster.membership.promotion import LeaderView, ProposeList
+from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
 from tests.support.raft_sim.checks import Violation

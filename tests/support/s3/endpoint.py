@@ -48,9 +48,9 @@ from sos.s3.http.server import HttpServer
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
 from sos.s3.settings import S3Settings
-from sos.service.catalog_client import CatalogClient
-from sos.service.peers import MemberAddresses
-from sos.service.server_side_copy import Copier
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.objects.server_side_copy import Copier
+from sos.service.replicas.peers import MemberAddresses
 from sos.service.services import Services
 from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.unreached import Unreached

@@ -3,7 +3,7 @@
 That client shares no code with the server.
 """
 
-from sos.tools.prove.client import (
+from sos.tools.checkers.prove.client import (
     EMPTY_SHA256,
     UNSIGNED,
     Connection,

@@ -8,7 +8,7 @@ from typing import cast
 from sos.catalog.schema.model import NodeId
 from sos.link.client import CoreLink
 from sos.link.protocol import MemberState, NodeState
-from sos.service.peers import MemberAddresses
+from sos.service.replicas.peers import MemberAddresses
 
 
 def member(node: NodeId) -> MemberState:

@@ -11,8 +11,8 @@ from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.reader import StoreReader
 from sos.link.protocol import NodeState
-from sos.service.catalog_client import CatalogClient
-from sos.service.peers import MemberAddresses
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.replicas.peers import MemberAddresses
 from tests.support.samples.catalog import NODES, Log, create_bucket, delete, formation, put, run
 from tests.support.samples.members import member
 

@@ -35,14 +35,14 @@ from sos.catalog.schema.model import Checksum, ChecksumAlgorithm, Member, NodeId
 from sos.catalog.schema.records import encode_number_and_bytes, seal
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.environment import DATA_FILE, begin, open_writer
-from sos.cluster import messages
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, read_identity
-from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.promotion import LeaderView, Wait, learners, next_step
-from sos.cluster.messages import InvalidMessage, NodeReport, UnknownKind
-from sos.cluster.peer_state import PeerState
-from sos.cluster.proposer import Proposer
+from sos.cluster.peers import messages
+from sos.cluster.peers.join_candidates import JoinCandidate
+from sos.cluster.peers.messages import InvalidMessage, NodeReport, UnknownKind
+from sos.cluster.peers.state import PeerState
+from sos.cluster.requests.proposer import Proposer
 from sos.host.storage import atomic_file
 from sos.link.pending import Operations
 from sos.link.protocol import Answer, answer_of

@@ -48,7 +48,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Result, UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.service.catalog_client import CatalogClient
+from sos.service.catalog_access.client import CatalogClient
 from sos.workers.lifecycle import LifecycleScan, scan_prefixes
 from tests.support.clock import ManualClock
 from tests.support.s3.endpoint import DirectLink, StoreViews

@@ -50,7 +50,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
-from sos.service.lookups import Lookups
+from sos.service.catalog_access.lookups import Lookups
 from tests.support.samples.catalog import (
     MD5,
     PLAIN,

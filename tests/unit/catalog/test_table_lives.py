@@ -29,7 +29,7 @@ from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.identities import ChangeIdentities
 from sos.catalog.schema.tables import MASTER_KEYS, TABLES_BY_PREFIX
 from sos.catalog.store.wrapped_keys import SECRET_OF_WRITE, next_batch
-from sos.tools.restore.catalog import copy_rows
+from sos.tools.movers.restore.catalog import copy_rows
 from tests.support.samples.catalog import ROOT, delete, put
 from tests.support.samples.history import create_snapshot, delete_snapshot, set_window
 from tests.support.samples.identities import PROVIDER, SEAL

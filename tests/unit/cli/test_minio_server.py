@@ -17,7 +17,7 @@ from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.transfer.backup_options import read_passphrase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
-from sos.node.inheritance import from_plain, to_plain
+from sos.node.startup.inheritance import from_plain, to_plain
 from tests.support.s3.minio import PROGRAM, serve_minio
 from tests.support.s3.tls import make_certificate
 

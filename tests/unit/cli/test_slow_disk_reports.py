@@ -7,7 +7,7 @@ from sos.cli.operations.drive_table import drive_table
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.leader_transfer import DiskReport
+from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.reporting.member_status import _sync_ms
 from tests.support.samples.drive_status import drive_status
 

@@ -32,18 +32,18 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.model import AccessKeyId, BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result
-from sos.cluster import messages
-from sos.cluster.clocks import is_clock_off
+from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.health.status_types import LeaderTable, MemberStatus
-from sos.cluster.leader_transfer import DiskReport
-from sos.cluster.messages import (
+from sos.cluster.monitors.digests import check_digests, diverged_members
+from sos.cluster.peers import messages
+from sos.cluster.peers.messages import (
     NodeReport,
 )
-from sos.cluster.monitors.digests import check_digests, diverged_members
-from sos.cluster.peer_state import REPORT_S, ApplyBacklog, PeerState, check_leader
-from sos.cluster.proposer import CoreProposals, Proposer, RemoteOrigin
+from sos.cluster.peers.state import REPORT_S, ApplyBacklog, PeerState, check_leader
+from sos.cluster.requests.proposer import CoreProposals, Proposer, RemoteOrigin
 from sos.cluster.schedulers.gc_watermark import WatermarkSamples
 from sos.cluster.schedulers.replica_reports import ReplicaReportQueue
+from sos.cluster.time.clocks import is_clock_off
 from sos.link.protocol import Answer
 from sos.link.server import GatewayConnection
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason, Unknown

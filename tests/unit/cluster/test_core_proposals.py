@@ -5,7 +5,7 @@ import asyncio
 from sos.base.timing.clock import SystemClock
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.commands import RaiseGcWatermark
-from sos.cluster.proposer import CoreProposals
+from sos.cluster.requests.proposer import CoreProposals
 from sos.link.protocol import Answer
 
 

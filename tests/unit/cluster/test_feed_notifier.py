@@ -1,8 +1,8 @@
 """Only watched buckets end a batch early, and gateways learn only of visible events."""
 
-from sos.cluster import messages
-from sos.cluster.feed_notifier import FeedNotifier
-from sos.cluster.messages import ApplyNow
+from sos.cluster.peers import messages
+from sos.cluster.peers.messages import ApplyNow
+from sos.cluster.requests.feed_notifier import FeedNotifier
 from sos.link.protocol import Watch
 
 

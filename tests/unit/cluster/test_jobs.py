@@ -1,6 +1,6 @@
 """The job slot of the core."""
 
-from sos.cluster.jobs import JobSlot
+from sos.cluster.schedulers.jobs import JobSlot
 from sos.link.jobs import Job
 from tests.support.job_gateway import JobGateway
 

@@ -9,8 +9,8 @@ import pytest
 from sos.base import wire
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import pack, unpack
-from sos.cluster import messages
 from sos.cluster.bootstrap import formation_messages
+from sos.cluster.peers import messages
 from sos.peer import handshake
 from sos.peer.refusals import HandshakeFailed
 from sos.raft import messages as raft

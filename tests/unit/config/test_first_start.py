@@ -11,7 +11,7 @@ from sos.cli.commands import sos
 from sos.config.loader import load
 from sos.config.root_keys_file import RootPair
 from sos.host.storage.atomic_file import encode_document
-from sos.node.banner import render_banner
+from sos.node.startup.banner import render_banner
 
 SEEDS = "n1=127.0.0.1:7000,n2=127.0.0.1:7010"
 

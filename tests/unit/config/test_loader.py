@@ -14,7 +14,7 @@ from sos.base.errors import ConfigProblems
 from sos.config.loader import load
 from sos.config.model import Config
 from sos.config.rendering import describe
-from sos.node.inheritance import from_plain, to_plain
+from sos.node.startup.inheritance import from_plain, to_plain
 from tests.support.s3.tls import make_certificate
 
 KEY = "0123456789abcdef0123"

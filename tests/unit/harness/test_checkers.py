@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
-from sos.tools.prove import linearizability as checker
-from sos.tools.prove.total_order import finds_order
+from sos.tools.checkers.prove import linearizability as checker
+from sos.tools.checkers.prove.total_order import finds_order
 from tests.support.checkers import linearizability, witness
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.judging import check_history

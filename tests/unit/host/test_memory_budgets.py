@@ -20,7 +20,7 @@ from sos.catalog.schema.model import NodeId
 from sos.host.memory.memory_budget import gateways_for, memory_bytes, sizes_for, spare_memory_bytes
 from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.checksums import new_hasher
-from sos.service import server_side_copy
+from sos.service.objects import server_side_copy
 from tests.support.clock import ManualClock
 
 

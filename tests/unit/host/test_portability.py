@@ -11,7 +11,7 @@ from sos.base.errors import StartRefused
 from sos.cli.trials.prove import client_tls_context
 from sos.host.storage.disk import SystemDisk, preallocate
 from sos.host.storage.disk_interface import FileIdentity
-from sos.node.launcher import prepare_directory
+from sos.node.startup.launcher import prepare_directory
 from tests.support.faults.calls import failing
 from tests.support.s3.tls import make_certificate
 

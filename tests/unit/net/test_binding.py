@@ -11,7 +11,7 @@ from sos.config.loader import load
 from sos.net import binding
 from sos.net.address import Address
 from sos.net.binding import open_listener
-from sos.node.launcher import SystemLauncher
+from sos.node.startup.launcher import SystemLauncher
 from tests.support.cluster.nodes import free_ports
 
 FOREIGN_IP = "192.0.2.1"  # TEST-NET-1: only bound, never dialed

@@ -13,7 +13,7 @@ from sos.base.errors import StartRefused
 from sos.config.disk_sizes import disk_sizes
 from sos.config.loader import load
 from sos.config.model import Config
-from sos.node.disk_errors import check_disk_errors, has_space_again, record_disk_error
+from sos.node.supervision.disk_errors import check_disk_errors, has_space_again, record_disk_error
 from tests.support.faults.calls import failing
 
 

@@ -19,8 +19,8 @@ from sos.config.rendering import describe
 from sos.config.root_keys_file import RootPair
 from sos.net.generated_certificate import Authority
 from sos.net.tls import tls_context
-from sos.node.banner import render_banner
-from sos.node.https import keep_renewed, prepare_certificate
+from sos.node.startup.banner import render_banner
+from sos.node.startup.https import keep_renewed, prepare_certificate
 
 
 def configured(data, **variables):

@@ -13,7 +13,7 @@ from sos.base.errors import StartRefused
 from sos.config.loader import load
 from sos.net.address import Address
 from sos.net.binding import open_listener
-from sos.node.launcher import SystemLauncher
+from sos.node.startup.launcher import SystemLauncher
 from tests.support.cluster.nodes import free_ports
 from tests.support.faults.capabilities import needs
 

@@ -9,7 +9,7 @@ import pytest
 
 from sos.host.process import progress
 from sos.node.core.replica import Replica
-from sos.node.processes import NodePhase, NodeProcesses
+from sos.node.supervision.processes import NodePhase, NodeProcesses
 
 
 @pytest.mark.parametrize(

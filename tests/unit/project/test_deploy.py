@@ -18,7 +18,7 @@ from sos.cli.commands import serve
 from sos.cli.options import given_flags
 from sos.config.loader import load
 from sos.config.model import Config
-from sos.node.stop_deadline import STOP_S_MAX
+from sos.node.supervision.stop_deadline import STOP_S_MAX
 
 REPOSITORY = Path(__file__).parents[3]
 DEPLOY = REPOSITORY / "deploy"

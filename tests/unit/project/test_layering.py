@@ -134,7 +134,7 @@ def test_servers_read_the_wall_clock_only_through_the_injected_clock() -> None:
         "sos.base.timing.clock",
         "sos.base.reporting.telemetry",
         "sos.cli.",
-        "sos.tools.prove.",
+        "sos.tools.checkers.prove.",
     )
     reads = re.compile(
         r"\btime\.(time|time_ns|gmtime|localtime)\(|date\w*\.(now|utcnow|today)\("

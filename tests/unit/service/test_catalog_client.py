@@ -23,10 +23,10 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import READERS_MAX, LmdbError
 from sos.catalog.store.views import View
 from sos.link.protocol import Barrier
-from sos.service.buckets import BucketService
-from sos.service.catalog_client import CatalogClient
-from sos.service.session import SessionFactory
-from sos.workers.inline_repair import restore_inline_bodies
+from sos.service.buckets.service import BucketService
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.catalog_access.session import SessionFactory
+from sos.workers.resync.inline_repair import restore_inline_bodies
 from tests.support.clock import ManualClock
 from tests.support.faults.corruption import overwrite_bytes
 from tests.support.s3.endpoint import DirectLink, StoreViews
@@ -227,7 +227,7 @@ def test_corrupt_body_found_at_startup_is_reported_only_if_no_peer_has_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, peer_failures: int, *, is_repaired: bool
 ) -> None:
     """The repair outlasts a missing quorum, and a peer with the body that starts late."""
-    monkeypatch.setattr("sos.workers.inline_repair.RETRY_S", 0)
+    monkeypatch.setattr("sos.workers.resync.inline_repair.RETRY_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
     overwrite_bytes(store.file, body, b"round")
@@ -249,7 +249,7 @@ def test_inline_repair_continues_after_a_memory_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing awaits the repair task, so an uncaught MemoryError would end it silently."""
-    monkeypatch.setattr("sos.workers.inline_repair.RETRY_S", 0)
+    monkeypatch.setattr("sos.workers.resync.inline_repair.RETRY_S", 0)
     store, body = CatalogStore.create(tmp_path, formation()), b"sound" * 20
     run(store, Log(), create_bucket(), put("key", inline_body(1, body)))
     overwrite_bytes(store.file, body, b"round")

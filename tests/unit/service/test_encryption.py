@@ -17,11 +17,11 @@ from sos.catalog.schema.security.encryption import stored_size
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.store.views import View
 from sos.config.master_key import MasterKeys
-from sos.service.catalog_client import CatalogClient
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.encryption.blocks import Decryptor
 from sos.service.encryption.key_requests import SSE_S3, CustomerKey, NoMasterKey
-from sos.service.peers import MemberAddresses
-from sos.service.requests import FoundObject
+from sos.service.objects.requests import FoundObject
+from sos.service.replicas.peers import MemberAddresses
 from sos.service.services import Services
 from tests.support.clock import ManualClock
 from tests.support.samples.catalog import object_record

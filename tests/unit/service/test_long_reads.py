@@ -16,11 +16,11 @@ from sos.catalog.schema.replicas.erasure import SetErasure
 from sos.catalog.store.reader import StoreReader
 from sos.catalog.store.views import View
 from sos.link.protocol import NodeState
-from sos.service.catalog_client import CatalogClient
-from sos.service.long_reads import LongReads
-from sos.service.object_reader import ObjectReader
-from sos.service.peers import MemberAddresses
-from sos.service.server_side_copy import one_piece
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.objects.long_reads import LongReads
+from sos.service.objects.reader import ObjectReader
+from sos.service.objects.server_side_copy import one_piece
+from sos.service.replicas.peers import MemberAddresses
 from tests.support.clock import VirtualLoop
 from tests.support.samples.catalog import NODES, blob_id, delete
 from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoding, replacement

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, BucketRecord
-from sos.service.lookups import Lookups
+from sos.service.catalog_access.lookups import Lookups
 
 KEY = AccessKeyId("key")
 

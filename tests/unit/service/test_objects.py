@@ -38,10 +38,16 @@ from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.catalog.store.views import View
 from sos.link.protocol import Barrier, NodeState
-from sos.service.catalog_client import CatalogClient
-from sos.service.peers import MemberAddresses
-from sos.service.requests import CopyRequest, FoundObject, ObjectRef, PutRequest, UploadDigests
-from sos.service.server_side_copy import Copier
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.objects.requests import (
+    CopyRequest,
+    FoundObject,
+    ObjectRef,
+    PutRequest,
+    UploadDigests,
+)
+from sos.service.objects.server_side_copy import Copier
+from sos.service.replicas.peers import MemberAddresses
 from sos.service.services import Services
 from tests.support.clock import ManualClock, ManualIds
 from tests.support.faults.points import armed

@@ -15,8 +15,8 @@ from sos.blob.quorum_writer import BlobWriter
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.link.protocol import NodeState
-from sos.service.peers import MemberAddresses
-from sos.service.placed_writer import PlacedWriter
+from sos.service.replicas.peers import MemberAddresses
+from sos.service.replicas.placed_writer import PlacedWriter
 from tests.support.samples.members import member
 from tests.unit.service.test_objects import Stream
 

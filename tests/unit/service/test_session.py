@@ -10,12 +10,12 @@ from sos.base.errors import NotAllowed
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.s3.errors import AccessDenied
-from sos.service.buckets import BucketService
-from sos.service.catalog_client import CatalogClient
-from sos.service.multipart import UploadService
-from sos.service.object_copy import CopyService
-from sos.service.objects import ObjectService
-from sos.service.session import SessionFactory
+from sos.service.buckets.service import BucketService
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.catalog_access.session import SessionFactory
+from sos.service.objects.copying import CopyService
+from sos.service.objects.multipart import UploadService
+from sos.service.objects.service import ObjectService
 from tests.support.s3.endpoint import DirectLink, StoreViews
 from tests.support.samples.catalog import create_bucket, formation
 

@@ -5,7 +5,7 @@ import selectors
 from functools import partial
 
 from sos.base.errors import SlowDisk
-from sos.service.write_window import WAIT_S_MAX, WRITES_MIN, WriteWindow
+from sos.service.replicas.write_window import WAIT_S_MAX, WRITES_MIN, WriteWindow
 
 
 class SkippingSelector(selectors.SelectSelector):

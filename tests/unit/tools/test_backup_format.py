@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from sos.tools.backup.body_index import BodyIndex
-from sos.tools.backup.body_reader import Unreadable, read_bodies
-from sos.tools.backup.errors import DamagedFile, NewerBackupFormat, WrongPassphrase
-from sos.tools.backup.manifest import Manifest, next_backup_id
-from sos.tools.backup.packs import PIECE_BYTES, PackWriter, Piece
-from sos.tools.backup.repository import Repository
-from sos.tools.backup.row_copier import difference
-from sos.tools.backup.runs import RUNS_MAX, RunWriter, merge_runs, read_rows, runs_to_extend
-from sos.tools.backup.uploads import Uploads
+from sos.tools.movers.backup.body_index import BodyIndex
+from sos.tools.movers.backup.body_reader import Unreadable, read_bodies
+from sos.tools.movers.backup.errors import DamagedFile, NewerBackupFormat, WrongPassphrase
+from sos.tools.movers.backup.manifest import Manifest, next_backup_id
+from sos.tools.movers.backup.packs import PIECE_BYTES, PackWriter, Piece
+from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.backup.row_copier import difference
+from sos.tools.movers.backup.runs import RUNS_MAX, RunWriter, merge_runs, read_rows, runs_to_extend
+from sos.tools.movers.backup.uploads import Uploads
 from sos.tools.transfer.directory_destination import DirectoryDestination
 from sos.tools.transfer.locks import LockKind, hold_lock
 from tests.unit.tools.backup_specification import SpecifiedReader

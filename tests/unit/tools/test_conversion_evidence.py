@@ -4,7 +4,7 @@ import asyncio
 from contextlib import nullcontext
 from types import SimpleNamespace
 
-from sos.tools.conversion import evidence
+from sos.tools.movers.conversion import evidence
 from sos.tools.transfer.meter import Meter
 
 

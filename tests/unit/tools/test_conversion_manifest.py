@@ -4,10 +4,10 @@ from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
 
-from sos.tools.conversion.manifest import Checklist, Manifest
-from sos.tools.importer.listing import SourceVersion
-from sos.tools.importer.local_tree import LocalVersion
-from sos.tools.importer.pairs import Pair
+from sos.tools.movers.conversion.manifest import Checklist, Manifest
+from sos.tools.movers.importer.listing import SourceVersion
+from sos.tools.movers.importer.local_tree import LocalVersion
+from sos.tools.movers.importer.pairs import Pair
 
 
 def version_of(key, version_id):

@@ -8,7 +8,7 @@ import pytest
 from sos.base.limits import GIB, KIB, MIB
 from sos.config.loader import load
 from sos.host.storage.volumes import Volume
-from sos.tools.conversion import space
+from sos.tools.movers.conversion import space
 
 
 @pytest.fixture

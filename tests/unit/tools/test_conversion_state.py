@@ -2,8 +2,8 @@
 
 import pytest
 
-from sos.tools.conversion.start import needs_conversion
-from sos.tools.conversion.state import DriveState, Record, newest_record
+from sos.tools.movers.conversion.start import needs_conversion
+from sos.tools.movers.conversion.state import DriveState, Record, newest_record
 
 MINIO = DriveState(activity_ns=1)
 UNFINISHED = DriveState(

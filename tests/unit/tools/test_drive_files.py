@@ -1,6 +1,6 @@
 """Only the names that MinIO writes in .minio.sys count as its files."""
 
-from sos.tools.conversion.drive_files import Foreign, SystemFile, walk_system
+from sos.tools.movers.conversion.drive_files import Foreign, SystemFile, walk_system
 
 UUID = "0a1b2c3d-0000-4000-8000-0123456789ab"
 OWN = {

@@ -6,8 +6,8 @@ import pytest
 
 from sos.base.errors import SosError
 from sos.base.limits import MIB
-from sos.tools.importer.folder_tree import FolderTree
-from sos.tools.importer.listing import Unlisted
+from sos.tools.movers.importer.folder_tree import FolderTree
+from sos.tools.movers.importer.listing import Unlisted
 
 
 @pytest.fixture

@@ -9,10 +9,10 @@ from itertools import combinations
 
 import pytest
 
-from sos.tools.prove.history import NONE, WRITES, Kind, Op, groups
-from sos.tools.prove.linearizability import find_culprit, noticed_values
-from sos.tools.prove.minimize import shortest
-from sos.tools.prove.properties import Property, find_broken, is_plain
+from sos.tools.checkers.prove.history import NONE, WRITES, Kind, Op, groups
+from sos.tools.checkers.prove.linearizability import find_culprit, noticed_values
+from sos.tools.checkers.prove.minimize import shortest
+from sos.tools.checkers.prove.properties import Property, find_broken, is_plain
 from tests.support.checkers.random_history import small_history
 
 PLAIN = {Kind.CONDITIONAL_PUT: Kind.PUT, Kind.CONDITIONAL_DELETE: Kind.DELETE}

@@ -3,8 +3,8 @@
 import pytest
 
 from sos.minio.settings import MinioSettings, Target
-from sos.tools.importer.minio_iam import read_identities
-from sos.tools.importer.minio_system import server_settings
+from sos.tools.movers.importer.minio_iam import read_identities
+from sos.tools.movers.importer.minio_system import server_settings
 from tests.unit.tools.test_minio_system import ANN, EVERYONE, FILES, config, system
 
 LOCAL = {*ANN, "bob"}

@@ -10,10 +10,10 @@ import msgspec
 import pytest
 
 from sos.base.errors import SosError
-from sos.tools.importer.minio_iam import read_identities
-from sos.tools.importer.minio_identities import IdentityImport
-from sos.tools.importer.minio_system import SystemFiles, bucket_documents, server_settings
-from sos.tools.importer.report import IdentityCounts
+from sos.tools.movers.importer.minio_iam import read_identities
+from sos.tools.movers.importer.minio_identities import IdentityImport
+from sos.tools.movers.importer.minio_system import SystemFiles, bucket_documents, server_settings
+from sos.tools.movers.importer.report import IdentityCounts
 
 DAMAGED = SosError("damaged")
 KEY = {"secretKey": "the-secret", "status": "on", "expiration": "0001-01-01T00:00:00Z"}

@@ -8,8 +8,8 @@ from contextlib import nullcontext
 
 import pytest
 
-from sos.tools.conversion.request import Request
-from sos.tools.conversion.watch import MinioWatch
+from sos.tools.movers.conversion.request import Request
+from sos.tools.movers.conversion.watch import MinioWatch
 from sos.tools.transfer.meter import Meter
 from tests.unit.tools.test_minio_system import config
 

@@ -8,8 +8,8 @@ import pytest
 from sos.base.errors import SosError
 from sos.base.limits import MIB
 from sos.cluster.health.status_types import SnapshotDownload
-from sos.tools import private_store
-from sos.tools.restore.drives import remaining_growth
+from sos.tools.movers import private_store
+from sos.tools.movers.restore.drives import remaining_growth
 from sos.tools.transfer.meter import Meter
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from sos.cluster.health.capacity_types import ReplicationStatus
 from sos.cluster.health.status_types import ClusterStatus
-from sos.tools.restore.missing import _check_room
-from sos.tools.restore.staging import TooLittleSpace
+from sos.tools.movers.restore.missing import _check_room
+from sos.tools.movers.restore.staging import TooLittleSpace
 
 
 @pytest.mark.parametrize(("fragment_bytes", "fitting"), [(900, 200), (600, 300)])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.tools.backup.retention import Retention
+from sos.tools.movers.backup.retention import Retention
 
 HOUR_MS = 3_600_000
 

@@ -22,7 +22,7 @@ from sos.catalog.schema.commands import BeginHold, EndHold, RaiseGcWatermark, Re
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.erasure import SetErasure
 from sos.host.filesystem import files
-from sos.service.catalog_client import CatalogClient
+from sos.service.catalog_access.client import CatalogClient
 from sos.workers.gc import GarbageCollector
 from sos.workers.inventory.passes import Inventory
 from sos.workers.repair.messages import Counts

@@ -20,8 +20,8 @@ from sos.host.storage.disk import SystemDisk
 from sos.workers import gc
 from sos.workers.inventory import listing, passes, sizes, walk
 from sos.workers.inventory.position import Position, save_position
-from sos.workers.pull_protocol import Outcomes, Pulled
 from sos.workers.repair.messages import Counts
+from sos.workers.resync.protocol import Outcomes, Pulled
 from tests.support.clock import ManualClock
 from tests.support.samples.catalog import NODES
 from tests.support.samples.worker_catalog import MODES, worker_catalog

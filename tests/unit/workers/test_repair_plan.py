@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from sos.catalog.placement import Placement
 from sos.catalog.schema.model import BlobRecord, Fragment, Member, Scheme
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
-from sos.service.replica_plan import Conditions, Planner, Replace
+from sos.service.replicas.plan import Conditions, Planner, Replace
 
 NODES = [f"n{number}@{number:016x}" for number in range(6)]
 BLOBS = [random.Random(seed).randbytes(16) for seed in range(200)]

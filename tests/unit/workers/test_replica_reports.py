@@ -17,8 +17,8 @@ from sos.blob.rpc.messages import Status
 from sos.catalog.rules.drops import Fences
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.protocol import NodeState
-from sos.service.peers import MemberAddresses
-from sos.workers.replica_reports import ROUTE, ReplicaReporter
+from sos.service.replicas.peers import MemberAddresses
+from sos.workers.replicas.reports import ROUTE, ReplicaReporter
 from tests.support.samples.members import member
 
 SELF, OTHER, GONE = NodeId("n1@0"), NodeId("n2@0"), NodeId("n3@0")
@@ -176,7 +176,7 @@ def test_lost_replica_is_counted_once() -> None:
 
 def test_lost_replica_is_reported_until_committed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The report is retried while there is no leader, and reflects the disk's current state."""
-    monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
+    monkeypatch.setattr("sos.workers.replicas.reports.RETRY_S", 0.0)
     link, files = Link(failures=2), Files(present={blob(3)})
 
     async def run() -> None:
@@ -201,7 +201,7 @@ def test_lost_replica_is_reported_until_committed(monkeypatch: pytest.MonkeyPatc
 
 def test_lost_replica_is_reported_after_a_failed_lookup(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without file descriptors the replica's state is unknown, so the report waits."""
-    monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
+    monkeypatch.setattr("sos.workers.replicas.reports.RETRY_S", 0.0)
     link = Link()
 
     async def run() -> None:
@@ -219,7 +219,7 @@ def test_late_replica_that_vanished_is_not_reported_as_present(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """P7: another gateway may have found the replica corrupt and reported that first."""
-    monkeypatch.setattr("sos.workers.replica_reports.RETRY_S", 0.0)
+    monkeypatch.setattr("sos.workers.replicas.reports.RETRY_S", 0.0)
     files = Files(present={blob(1)})
     link = Link(failures=1, on_failure=files.present.clear)
 

@@ -33,14 +33,14 @@ from sos.catalog.schema.commands import RaiseLevel, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.views import View
-from sos.service.replica_plan import Conditions
-from sos.workers import resync_pull as puller_module
+from sos.service.replicas.plan import Conditions
 from sos.workers.inventory.passes import Inventory
-from sos.workers.pull_protocol import as_pieces
 from sos.workers.repair.messages import ResyncMember
 from sos.workers.repair.orders import Orders
 from sos.workers.repair.resync import Resync
-from sos.workers.resync_pull import Puller
+from sos.workers.resync import pull as puller_module
+from sos.workers.resync.protocol import as_pieces
+from sos.workers.resync.pull import Puller
 from tests.support.samples.catalog import NODES
 from tests.support.samples.worker_catalog import worker_catalog
 

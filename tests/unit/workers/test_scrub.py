@@ -30,12 +30,12 @@ from sos.catalog.store.views import View
 from sos.cli.operations.scrub import describe_progress as progress_of
 from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id
-from sos.service.catalog_client import CatalogClient
-from sos.workers.lost_blobs import LostBlobs
-from sos.workers.pull_protocol import Outcomes, Pulled
-from sos.workers.scrub import Scrub, pause_between_passes_s
-from sos.workers.scrub_repair import ScrubRepairer
-from sos.workers.scrub_state import Position, SavedScrubState, ScrubStateFile
+from sos.service.catalog_access.client import CatalogClient
+from sos.workers.resync.protocol import Outcomes, Pulled
+from sos.workers.scrub.lost_blobs import LostBlobs
+from sos.workers.scrub.repair import ScrubRepairer
+from sos.workers.scrub.state import Position, SavedScrubState, ScrubStateFile
+from sos.workers.scrub.worker import Scrub, pause_between_passes_s
 from tests.support.clock import ManualClock
 from tests.support.faults.calls import failing
 from tests.support.samples.catalog import (
@@ -230,7 +230,7 @@ def test_replacement_on_another_member_is_a_repair_if_it_counts(bed: Bed, is_out
 
 def test_a_pass_ends_however_fast_clients_write(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise it would follow new blobs forever, and never reach the records or old blobs."""
-    monkeypatch.setattr("sos.workers.scrub_scan.PAGE_ROWS", 4)
+    monkeypatch.setattr("sos.workers.scrub.scan.PAGE_ROWS", 4)
     blobs = View.blobs
 
     def growing(view: View, after: bytes, limit: int) -> list[BlobRecord]:
@@ -429,7 +429,7 @@ def test_pass_waits_while_repairs_make_progress(
     bed: Bed, holders: tuple[NodeId, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Repairing thousands of blobs can outlast the timeout. The wait ends when progress stops."""
-    monkeypatch.setattr("sos.workers.scrub_repair.REPAIR_POLL_S", 0.0)
+    monkeypatch.setattr("sos.workers.scrub.repair.REPAIR_POLL_S", 0.0)
     clock, refresh = ManualClock(), ScrubRepairer.refresh
     scrub = bed.make(clock=clock, repair_s_max=90.0)
     sound: list[tuple[int, bytes]] = []
@@ -527,7 +527,7 @@ def test_watch_loop_survives_an_error(bed: Bed, monkeypatch: pytest.MonkeyPatch)
     """Otherwise the status and ``sos doctor`` would silently keep a stale count of damaged
     blobs.
     """
-    monkeypatch.setattr("sos.workers.scrub.WATCH_INTERVAL_S", 0.0)
+    monkeypatch.setattr("sos.workers.scrub.worker.WATCH_INTERVAL_S", 0.0)
     errors = [OSError(errno.ESTALE, "Stale file handle")]
 
     async def work() -> None:
@@ -613,7 +613,7 @@ def test_unreadable_count_survives_a_restart(bed: Bed) -> None:
 
 def test_every_record_of_the_catalog_is_read_too(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
     """The pass detects a corrupt inline body that no client reads, and does not report success."""
-    monkeypatch.setattr("sos.workers.scrub_scan.PAGE_ROWS", 2)
+    monkeypatch.setattr("sos.workers.scrub.scan.PAGE_ROWS", 2)
     data = b"a body that no client reads"
     bed.catalog.do(put("small", inline_body(1, data)))
     bed.run(bed.scrub.run_now(bed.reports.append))
@@ -767,9 +767,9 @@ class Watch:
     """Runs the background job on 40 lost blobs, of which a check may find 4 unchanged."""
 
     def __init__(self, bed, monkeypatch):
-        monkeypatch.setattr("sos.workers.scrub.WATCH_INTERVAL_S", 0.0)
-        monkeypatch.setattr("sos.workers.scrub._FEW_LOST_BLOBS", 4)
-        monkeypatch.setattr("sos.workers.scrub_repair.PAGE_ROWS", 2)
+        monkeypatch.setattr("sos.workers.scrub.worker.WATCH_INTERVAL_S", 0.0)
+        monkeypatch.setattr("sos.workers.scrub.worker._FEW_LOST_BLOBS", 4)
+        monkeypatch.setattr("sos.workers.scrub.repair.PAGE_ROWS", 2)
         bed.catalog.add(*map(blob, range(1, 41)), holders=())
         self.clock = ManualClock()
         self._scrub = bed.make(start_s=1000.0, clock=self.clock)

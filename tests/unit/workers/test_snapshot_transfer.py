@@ -27,9 +27,9 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError, copy_environment
 from sos.catalog.store.reader import CatalogReader
 from sos.host.gateway_locks import GatewayLocks
-from sos.service.peers import MemberAddresses
-from sos.workers import snapshot_transfer
-from sos.workers.snapshot_transfer import SnapshotFetcher, SnapshotServer, verify_in_child
+from sos.service.replicas.peers import MemberAddresses
+from sos.workers.resync import snapshot_transfer
+from sos.workers.resync.snapshot_transfer import SnapshotFetcher, SnapshotServer, verify_in_child
 from tests.support.clock import ManualClock, ManualIds
 from tests.support.samples.catalog import ROOT, Log, formation, run
 

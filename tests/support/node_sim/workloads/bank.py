@@ -29,9 +29,9 @@ from sos.catalog.schema.results import (
 )
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
 from sos.service.encryption.key_requests import SSE_S3
-from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef, PutRequest
-from sos.service.transaction_requests import PutData, Step, TransactionRequest
-from sos.service.transactions import Commit
+from sos.service.objects.requests import CompleteRequest, CreateUploadRequest, ObjectRef, PutRequest
+from sos.service.objects.transaction_requests import PutData, Step, TransactionRequest
+from sos.service.objects.transactions import Commit
 from tests.support.node_sim.recording import Refused
 from tests.support.node_sim.workloads.clients import HEADERS, Body, body_of, bytes_of, etag_of
 

@@ -30,9 +30,9 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
 from sos.catalog.schema.snapshots.history import CreateSnapshot, DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.transaction import CopyKey, DeleteKey
 from sos.service.encryption.key_requests import SSE_S3
-from sos.service.requests import ObjectRef, PutRequest
-from sos.service.transaction_requests import PutData, TransactionRequest
-from sos.service.transactions import Commit
+from sos.service.objects.requests import ObjectRef, PutRequest
+from sos.service.objects.transaction_requests import PutData, TransactionRequest
+from sos.service.objects.transactions import Commit
 from tests.support.node_sim.recording import Refused
 from tests.support.node_sim.workloads.bank import repeat
 from tests.support.node_sim.workloads.clients import HEADERS, Body, accepted, body_of, get_body

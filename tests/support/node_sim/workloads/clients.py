@@ -24,7 +24,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Rejection, Result, TransactionRefused, UploadCreated
 from sos.service.encryption.key_requests import SSE_S3, ServerKey
-from sos.service.requests import (
+from sos.service.objects.requests import (
     CompleteRequest,
     CopyRequest,
     CreateUploadRequest,

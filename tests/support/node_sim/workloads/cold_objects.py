@@ -9,7 +9,7 @@ from typing import Final
 from sos.base.errors import Corruption, Unavailable
 from sos.catalog.schema.model import AccessKeyId
 from sos.catalog.schema.results import Rejection
-from sos.service.requests import ObjectRef, PutRequest
+from sos.service.objects.requests import ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.clients import HEADERS, Body, body_of
 

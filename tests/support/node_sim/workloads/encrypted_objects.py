@@ -12,7 +12,7 @@ from sos.base.errors import Unavailable
 from sos.catalog.schema.model import AccessKeyId, UploadId
 from sos.catalog.schema.results import Done
 from sos.service.encryption.key_requests import SSE_S3
-from sos.service.requests import CopyRequest, CreateUploadRequest, ObjectRef, PutRequest
+from sos.service.objects.requests import CopyRequest, CreateUploadRequest, ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.bank import repeat
 from tests.support.node_sim.workloads.clients import HEADERS, Body, accepted, body_of, get_body

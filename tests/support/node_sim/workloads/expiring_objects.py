@@ -16,7 +16,7 @@ from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection, Result
 from sos.service.encryption.key_requests import SSE_S3
-from sos.service.requests import CreateUploadRequest, ObjectRef, PutRequest
+from sos.service.objects.requests import CreateUploadRequest, ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.bank import repeat
 from tests.support.node_sim.workloads.clients import (

@@ -13,9 +13,9 @@ from sos.base.features import LEVEL_ERASURE
 from sos.catalog.schema.model import AccessKeyId, Stored
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.results import Rejection
-from sos.service.bodies import StagedBlob
 from sos.service.encryption.key_requests import SSE_S3
-from sos.service.requests import ObjectRef, PutRequest
+from sos.service.objects.bodies import StagedBlob
+from sos.service.objects.requests import ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.clients import HEADERS, Body, body_of
 

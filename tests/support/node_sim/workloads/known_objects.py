@@ -8,7 +8,7 @@ from typing import Final
 
 from sos.catalog.schema.model import AccessKeyId, Stored
 from sos.catalog.schema.results import Rejection
-from sos.service.requests import ObjectRef, PutRequest
+from sos.service.objects.requests import ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.clients import BUCKET, HEADERS, Body, body_of
 from tests.support.node_sim.workloads.cold_objects import COLD

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.commands import DeleteEntry, ListedPart
 from sos.catalog.schema.model import AccessKeyId, Stored, UploadId, WriteCondition
 from sos.catalog.schema.results import DeletedMany, Rejection, UploadCreated
-from sos.service.requests import CompleteRequest, CreateUploadRequest, ObjectRef, PutRequest
+from sos.service.objects.requests import CompleteRequest, CreateUploadRequest, ObjectRef, PutRequest
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.walks import Page, disorder
 from tests.support.node_sim.recording import Refused

@@ -14,7 +14,7 @@ from sos.cluster.health.capacity_types import DiskRow
 from sos.cluster.health.status_types import ClusterStatus
 from sos.iam.actions import ACTIONS
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
-from sos.tools.importer.report import IdentityCounts
+from sos.tools.movers.importer.report import IdentityCounts
 from tests.support.cluster.nodes import REPOSITORY
 
 MINIO_PREFIX = "/minio/admin/v3/"

@@ -30,7 +30,7 @@ from sos.catalog.store.drops import list_dropped
 from sos.catalog.store.environment import begin, open_writer
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
-from sos.service.erasure_exemption import MarkBlobs, mark_blobs
+from sos.service.buckets.erasure_exemption import MarkBlobs, mark_blobs
 from tests.support.samples.catalog import (
     NODES,
     ROOT,
@@ -283,7 +283,7 @@ def opt_out(catalog, *, is_exempt):
 
 
 def test_opt_out_covers_old_and_new_blobs_of_only_that_bucket(catalog, monkeypatch):
-    monkeypatch.setattr("sos.service.erasure_exemption.MARKS_MAX", 2)
+    monkeypatch.setattr("sos.service.buckets.erasure_exemption.MARKS_MAX", 2)
     catalog.do(replace(TWELFTH_COMMANDS["create_snapshot"], at_ms=None))
     catalog.do(put("key", large(2)))
     catalog.do(SetVersioning(access_key=ROOT, bucket="bucket", versioning=Versioning.ENABLED))

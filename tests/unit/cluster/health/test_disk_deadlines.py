@@ -8,8 +8,8 @@ from sos.base.disk_health import cluster_wait_s, is_stalled
 from sos.base.errors import OutcomeUnknown
 from sos.base.limits import COMMIT_S_MAX
 from sos.base.timing.slowdown import Slowdown
-from sos.cluster import messages
-from sos.cluster.leader_transfer import DiskReport
+from sos.cluster.health.leader_transfer import DiskReport
+from sos.cluster.peers import messages
 from sos.link.disk_waits import DiskWaits, new_waits_memory
 from sos.link.pending import Operations
 from tests.support.clock import ManualClock

@@ -14,11 +14,11 @@ import pytest
 from sos.base.limits import ENTRY_BYTES_MAX, GIB, JOURNAL_KEPT_BYTES_MIN, JOURNAL_SEGMENT_BYTES, MIB
 from sos.base.packing import pack
 from sos.catalog.schema.model import NodeId
-from sos.cluster import messages
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.leader_transfer import DiskReport, LeaderTransferPolicy, Successor
-from sos.cluster.messages import Disk, InvalidMessage
+from sos.cluster.health.leader_transfer import DiskReport, LeaderTransferPolicy, Successor
+from sos.cluster.peers import messages
+from sos.cluster.peers.messages import Disk, InvalidMessage
 from sos.cluster.reporting.metrics import directory_bytes
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig

@@ -6,9 +6,9 @@ import pytest
 
 from sos.base.packing import pack
 from sos.catalog.schema.model import Member, NodeId
-from sos.cluster import messages
-from sos.cluster.messages import ConnectivityReport
 from sos.cluster.monitors.partitions import PartitionDetector
+from sos.cluster.peers import messages
+from sos.cluster.peers.messages import ConnectivityReport
 from tests.support.clock import ManualClock
 
 _MEMBERS = [

@@ -6,8 +6,8 @@ import pytest
 
 from sos.base.timing.slowdown import Slowdown
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
-from sos.cluster.leader_transfer import DiskReport
-from sos.cluster.peer_state import PeerState
+from sos.cluster.health.leader_transfer import DiskReport
+from sos.cluster.peers.state import PeerState
 
 PEER = "n2@0"
 

@@ -3,7 +3,6 @@
 import pytest
 
 from sos.base.packing import pack, unpack
-from sos.cluster import messages
 from sos.cluster.health.status_types import (
     ClusterStatus,
     LeaderTable,
@@ -14,6 +13,7 @@ from sos.cluster.health.status_types import (
     parse_status,
     to_document,
 )
+from sos.cluster.peers import messages
 
 ROW = MemberStatus(
     name="n1",

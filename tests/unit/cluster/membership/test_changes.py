@@ -13,7 +13,6 @@ from sos.catalog.census import Census, Departure
 from sos.catalog.schema import model
 from sos.catalog.schema.model import Member, NodeId, Removal
 from sos.catalog.schema.replicas.placement import write_quorum
-from sos.cluster.join_candidates import JoinCandidate
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
 from sos.cluster.membership.pending_change import PendingChange
@@ -27,6 +26,7 @@ from sos.cluster.membership.promotion import (
 )
 from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.membership.rules import evaluate_change
+from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList
 
 

@@ -8,8 +8,6 @@ import pytest
 
 from sos.base.packing import pack, unpack
 from sos.catalog.schema.model import Member, NodeId, Removal
-from sos.cluster import messages
-from sos.cluster.join_candidates import JoinCandidate, JoinCandidates
 from sos.cluster.membership.promotion import (
     LeaderView,
     ProposeList,
@@ -18,6 +16,8 @@ from sos.cluster.membership.promotion import (
     next_step,
     warnings,
 )
+from sos.cluster.peers import messages
+from sos.cluster.peers.join_candidates import JoinCandidate, JoinCandidates
 from sos.raft.member_list import MemberList
 from tests.support.clock import ManualClock
 

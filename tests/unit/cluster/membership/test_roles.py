@@ -8,11 +8,11 @@ from sos.base.names.roles import Role
 from sos.base.packing import PackingError, pack, unpack
 from sos.catalog.schema import codec
 from sos.catalog.schema.model import Removal
-from sos.cluster import messages
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
 from sos.cluster.membership.promotion import ProposeList, TransferLeadership, Wait, next_step
 from sos.cluster.membership.role_change import demote_temporary_voter
 from sos.cluster.membership.rules import evaluate_change
+from sos.cluster.peers import messages
 from sos.cluster.recovery.force_recover import Survey, plan
 from sos.raft.member_list import ChangeRefusal, MemberList, check_change
 from sos.raft.messages import MEMBERS_MAX, MessageRefused, decode_members, encode_members

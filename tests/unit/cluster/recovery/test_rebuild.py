@@ -36,10 +36,10 @@ from sos.config.loader import load
 from sos.config.model import Config
 from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.node.core.startup import open_directory, undo_first_start
-from sos.node.launcher import SystemLauncher
-from sos.node.processes import NodeProcesses
+from sos.node.startup.launcher import SystemLauncher
+from sos.node.supervision.loop import SupervisorLoop
+from sos.node.supervision.processes import NodeProcesses
 from sos.node.supervisor import RestartPolicy
-from sos.node.supervisor_loop import SupervisorLoop
 from sos.raft.transport.boot_numbers import PeerBoots
 from tests.support.clock import ManualClock
 from tests.support.samples.catalog import formation

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from sos.base.packing import pack
-from sos.cluster import messages
 from sos.cluster.health.status_types import LeaderTable, MemberStatus
+from sos.cluster.peers import messages
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
 from sos.raft.messages import APP_BYTE
 

@@ -7,8 +7,8 @@ import pytest
 
 from sos.base.limits import GIB, KIB, MIB
 from sos.catalog.store.catalog_store import CatalogStore, Space
-from sos.cluster import messages
 from sos.cluster.health.disk_space import DiskSpaceMonitor
+from sos.cluster.peers import messages
 from sos.cluster.schedulers.compaction import Compaction
 from sos.cluster.schedulers.compaction_turns import PAUSE_S_MAX, CompactionTurns, IdleSpace
 from sos.config.disk_sizes import sizes_for

@@ -6,10 +6,10 @@ import pytest
 
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import NodeId
-from sos.cluster.clocks import time_of_majority
-from sos.cluster.peer_state import PeerState
+from sos.cluster.peers.state import PeerState
 from sos.cluster.schedulers.leader_jobs import LeaderJobScheduler
-from sos.node.leader_jobs import LIFECYCLE_JOB
+from sos.cluster.time.clocks import time_of_majority
+from sos.node.gateway_wiring.leader_jobs import LIFECYCLE_JOB
 from sos.workers.lifecycle import ExpireDue
 from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway

@@ -5,9 +5,9 @@ from __future__ import annotations
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
 from sos.cli.operations.scrub import scrub_problems
-from sos.cluster import messages
 from sos.cluster.membership.promotion import RemovalCheckState
 from sos.cluster.membership.removal_check import RemovalCheck
+from sos.cluster.peers import messages
 from sos.cluster.schedulers.resync import ResyncScheduler
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.raft.member_list import MemberList

@@ -28,7 +28,7 @@ from sos.s3.errors import MalformedPolicy
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare, has_same_statements
 from sos.s3.protection.description import describe
-from sos.tools.importer.policy import readable_policy
+from sos.tools.movers.importer.policy import readable_policy
 from tests.support.samples.catalog import Log, create_bucket, formation, run
 from tests.support.samples.identities import identity
 from tests.support.samples.policies import S3, allow, deny, document

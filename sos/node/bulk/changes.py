@@ -1,0 +1,195 @@
+"""Runs the changes of one bulk request, reads their bodies, and responds with their outcomes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+
+from sos.base.limits import KEY_BYTES_MAX
+from sos.s3.errors import S3Error
+from sos.service.ingest.messages import (
+    CHANGES_MAX,
+    WHOLE_BYTES_MAX,
+    ImportedVersion,
+    NewVersion,
+    Outcome,
+    Revision,
+    Status,
+    decode,
+    encode,
+)
+from sos.service.ingest.outcomes import ChangeRefused
+from sos.service.objects.server_side_copy import one_piece
+
+if TYPE_CHECKING:
+    from sos.admin.bulk.server import BulkCall
+
+_Message = TypeVar("_Message", bound=NewVersion | Revision | ImportedVersion)
+
+# The changes of one request that run at once. With ``WHOLE_BYTES_MAX``, they hold at most 16 MiB.
+_CONCURRENT_MAX: Final = 64
+
+
+class Changes:
+    """Runs the changes of one request concurrently, except that those of a key run in order."""
+
+    def __init__(self, call: BulkCall, bucket: str | None, concurrent_max: int) -> None:
+        """Without a ``bucket``, the keys are the ids of blobs."""
+        self._bucket = bucket
+        self._call = call
+        self._concurrent_max = concurrent_max
+        self._outcomes: list[Outcome | asyncio.Task[Outcome]] = []
+        self._running: set[asyncio.Task[Outcome]] = set()
+        self._last_of_key: dict[str, asyncio.Task[Outcome]] = {}
+
+    def validate(
+        self,
+        kind: type[_Message],
+        data: Any,  # noqa: ANN401 - from the client
+        check: Callable[[_Message], None],
+    ) -> _Message | None:
+        """Decode and check the next change. If it is invalid, record that and return None."""
+        self._check_count()
+        key = ""
+        try:
+            change = decode(kind, data)
+            key = _key_of(change)
+            check(change)
+        except (ValueError, S3Error) as error:
+            self._outcomes.append(invalid(error))
+            self._call.audit(Status.INVALID.name.lower(), self._subject(key))
+            return None
+        return change
+
+    async def start(self, key: str, run: Callable[[], Awaitable[Outcome]]) -> asyncio.Task[Outcome]:
+        """Start a change once there is room. Raises: the error of an earlier change."""
+        self._check_count()
+        if len(self._running) >= self._concurrent_max:
+            done, self._running = await asyncio.wait(
+                self._running, return_when=asyncio.FIRST_COMPLETED
+            )
+            for task in done:
+                task.result()
+        change = partial(run_audited, self._call, self._subject(key), run)
+        task = asyncio.create_task(_after(self._last_of_key.get(key), change))
+        self._last_of_key[key] = task
+        self._running.add(task)
+        self._outcomes.append(task)
+        return task
+
+    async def start_with_body(
+        self,
+        key: str,
+        body: object,
+        run: Callable[[AsyncIterator[bytes | memoryview]], Awaitable[Outcome]],
+    ) -> None:
+        """Start a change with its bytes. If ``body`` is None, run it on the stream that follows."""
+        if body is None:
+            stream = BodyStream(self._call)
+            running = await self.start(key, partial(run, stream))
+            await running
+            await stream.discard()
+        elif isinstance(body, bytes) and len(body) <= WHOLE_BYTES_MAX:
+            await self.start(key, partial(run, one_piece(body)))
+        else:
+            raise ValueError("a large body must be sent as a stream")
+
+    def _subject(self, key: str) -> dict[str, str]:
+        if self._bucket is None:
+            return {"blob": key}
+        return {"bucket": self._bucket, "key": key[:KEY_BYTES_MAX]}
+
+    def _check_count(self) -> None:
+        if len(self._outcomes) >= CHANGES_MAX:
+            raise ValueError(f"a request holds at most {CHANGES_MAX} changes")
+
+    async def outcomes(self) -> list[Outcome]:
+        """Wait for all changes. Raises: the error of the first that failed."""
+        return [one if isinstance(one, Outcome) else await one for one in self._outcomes]
+
+    async def cancel(self) -> None:
+        """Stop the changes that are still running."""
+        tasks = [one for one in self._outcomes if not isinstance(one, Outcome)]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@asynccontextmanager
+async def changes_of(
+    call: BulkCall, bucket: str | None, concurrent_max: int = _CONCURRENT_MAX
+) -> AsyncIterator[Changes]:
+    """Respond with the outcomes of the changes that the block starts."""
+    changes = Changes(call, bucket, concurrent_max)
+    try:
+        yield changes
+        await call.send_message([encode(outcome) for outcome in await changes.outcomes()])
+    finally:
+        await changes.cancel()
+
+
+async def run_audited(
+    call: BulkCall, subject: Mapping[str, object], run: Callable[[], Awaitable[Outcome]]
+) -> Outcome:
+    """Run a change, and log it even if the client never learns its outcome."""
+    logged = "unknown"
+    try:
+        outcome = await run()
+        logged = outcome.status.name.lower()
+        return outcome
+    finally:
+        call.audit(logged, subject)
+
+
+def _key_of(change: NewVersion | Revision | ImportedVersion) -> str:
+    return change.target.key if isinstance(change, Revision) else change.key
+
+
+async def _after(
+    earlier: asyncio.Task[Outcome] | None, run: Callable[[], Awaitable[Outcome]]
+) -> Outcome:
+    if earlier is not None:
+        await earlier
+    return await run()
+
+
+class BodyStream:
+    """The chunks of one body. A message ends them, and says whether the body is complete."""
+
+    def __init__(self, call: BulkCall) -> None:
+        self._call = call
+        self._end: object = None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> bytes:
+        chunk = await self._next()
+        if chunk is not None:
+            return chunk
+        if self._end != [True]:
+            raise ChangeRefused(Status.BODY_FAILED, "the client could not read the body")
+        raise StopAsyncIteration
+
+    async def discard(self) -> None:
+        """Skip the chunks that are still unread."""
+        while await self._next() is not None:
+            pass
+
+    async def _next(self) -> bytes | None:
+        if self._end is not None:
+            return None
+        item = await self._call.receive()
+        if item is None:
+            raise ValueError("the request ends within a body")
+        if isinstance(item, list):
+            self._end = item
+            return None
+        return item
+
+
+def invalid(error: ValueError | S3Error) -> Outcome:
+    return Outcome(status=Status.INVALID, reason=str(error))

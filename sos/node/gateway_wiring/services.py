@@ -1,0 +1,536 @@
+"""Builds the components of a gateway: blob storage, the blob port, services and S3 handlers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Executor
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from sos.base.crypto.key_wrapping import KeyWrapper
+from sos.base.disk_health import HUNG_S
+from sos.base.errors import (
+    EXIT_DAMAGE,
+    Corruption,
+    FatalStop,
+)
+from sos.base.free_space import EncodingRoom
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.cpu_waits import CpuWaits
+from sos.blob.disks.attached import AttachedDisks
+from sos.blob.ids import BlobIds
+from sos.blob.location import Location
+from sos.blob.quorum_writer import BlobWriter
+from sos.blob.rate_limit import DiskBudget, TokenBucket, resync_throttle
+from sos.blob.reader import BlobReader
+from sos.blob.replica_pull import ReplicaPuller
+from sos.blob.rpc.batch_fetch import BatchReader, BatchServer
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.handshake import PeerIdentity
+from sos.blob.rpc.server import PeerServer
+from sos.blob.store.files import BlobFiles, prepare_directories
+from sos.blob.store.layout import FAN_OUT
+from sos.blob.upload_memory import UploadMemory
+from sos.catalog.rules.drops import may_have_drops
+from sos.catalog.rules.erasure import encoding_room
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.store.drops import read_fences
+from sos.catalog.store.reader import ViewSource
+from sos.config.disk_sizes import disk_sizes
+from sos.config.master_key import MasterKeys
+from sos.config.model import Config
+from sos.host.cpu.thread_pool import ThreadPool
+from sos.host.gateway_locks import GatewayLocks
+from sos.host.memory.memory_budget import MemorySizes, sizes_for
+from sos.host.memory.shared_usage import SharedUsage
+from sos.host.storage.disk_interface import Disk
+from sos.iam.query.api import QueryApi
+from sos.link import CoreLink, NodeState
+from sos.link.protocol import InventoryTaken, LossesUnknown
+from sos.minio.admin.api import MinioAdminApi
+from sos.node.gateway_wiring.identities import IdentityServices
+from sos.node.startup.inheritance import Inheritance
+from sos.peer.credentials import NodeCredentials
+from sos.s3.app import Folders, S3App
+from sos.s3.auth.authenticate import Authenticator
+from sos.s3.dispatch import Handlers
+from sos.s3.http.upload_admission import UploadAdmission
+from sos.s3.protocol.checksums import new_hasher
+from sos.s3.settings import S3Settings
+from sos.s3.website.handlers import WebsiteHandlers
+from sos.s3.website.port import WebsitePort
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.cluster_names import host_id_prefix
+from sos.service.erasure.file_writer import FileWriter
+from sos.service.erasure.on_arrival import ArrivalEncoder
+from sos.service.erasure.streaming import StreamingEncoder
+from sos.service.objects.server_side_copy import Copier
+from sos.service.quorum_read.connections import OpenStreams, serve_positions
+from sos.service.quorum_read.rounds import QuorumReads
+from sos.service.replicas.peers import MemberAddresses
+from sos.service.replicas.read_repair import PeerRows, serve_rows
+from sos.service.services import Services
+from sos.workers.erasure.recoder import Recoder
+from sos.workers.inventory.passes import Inventory
+from sos.workers.repair.orders import Orders
+from sos.workers.replicas.dropped_replicas import DroppedReplicaCollector
+from sos.workers.replicas.replica_drop import ReplicaDropper
+from sos.workers.replicas.reports import ReplicaReporter
+from sos.workers.resync.pull import Puller
+from sos.workers.resync.snapshot_transfer import SnapshotServer
+
+# These compute the MD5 of large bodies. More threads than cores would only queue.
+_HASH_THREADS: Final = 4
+_PREPARE_POLL_S: Final = 0.02
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GatewayPlatform:
+    """A gateway's access to its machine. The simulation substitutes its own implementation."""
+
+    clock: Clock
+    ids: IdSource
+    disk: Disk
+    open_reader: Callable[[Path], ViewSource]  # Raises Corruption.
+    # Verifies a catalog snapshot. Raises Unavailable.
+    verify_copy: Callable[[Path, Callable[[], object]], Awaitable[None]]
+    scan_catalog: Callable[[Path], Awaitable[None]]  # Raises Corruption or Unavailable.
+    die: Callable[[FatalStop], None]  # Exits the process. Any thread may call it.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Gateway:
+    """The components of a running gateway that its jobs and services share."""
+
+    config: Config
+    platform: GatewayPlatform
+    number: int
+    link: CoreLink
+    reader: ViewSource
+    siblings: GatewayLocks
+    upload_memory: UploadMemory
+    access: CatalogClient
+    members: MemberAddresses
+    files: BlobFiles
+    peers: PeerClient
+    peer_server: PeerServer
+    blob_reader: BlobReader
+    peer_rows: PeerRows
+    notices: ReplicaReporter
+    dropped: DroppedReplicaCollector
+    puller: Puller
+    disk_budget: DiskBudget
+    inventory: Inventory
+    orders: Orders
+    snapshots: SnapshotServer
+    self_id: NodeId
+    master_keys: KeyWrapper
+    identities: IdentityServices
+    metrics: Metrics
+
+    @property
+    def clock(self) -> Clock:
+        return self.platform.clock
+
+
+def memory_sizes(config: Config) -> MemorySizes:
+    return sizes_for(config.node.memory_bytes, config.node.gateways)
+
+
+def _open_upload_memory(inheritance: Inheritance, stack: AsyncExitStack) -> UploadMemory:
+    config = inheritance.config
+    shared = None
+    if inheritance.usage_file is not None:
+        drive_count = config.drive.count if config.drive else 1
+        shared = SharedUsage(inheritance.usage_file, drive_count * config.node.gateways)
+        stack.callback(shared.close)
+    return UploadMemory(memory_sizes(config).uploads, shared=shared)
+
+
+async def open_gateway(
+    inheritance: Inheritance,
+    link: CoreLink,
+    state: NodeState,
+    stack: AsyncExitStack,
+    platform: GatewayPlatform,
+    metrics: Metrics,
+) -> Gateway:
+    """Build the catalog client and the blob components, and start serving the blob port."""
+    config = inheritance.config
+    data = Path(config.node.data)
+    reader = _open_reader(data / "catalog", link, platform)
+    stack.callback(reader.close)
+    siblings = GatewayLocks(inheritance.siblings)
+    stack.callback(siblings.close)
+    overrides = {entry.name: str(entry.address) for entry in config.test.blob_dial}
+    members = MemberAddresses(link, overrides)
+
+    def read_room() -> EncodingRoom:
+        return access.peek(encoding_room)
+
+    files = await _open_files(
+        inheritance, f"{data}/blobs", platform, siblings, read_room, link.slowdown.cpu
+    )
+    stack.callback(files.close)
+    throttle = resync_throttle(
+        TokenBucket(platform.clock, config.node.resync_bytes_s), files.is_behind
+    )
+    link.is_disk_hung = lambda: files.is_behind(HUNG_S)
+    # The state may have changed while the files were opened.
+    credentials = NodeCredentials(link.state.tls, inheritance.local_ports)
+    link.on_state(lambda new: credentials.update(new.tls))
+    identity = PeerIdentity(cluster_id=state.cluster_id, node=state.node, credentials=credentials)
+    peers = PeerClient(
+        identity,
+        ids=platform.ids,
+        belongs=lambda node: members.has_any((node,)),
+        slowdown=link.slowdown,
+    )
+    stack.push_async_callback(peers.close)
+    peer_rows = PeerRows(members=members, peers=peers, self_id=state.node)
+    position_streams = OpenStreams(credentials)
+    quorum_reads = QuorumReads(
+        link,
+        inheritance.position_page,
+        members=members,
+        client=peers,
+        streams=position_streams,
+        clock=platform.clock,
+        metrics=metrics,
+    )
+    stack.callback(quorum_reads.close)
+    access = CatalogClient(
+        link,
+        reader,
+        barrier=quorum_reads.barrier,
+        find_original=peer_rows.find_original,
+        on_fatal=platform.die,
+    )
+    link.on_state(access.follow_generation)
+    notices = ReplicaReporter(
+        link,
+        self_id=state.node,
+        members=members,
+        peers=peers,
+        files=files,
+        metrics=metrics,
+        holders_of=lambda blob: access.peek(lambda view: view.holders(blob)),
+        fences_of=lambda blobs: access.peek(lambda view: read_fences(view, state.node, blobs)),
+    )
+    stack.push_async_callback(notices.close)
+    decoded = metrics.counter(
+        "sos_erasure_decoded_bytes",
+        "Bytes of fragments that this node computed from other fragments",
+    )
+    blob_reader = BlobReader(
+        files,
+        peers,
+        self_id=state.node,
+        members=members.all,
+        on_lost=notices.lost,
+        locate=partial(_locate, access, members),
+        unreachable=members.unreachable,
+        read_ahead_bytes=memory_sizes(config).read_ahead,
+        on_decoded=decoded.add,
+    )
+    stack.push_async_callback(blob_reader.close)
+    sent = metrics.counter(
+        "sos_resync_sent_bytes", "Bytes that other members pulled from this node"
+    )
+    upload_memory = _open_upload_memory(inheritance, stack)
+    peer_server = PeerServer(
+        files,
+        identity,
+        is_named=access.is_named,
+        was_deleted=access.was_deleted,
+        on_lost=notices.lost,
+        throttle=throttle,
+        on_sent=sent.add,
+        ledger=upload_memory.ledger,
+        held_bytes_max=memory_sizes(config).uploads,
+        ids=platform.ids,
+        clock=platform.clock,
+        slowdown=link.slowdown,
+    )
+    notices.serve(peer_server)
+    serve_positions(peer_server, position_streams, quorum_reads.position)
+    serve_rows(peer_server, access)
+    snapshots = SnapshotServer(
+        data / "catalog",
+        floor_bytes=disk_sizes(config).floor,
+        reader=reader,
+        clock=platform.clock,
+        throttle=throttle,
+        siblings=siblings,
+        repair_inline_bodies=access.repair_inline_bodies,
+        on_fatal=platform.die,
+    )
+    snapshots.serve(peer_server)
+    if inheritance.gateway == 0:
+        snapshots.remove_leftovers()
+    dropped = DroppedReplicaCollector(
+        access=access,
+        files=files,
+        siblings=siblings,
+        clock=platform.clock,
+        self_id=state.node,
+        unlink_delay_s=config.test.unlink_delay_s,
+        on_kept=lambda blob: notices.late(blob, state.node),
+    )
+    puller = Puller(
+        access=access,
+        members=members,
+        files=files,
+        replicas=ReplicaPuller(files, blob_reader.blocks, self_id=state.node),
+        bundles=BatchReader(files, peers, self_id=state.node),
+        link=link,
+        throttle=throttle,
+        metrics=metrics,
+        self_id=state.node,
+        on_missed=notices.missed,
+        take_back=dropped.take_back,
+    )
+    BatchServer(files, throttle=throttle, on_sent=sent.add).serve(peer_server)
+    puller.serve(peer_server)
+    dropper = ReplicaDropper(
+        access=access, members=members, peers=peers, puller=puller, self_id=state.node
+    )
+    recoder = Recoder(
+        access=access,
+        members=members,
+        reader=blob_reader,
+        writer=FileWriter(
+            members=members, files=files, peers=peers, throttle=throttle, self_id=state.node
+        ),
+        ids=BlobIds(platform.ids),
+        notify=notices.late,
+        metrics=metrics,
+    )
+    disk_budget = DiskBudget(platform.clock, files.is_behind)
+    inventory = Inventory(
+        access=access,
+        files=files,
+        verify=partial(puller.pull, download=False),
+        budget=disk_budget,
+        clock=platform.clock,
+        self_id=state.node,
+        position_path=data / "blobs" / "inventory",
+    )
+    inventory.on_completed(lambda completed: link.send(InventoryTaken(completed.began_ms)))
+    inventory.on_incomplete(lambda: link.send(LossesUnknown()))
+    orders = Orders(
+        access=access,
+        members=members,
+        inventory=inventory,
+        peers=peers,
+        puller=puller,
+        dropper=dropper,
+        recoder=recoder,
+        ids=platform.ids,
+        self_id=state.node,
+    )
+    orders.serve(peer_server)
+    if listener := inheritance.sockets.get("blob"):
+        await peer_server.start(listener, inheritance.sockets.get("local-blob"))
+    stack.push_async_callback(peer_server.close)
+    master_keys = MasterKeys(config.secrets.master_key, config.secrets.master_key_file)
+    return Gateway(
+        config=config,
+        platform=platform,
+        master_keys=master_keys,
+        identities=IdentityServices(
+            access,
+            master_keys,
+            clock=access.dating_clock(platform.clock),
+            ids=platform.ids,
+            metrics=metrics,
+            minio_compat=config.s3.compat == "minio",
+        ),
+        number=inheritance.gateway,
+        link=link,
+        reader=reader,
+        siblings=siblings,
+        upload_memory=upload_memory,
+        access=access,
+        members=members,
+        files=files,
+        peers=peers,
+        peer_server=peer_server,
+        blob_reader=blob_reader,
+        peer_rows=peer_rows,
+        notices=notices,
+        dropped=dropped,
+        puller=puller,
+        disk_budget=disk_budget,
+        inventory=inventory,
+        orders=orders,
+        metrics=metrics,
+        snapshots=snapshots,
+        self_id=state.node,
+    )
+
+
+async def _locate(access: CatalogClient, members: MemberAddresses, blob: BlobId) -> Location:
+    """Return a blob's current location, unless blobs never move. Raises: Unavailable."""
+    if not access.peek(may_have_drops):
+        return Location()
+    record = await access.read(lambda view: view.blob_file(blob))
+    return Location() if record is None else members.locate(record)
+
+
+def _open_reader(directory: Path, link: CoreLink, platform: GatewayPlatform) -> ViewSource:
+    """Open the catalog. Corruption stops the node, as restarting the gateway would not fix it."""
+    try:
+        return platform.open_reader(directory)
+    except Corruption as error:
+        link.report_damage(str(error))
+        raise FatalStop(str(error), exit_code=EXIT_DAMAGE) from error
+
+
+async def _open_files(
+    inheritance: Inheritance,
+    directory: str,
+    platform: GatewayPlatform,
+    siblings: GatewayLocks,
+    read_room: Callable[[], EncodingRoom],
+    cpu: CpuWaits,
+) -> BlobFiles:
+    """Open the blob directory. Gateway 0 creates any missing subdirectories."""
+    if inheritance.gateway == 0:
+        prepare_directories(directory, platform.disk)
+    while not platform.disk.is_directory(f"{directory}/{FAN_OUT[-1]}"):  # noqa: ASYNC110 - another process
+        await asyncio.sleep(_PREPARE_POLL_S)
+    if inheritance.gateway != 0:
+        platform.disk.fsync_directory(directory)  # Gateway 0 may not have synced the directory yet.
+    config = inheritance.config
+    attached = AttachedDisks(
+        config.node.data,
+        disk=platform.disk,
+        clock=platform.clock,
+        cpu=cpu,
+        ids=platform.ids,
+        hung_s=config.test.disk_hung_s,
+    )
+    files = BlobFiles(
+        directory,
+        on_fatal=platform.die,
+        disk=platform.disk,
+        clock=platform.clock,
+        cpu=cpu,
+        ids=platform.ids,
+        reserve_bytes=disk_sizes(config).reserve,
+        siblings=siblings,
+        attached=attached,
+        encoding_room=read_room,
+    )
+    await files.remove_leftovers()
+    await attached.refresh()
+    if inheritance.gateway == 0:
+        await files.renumber_bad()
+    return files
+
+
+def open_app(
+    app: S3App,
+    gateway: Gateway,
+    settings: S3Settings,
+    stack: AsyncExitStack,
+    folders: Folders | None = None,
+    website: WebsitePort | None = None,
+) -> Services:
+    """Connect the S3 handlers to ``app``, which then starts serving requests."""
+    executor = ThreadPool(_HASH_THREADS, thread_name_prefix="hash")
+    stack.callback(executor.shutdown)
+    services = open_services(gateway, stack, executor)
+    gate = Authenticator(
+        gateway.access,
+        settings=settings,
+        clock=gateway.clock,
+        master_keys=gateway.master_keys,
+        expiry_clock=services.clock,
+    )
+    handlers = Handlers(
+        services=services,
+        gate=gate,
+        settings=settings,
+        clock=services.clock,
+        admission=UploadAdmission(
+            executor, memory_sizes(gateway.config).uploads, gateway.upload_memory.ledger
+        ),
+    )
+    query_api = QueryApi(gate, gateway.identities.handlers, settings=settings, clock=services.clock)
+    load_admin = partial(gateway.identities.minio_admin, gateway.link)
+    minio_api = MinioAdminApi(
+        gate, gateway.access, load_admin, settings=settings, clock=services.clock
+    )
+    app.open(
+        gate,
+        handlers.dispatch,
+        cors=handlers.settings,
+        forms=handlers.forms,
+        other_apis=[query_api, minio_api],
+        folders=folders,
+        host_id_prefix=host_id_prefix(gateway.link.state.cluster_id),
+    )
+    if website is not None:
+        website.open(WebsiteHandlers(services, handlers))
+    scrape = None
+    if gateway.config.s3.serves_metrics:
+        from sos.node.gateway_wiring.minio_metrics import (
+            PublicMetrics,  # Imported late, to save idle memory.
+        )
+
+        scrape = PublicMetrics(gateway.config).scrape
+    app.probes.open(gateway.access, scrape)
+    return services
+
+
+def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
+    """Build the bucket, object and multipart services. ``executor`` hashes and encrypts bodies."""
+    clock, ids = gateway.clock, gateway.platform.ids
+    memory = gateway.upload_memory
+    writer = BlobWriter(
+        gateway.files,
+        gateway.peers,
+        self_id=gateway.self_id,
+        is_named=gateway.access.is_named,
+        was_deleted=gateway.access.was_deleted,
+        on_late_holder=gateway.notices.late,
+        clock=clock,
+        room=memory,
+    )
+    stack.push_async_callback(writer.close)
+    streaming = StreamingEncoder(
+        members=gateway.members,
+        files=gateway.files,
+        peers=gateway.peers,
+        reader=gateway.blob_reader,
+        self_id=gateway.self_id,
+    )
+    encoder = ArrivalEncoder(
+        gateway.access,
+        members=gateway.members,
+        writer=writer,
+        memory=memory,
+        ids=BlobIds(ids),
+        clock=clock,
+        metrics=gateway.metrics,
+        streaming=streaming if gateway.config.is_converting else None,
+    )
+    return Services.build(
+        gateway.access,
+        encoder=encoder,
+        members=gateway.members,
+        blob_writer=writer,
+        blob_reader=gateway.blob_reader,
+        copier=Copier(new_hasher, executor, memory_sizes(gateway.config).uploads),
+        clock=clock,
+        ids=ids,
+        master_keys=gateway.master_keys,
+        executor=executor,
+    )

@@ -1,0 +1,3 @@
+"""The services for whole buckets: ``service`` configures and lists them, and ``snapshots`` manages
+their history.
+"""

@@ -1,0 +1,72 @@
+"""Marks the existing blobs of a bucket that has opted out of erasure coding, or back in.
+
+The mark is on the blob. A blob that several buckets share therefore follows the bucket that it was
+uploaded to, until this is called for another of them. An encoded blob stays encoded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from functools import partial
+
+from sos.catalog.schema.model import BlobId, ObjectRecord, PartRecord, UploadId
+from sos.catalog.schema.replicas.erasure import MARKS_MAX, MarkExempt
+from sos.catalog.store.bucket_records import RECORD_TABLES, records_after
+from sos.catalog.store.views import View
+from sos.link.jobs import Job
+from sos.service.catalog_access.client import CatalogClient
+
+
+class MarkBlobs(Job[None, None], frozen=True):
+    """Mark a bucket's blobs after ``SetBucketErasure``. A second job finishes a failed one."""
+
+    bucket: str
+    is_exempt: bool
+
+
+async def mark_blobs(catalog: CatalogClient, job: MarkBlobs) -> None:
+    """Raises: Unavailable, OutcomeUnknown."""
+    name, is_exempt = job.bucket, job.is_exempt
+    if (bucket := await catalog.read(lambda view: view.bucket(name))) is None:
+        return
+    blobs: list[BlobId] = []
+    async for body in _bodies(catalog, bucket.bucket_id):
+        if body.blob is None or body.inline:
+            continue
+        record = catalog.peek(partial(View.blob_file, blob=body.blob))
+        if record is not None and record.is_exempt != is_exempt:
+            blobs.append(record.blob)
+        if len(blobs) == MARKS_MAX:
+            await catalog.propose(MarkExempt(bucket=name, blobs=tuple(blobs)))
+            blobs.clear()
+    if blobs:
+        await catalog.propose(MarkExempt(bucket=name, blobs=tuple(blobs)))
+
+
+async def _bodies(
+    catalog: CatalogClient, bucket_id: int
+) -> AsyncIterator[ObjectRecord | PartRecord]:
+    """Yield the bucket's records in the order in which a body can move between their tables."""
+    for _, upload in catalog.peek(lambda view: list(view.uploads_of_bucket(bucket_id))):
+        async for part in _parts(catalog, upload):
+            yield part
+    for table in RECORD_TABLES:
+        read, after = partial(records_after, bucket_id=bucket_id, table=table, limit=MARKS_MAX), b""
+        while page := catalog.peek(partial(read, after=after)):
+            after = page[-1][0]
+            for _, record in page:
+                yield record
+                if record.manifest is not None:
+                    async for part in _parts(catalog, record.manifest):
+                        yield part
+            await asyncio.sleep(0)
+
+
+async def _parts(catalog: CatalogClient, upload: UploadId) -> AsyncIterator[PartRecord]:
+    after = 0
+    while page := catalog.peek(partial(View.parts, upload=upload, after=after, limit=MARKS_MAX)):
+        after = max(page)
+        for part in page.values():
+            yield part
+        await asyncio.sleep(0)

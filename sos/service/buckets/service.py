@@ -1,0 +1,244 @@
+"""Creates, deletes, configures and lists buckets, and lists their keys and versions."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from sos.base.errors import FeatureNotEnabled
+from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
+from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
+from sos.catalog.schema.results import Rejection
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Set
+
+    from sos.base.timing.clock import Clock
+    from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
+    from sos.catalog.schema.results import KeyPage, Result, VersionPage, VersionPosition
+    from sos.catalog.store.views import View
+    from sos.service.catalog_access.session import CatalogSession
+
+
+class BucketService:
+    """The operations on buckets. A method returns a ``Rejection`` if the catalog refuses it."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+
+    async def create(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        settings: tuple[tuple[BucketSetting, bytes], ...] = (),
+    ) -> Result:
+        """Create ``bucket`` with the given configuration documents."""
+        command = CreateBucket(
+            access_key=access_key,
+            bucket=bucket,
+            created_ms=self._clock.wall_ms(),
+            settings=settings,
+        )
+        return await session.propose(command)
+
+    async def delete(self, session: CatalogSession, access_key: AccessKeyId, bucket: str) -> Result:
+        """Delete ``bucket`` if it is empty."""
+        command = DeleteBucket(access_key=access_key, bucket=bucket)
+        if session.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
+            # This flag raises the feature level and so prevents a downgrade; it is used only when
+            # needed. While an older release runs, one command removes all uploads.
+            with suppress(FeatureNotEnabled):
+                return await session.propose(replace(command, abandons_uploads=True))
+        return await session.propose(command)
+
+    async def check(
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str
+    ) -> Rejection | None:
+        """Return the rejection that any request for ``bucket`` would get now, or None."""
+
+        def query(view: View) -> Rejection | None:
+            if not session.lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            found = session.lookups.bucket(view, bucket)
+            return Rejection.NO_SUCH_BUCKET if found is None else None
+
+        return await session.check(query)
+
+    async def find(
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str
+    ) -> BucketRecord | Rejection:
+        """Return the bucket's current record."""
+
+        def query(view: View) -> BucketRecord | Rejection:
+            if not session.lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            return session.lookups.bucket(view, bucket) or Rejection.NO_SUCH_BUCKET
+
+        return await session.read(query)
+
+    async def list_all(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        select: Callable[[View], list[BucketRecord]],
+    ) -> list[BucketRecord] | Rejection:
+        """Return the buckets that ``select`` finds in a current view, if the key is valid."""
+
+        def query(view: View) -> list[BucketRecord] | Rejection:
+            if not session.lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            return select(view)
+
+        return await session.read(query)
+
+    async def set_versioning(
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str, versioning: Versioning
+    ) -> Result:
+        """Enable or suspend versioning."""
+        return await session.propose(
+            SetVersioning(access_key=access_key, bucket=bucket, versioning=versioning)
+        )
+
+    async def put_setting(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        setting: BucketSetting,
+        document: bytes | None,
+    ) -> Result:
+        """Set a configuration document, or remove it if ``document`` is None."""
+        return await session.propose(
+            PutBucketSetting(
+                access_key=access_key, bucket=bucket, setting=setting, document=document
+            )
+        )
+
+    async def find_setting(
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str, setting: BucketSetting
+    ) -> bytes | Rejection | None:
+        """Return a configuration document, or None if it is not configured."""
+
+        def query(view: View) -> bytes | Rejection | None:
+            if not session.lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            return self._setting(session, view, bucket, setting)
+
+        return await session.read(query)
+
+    async def find_accounts(
+        self, session: CatalogSession, access_key: AccessKeyId, names: Set[str]
+    ) -> frozenset[str] | Rejection:
+        """Return the ``names`` that are the canonical id or number of an account, including
+        root.
+        """
+
+        def query(view: View) -> frozenset[str] | Rejection:
+            if not session.lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            root = AccountId(view.formation().owner_id)
+            of_root = (root, account_number(root))
+            return frozenset(name for name in names if name in of_root or _is_account(view, name))
+
+        return await session.read(query)
+
+    async def find_setting_of(
+        self, session: CatalogSession, bucket: str, setting: BucketSetting
+    ) -> bytes | None:
+        """Like ``find_setting``, but check no access key, and return None for a missing bucket."""
+        found = await session.read(lambda view: self._setting(session, view, bucket, setting))
+        return None if isinstance(found, Rejection) else found
+
+    def _setting(
+        self, session: CatalogSession, view: View, bucket: str, setting: BucketSetting
+    ) -> bytes | Rejection | None:
+        record = session.lookups.bucket(view, bucket)
+        if record is None:
+            return Rejection.NO_SUCH_BUCKET
+        if not record.has(setting):
+            return None
+        return view.setting(record.bucket_id, setting)
+
+    async def list_versions(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        *,
+        prefix: str,
+        delimiter: str,
+        after: VersionPosition | None,
+        limit: int,
+    ) -> VersionPage | Rejection:
+        """Return one page of versions and common prefixes after ``after``, from one view."""
+
+        def query(view: View) -> VersionPage | Rejection:
+            if not session.lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            record = session.lookups.bucket(view, bucket)
+            if record is None:
+                return Rejection.NO_SUCH_BUCKET
+            return view.list_versions(
+                record.bucket_id,
+                prefix=prefix,
+                delimiter=delimiter,
+                after=after,
+                limit=limit,
+                switch=record.switch,
+            )
+
+        return await session.read(query)
+
+    async def list_keys(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        *,
+        prefix: str,
+        delimiter: str,
+        after: str,
+        limit: int,
+        is_inside: bool = False,
+        ends_inside: bool = False,
+    ) -> KeyPage | Rejection:
+        """Return one page of keys and common prefixes after ``after``, from one view.
+
+        ``sos.catalog.store.list_objects.list_keys`` describes ``is_inside`` and ``ends_inside``,
+        which concern pages that end early.
+        """
+
+        def query(view: View) -> KeyPage | Rejection:
+            if not session.lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            record = session.lookups.bucket(view, bucket)
+            if record is None:
+                return Rejection.NO_SUCH_BUCKET
+            return view.list_keys(
+                record.bucket_id,
+                prefix=prefix,
+                delimiter=delimiter,
+                after=after,
+                limit=limit,
+                is_inside=is_inside,
+                ends_inside=ends_inside,
+                switch=record.switch,
+            )
+
+        return await session.read(query)
+
+
+def _has_only_many_uploads(bucket: BucketRecord | None) -> bool:
+    if bucket is None or bucket.object_count or bucket.version_count:
+        return False
+    return bucket.upload_count > UPLOADS_AT_ONCE_MAX
+
+
+def _is_account(view: View, name: str) -> bool:
+    """Whether ``name`` is the canonical id or the number of an account."""
+    number = account_number(AccountId(name)) if CANONICAL_ID.fullmatch(name) else name
+    record = view.account(number)
+    return record is not None and name in (record.account, number)

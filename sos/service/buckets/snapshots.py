@@ -1,0 +1,318 @@
+"""Creates, lists, compares and deletes bucket snapshots, and runs rollbacks and forks."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
+from sos.base.features import LEVEL_PROTECTION
+from sos.base.names.snapshot_names import alias_of
+from sos.catalog.rules.history import reads
+from sos.catalog.rules.history.website_pin import served_snapshot
+from sos.catalog.rules.history.wrong_marks import is_state_unknown
+from sos.catalog.rules.task_state import find_task, running_tasks
+from sos.catalog.rules.versions import has_lock, lifecycle
+from sos.catalog.schema.results import Done, Rejection, TaskStarted
+from sos.catalog.schema.snapshots import bucket_tasks, history
+from sos.catalog.schema.snapshots.bucket_tasks import (
+    AdvanceTask,
+    BucketTask,
+    SnapshotSchedule,
+    TaskKind,
+    TaskOptions,
+)
+from sos.catalog.schema.tables import SCHEDULES, TRUSTED_TIME
+from sos.catalog.schema.trusted_time import TrustedTime
+from sos.catalog.store.list_past import Cursor, PastPage, list_past
+from sos.service.catalog_access import invocations
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from sos.base.timing.clock import Clock, IdSource
+    from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting
+    from sos.catalog.schema.results import Result
+    from sos.catalog.schema.snapshots.history import BucketSnapshot
+    from sos.catalog.store.views import View
+    from sos.service.catalog_access.session import CatalogSession, SessionFactory
+    from sos.service.objects.bodies import BodyStore
+    from sos.service.objects.requests import Invocation
+
+T = TypeVar("T")
+_Start = bucket_tasks.StartRollback | bucket_tasks.StartFork
+_FIRST_STEPS: Final = 3  # These finish a small task within its request. The leader does the rest.
+_POLL_S: Final = 0.1
+
+
+class BucketCall(NamedTuple):
+    """One client's call on a bucket."""
+
+    session: CatalogSession
+    access_key: AccessKeyId
+    bucket: str
+    invocation: Invocation | None
+
+    async def read(self, query: Callable[[View, BucketRecord], T]) -> T | Rejection:
+        def on_bucket(view: View) -> T | Rejection:
+            if not self.session.lookups.is_valid_key(view, self.access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            bucket = self.session.lookups.bucket(view, self.bucket)
+            return Rejection.NO_SUCH_BUCKET if bucket is None else query(view, bucket)
+
+        return await self.session.read(on_bucket)
+
+
+class SnapshotPage(NamedTuple):
+    """Some snapshots, and the bucket's history settings. The next page follows ``last``."""
+
+    snapshots: list[BucketSnapshot]
+    last: BucketSnapshot | None
+    bucket: BucketRecord
+    schedule: SnapshotSchedule | None
+    tasks: list[BucketTask]
+    served: BucketSnapshot | None  # The website's pin.
+    now_ms: int
+
+
+class SnapshotService:
+    """The operations on snapshots. A method returns a ``Rejection`` if the catalog refuses it."""
+
+    def __init__(
+        self, sessions: SessionFactory, bodies: BodyStore, clock: Clock, ids: IdSource
+    ) -> None:
+        self._sessions = sessions
+        self._bodies = bodies
+        self._clock = clock
+        self._ids = ids
+
+    async def list_page(
+        self, call: BucketCall, *, holding: str, after: tuple[int, str], limit: int
+    ) -> SnapshotPage | Rejection:
+        """Examine ``limit`` snapshots. If ``holding`` is a key, return only those that hold it."""
+
+        def query(view: View, bucket: BucketRecord) -> SnapshotPage:
+            bucket_id = bucket.bucket_id
+            following = reads.snapshots_of(view, bucket_id, *after)
+            found = list(islice(following, limit))
+            last = found[-1] if next(following, None) else None
+            if holding:
+                found = [one for one in found if view.object_at(bucket_id, holding, one.number)]
+            tasks = [task for task in running_tasks(view) if task.bucket_id == bucket_id]
+            tasks = [task for task in tasks if task.kind is not TaskKind.MIRROR]
+            schedule = view.get(SCHEDULES, bucket.name)
+            served = served_snapshot(view, bucket)
+            return SnapshotPage(found, last, bucket, schedule, tasks, served, self._clock.wall_ms())
+
+        return await call.read(query)
+
+    async def diff(
+        self, call: BucketCall, old: str, new: str | None, *, prefix: str, cursor: bytes, limit: int
+    ) -> reads.DiffPage | Rejection:
+        """Compare two snapshots, or a snapshot with the current state."""
+
+        def query(view: View, bucket: BucketRecord) -> reads.DiffPage | Rejection:
+            first = reads.find_snapshot(view, bucket, old)
+            second = None if new is None else reads.find_snapshot(view, bucket, new)
+            if first is None or (second is None and new is not None):
+                return Rejection.NO_SUCH_SNAPSHOT
+            numbers = first.number, None if second is None else second.number
+            return reads.diff(view, bucket, *numbers, prefix=prefix, cursor=cursor, limit=limit)
+
+        return await call.read(query)
+
+    async def list_past(
+        self, call: BucketCall, prefix: str, scope: str, cursor: Cursor
+    ) -> PastPage | Rejection:
+        return await call.read(lambda view, bucket: list_past(view, bucket, prefix, scope, cursor))
+
+    async def create(
+        self, call: BucketCall, name: str, *, at_ms: int | None, ago_s: int | None
+    ) -> BucketSnapshot | Rejection:
+        """Create a snapshot of now, or of a time in the window. An empty name is generated."""
+        now_ms, name = self._clock.wall_ms(), name or self._new_name("snap")
+        command = history.CreateSnapshot(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            name=name,
+            now_ms=now_ms,
+            at_ms=at_ms if ago_s is None else max(0, now_ms - ago_s * 1000),
+        )
+        if command.at_ms is not None:
+            refusal = await call.read(partial(_future_mark_refusal, command.at_ms, now_ms))
+            if refusal is Rejection.CLOCK_WAS_WRONG:
+                return refusal
+        attempt = self._attempt(call, "create", name, at_ms, ago_s)
+        result = await call.session.propose(command, attempt)
+        if isinstance(result, Rejection):
+            return result
+        alias = alias_of(call.bucket, name)
+        with _after_commit():
+            found = await call.session.read_unauthorized(lambda view: reads.find_alias(view, alias))
+        return found or Rejection.NO_SUCH_SNAPSHOT
+
+    async def delete(self, call: BucketCall, name: str) -> Result:
+        command = history.DeleteSnapshot(access_key=call.access_key, bucket=call.bucket, name=name)
+        return await call.session.propose(command, self._attempt(call, "delete", name))
+
+    async def set_window(self, call: BucketCall, keep_s: int) -> Result:
+        now_ms = self._clock.wall_ms()
+        command = history.SetHistoryWindow(
+            access_key=call.access_key, bucket=call.bucket, keep_s=keep_s, now_ms=now_ms
+        )
+        return await call.session.propose(command)
+
+    async def set_schedule(self, call: BucketCall, every_s: int, keep: int) -> Result:
+        command = bucket_tasks.SetSnapshotSchedule(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            every_s=every_s,
+            keep=keep,
+            now_ms=self._clock.wall_ms(),
+        )
+        return await call.session.propose(command)
+
+    async def rollback(
+        self, call: BucketCall, name: str, prefix: str, options: TaskOptions
+    ) -> BucketTask | Rejection:
+        self._bodies.check_space()
+        command = bucket_tasks.StartRollback(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            snapshot=name,
+            undo_snapshot=self._new_name("undo"),
+            now_ms=self._clock.wall_ms(),
+            prefix=prefix,
+        )
+        started = await self._start(
+            call, command, options, self._attempt(call, "rollback", name, prefix)
+        )
+        return await self._take_first_steps(started, call.bucket)
+
+    async def fork(
+        self,
+        call: BucketCall,
+        target: str,
+        name: str | None,
+        settings: tuple[tuple[BucketSetting, bytes], ...],
+        options: TaskOptions,
+    ) -> BucketTask | Rejection:
+        self._bodies.check_space()
+        command = bucket_tasks.StartFork(
+            access_key=call.access_key,
+            bucket=call.bucket,
+            target=target,
+            now_ms=self._clock.wall_ms(),
+            snapshot=name,
+            settings=settings,
+        )
+        started = await self._start(
+            call, command, options, self._attempt(call, "fork", target, name)
+        )
+        return await self._take_first_steps(started, target)
+
+    async def _start(
+        self,
+        call: BucketCall,
+        command: _Start,
+        options: TaskOptions,
+        attempt: invocations.Attempt | None,
+    ) -> Result:
+        """Propose a task. Below level 15, it gets options only if they change its result."""
+        with_options = replace(command, options=options)
+        level = await call.session.read_unauthorized(lambda view: view.level())
+        if level >= LEVEL_PROTECTION or options.keeps_encryption:
+            return await call.session.propose(with_options, attempt)
+        is_supported = self._sessions.catalog.link.state.reported_level >= LEVEL_PROTECTION
+        if is_supported and call.session.peek(lambda view: _needs_options(view, command)):
+            with suppress(FeatureNotEnabled):
+                return await call.session.propose(with_options, attempt)
+        return await call.session.propose(command, attempt)
+
+    async def cancel(self, call: BucketCall, task: BucketTask) -> BucketTask | Rejection:
+        """Start to revert a rollback or fork."""
+        if not task.is_running and not task.cancelled_at:
+            return Rejection.TASK_ENDED  # A command would raise the feature level for nothing.
+        result = await call.session.propose(
+            bucket_tasks.CancelTask(
+                access_key=call.access_key, bucket=call.bucket, task_id=task.task_id
+            )
+        )
+        return result if isinstance(result, Rejection) else await self._started_task(task.task_id)
+
+    async def find_task(self, call: BucketCall, task_id: int) -> BucketTask | Rejection | None:
+        """Return a rollback or fork of the call's bucket."""
+
+        def query(view: View, bucket: BucketRecord) -> BucketTask | None:
+            task = find_task(view, task_id)
+            return task if task is not None and task.bucket_id == bucket.bucket_id else None
+
+        return await call.read(query)
+
+    async def wait_for(self, task: BucketTask) -> BucketTask:
+        """Return the final state of a task that this request has started."""
+        while task.is_running:
+            await asyncio.sleep(_POLL_S)
+            task = await self._started_task(task.task_id)
+        return task
+
+    async def _take_first_steps(self, started: Result, target: str) -> BucketTask | Rejection:
+        if isinstance(started, Rejection):
+            return started
+        assert isinstance(started, TaskStarted)
+        with suppress(Unavailable, OutcomeUnknown):
+            for _ in range(_FIRST_STEPS):
+                step = AdvanceTask(target=target, now_ms=self._clock.wall_ms())
+                if await self._sessions.internal().propose(step) != Done(existed=True):
+                    break
+        return await self._started_task(started.task_id)
+
+    async def _started_task(self, task_id: int) -> BucketTask:
+        with _after_commit():
+            task = await self._sessions.internal().read(lambda view: find_task(view, task_id))
+        if task is None:
+            raise OutcomeUnknown("the outcome of the task is no longer recorded")
+        return task
+
+    def _attempt(self, call: BucketCall, *arguments: object) -> invocations.Attempt | None:
+        now_ms = self._clock.wall_ms()
+        return invocations.of_call(call.invocation, call.access_key, call.bucket, arguments, now_ms)
+
+    def _new_name(self, kind: str) -> str:
+        now = datetime.fromtimestamp(self._clock.wall_ms() // 1000, UTC)
+        return f"{kind}-{now:%Y%m%d-%H%M%S}-{self._ids.random_bytes(3).hex()}"
+
+
+def _future_mark_refusal(
+    at_ms: int, now_ms: int, view: View, bucket: BucketRecord
+) -> Rejection | None:
+    """Without a trusted time, apply must accept a mark in the future as released nodes do."""
+    if (
+        view.get(TRUSTED_TIME, None) is not None
+        or reads.state_at(view, bucket, at_ms, now_ms) is None
+    ):
+        return None
+    is_unknown = is_state_unknown(view, TrustedTime(trusted_ms=now_ms), bucket, at_ms, now_ms)
+    return Rejection.CLOCK_WAS_WRONG if is_unknown else None
+
+
+def _needs_options(view: View, command: _Start) -> bool:
+    """Return whether the task may have to restore locks, pause rules or correct time marks."""
+    bucket = view.bucket(command.bucket)
+    if bucket is None or isinstance(command, bucket_tasks.StartFork):
+        return False
+    return bool(has_lock(bucket) or lifecycle(view, bucket) or (command.prefix and bucket.window))
+
+
+@contextmanager
+def _after_commit() -> Iterator[None]:
+    """Keep a failed read from becoming a 503, which promises that nothing was changed."""
+    try:
+        yield
+    except Unavailable as error:
+        raise OutcomeUnknown(str(error)) from error

@@ -1,0 +1,382 @@
+"""A gateway's access to the catalog: linearizable reads, local reads, proposals and feed watches.
+
+Nothing here authorizes. Background workers and authentication use the client directly. The
+services reach it only through a ``CatalogSession``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import contextmanager, suppress
+from functools import partial
+from traceback import clear_frames
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from sos.base.errors import Corruption, CorruptRow, FatalStop, NodeUnavailable, Unavailable
+from sos.base.failpoints import hit
+from sos.base.limits import READ_BARRIER_S_MAX
+from sos.base.timing.clock import Clock
+from sos.catalog.integrity.row_repair import inline_body_error
+from sos.catalog.store.environment import LmdbError
+from sos.catalog.store.reader import ViewBehind, ViewSource
+from sos.catalog.store.views import View
+from sos.link.client import CoreLink
+from sos.link.protocol import Watch
+from sos.service.catalog_access.dating_clock import DatingClock
+from sos.service.catalog_access.lookups import Lookups
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+    from types import TracebackType
+
+    from sos.catalog.schema.commands import Command
+    from sos.catalog.schema.model import BlobId
+    from sos.catalog.schema.results import Result
+    from sos.link import Barrier, NodeState
+
+T = TypeVar("T")
+# The core has already applied the barrier's index, so a reopened environment shows it at once.
+_BEHIND_RETRY_S: Final = 0.002
+# A report of corruption ends the gateway, which should send the error response first.
+_REPORT_DELAY_S: Final = 0.05
+_DAMAGED: Final = "the catalog of this node is damaged"
+_SCAN_BATCH_ROWS: Final = 100  # inline bodies checked between two yields to the event loop
+# A watch outlives its last user by this long, because a consumer is absent between two requests.
+_LINGER_S: Final = 1.0
+_CHECKPOINT_POLL_S: Final = 0.5
+
+
+class _SharedView:
+    """One view for all reads that a barrier releases. Opening a view costs as much as a lookup."""
+
+    __slots__ = ("_view", "barrier")
+
+    def __init__(self, barrier: Barrier, view: View) -> None:
+        self.barrier = barrier
+        self._view: View | None = view
+
+    def __enter__(self) -> View:
+        assert self._view is not None, "the view is closed"
+        return self._view
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Keep the view for the next read, unless this one failed. Raises: as ``View.__exit__``."""
+        if error is not None and self._view is not None:
+            view, self._view = self._view, None
+            view.__exit__(kind, error, traceback)
+
+    @property
+    def is_closed(self) -> bool:
+        return self._view is None
+
+    def close(self) -> None:
+        """Close the view. It pins old pages, so it must not outlive one event loop iteration."""
+        if self._view is not None:
+            self._view.close()
+            self._view = None
+
+
+class CatalogClient:
+    """Reads the local catalog and proposes commands through the link to the core."""
+
+    def __init__(
+        self,
+        link: CoreLink,
+        reader: ViewSource,
+        *,
+        barrier: Callable[[], Awaitable[Barrier]] | None = None,
+        find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,
+        on_fatal: Callable[[FatalStop], None] | None = None,
+    ) -> None:
+        """``barrier`` replaces the link's read barrier in ``read``.
+
+        ``find_original`` fetches the intact value of an inline body's row from another member.
+        ``on_fatal`` ends the process after a failed sync, because a second one would succeed.
+        """
+        self.link = link
+        self._barrier = barrier or (lambda: self.link.barrier())
+        self.lookups = Lookups()
+        self.feeds = FeedWatcher(link)
+        self._find_original = find_original
+        self._reader = reader
+        self._on_fatal = on_fatal
+        self._durable_index = 0  # The applied index at this process's last sync of the catalog.
+        self._generation = 0  # the newest catalog generation that the core has announced
+        self._shared: _SharedView | None = None
+
+    def dating_clock(self, clock: Clock) -> Clock:
+        """Return a clock like ``clock`` that is never behind the store's trusted time."""
+        return DatingClock(clock, lambda: self.link.state.trusted_offset_ms)
+
+    async def propose(self, command: Command) -> Result:
+        """Commit a command of the node's own. Raises: Unavailable, OutcomeUnknown."""
+        result = await self.link.propose(command)
+        hit("ack.before_send")
+        return result
+
+    async def read(self, query: Callable[[View], T]) -> T:
+        """Run ``query`` in a view that shows every write acknowledged before this call.
+
+        A corrupt inline body is repaired first. Any other corruption is reported to the core, which
+        stops the node as it does after an I/O error.
+
+        Raises: Unavailable if the barrier fails or the local catalog is corrupt.
+        """
+        barrier = await self._barrier()
+        return await self._retry(partial(self._query_after, barrier, query))
+
+    def peek(self, query: Callable[[View], T]) -> T:
+        """Run ``query`` in the local view, without a barrier.
+
+        The view may be stale, so its answer may let a request proceed but must never reject one.
+        Raises: Unavailable if the local catalog is corrupt.
+        """
+        try:
+            return self._query_now(query)
+        except Corruption as error:
+            raise self.report_corruption(error) from error
+
+    async def peek_or_repair(
+        self, query: Callable[[View], T], *, on_restored: Callable[[], None] = lambda: None
+    ) -> T:
+        """Like ``peek``, but handle corruption as ``read`` does.
+
+        ``on_restored`` is called once for each inline body that was repaired.
+        """
+        return await self._retry(partial(self._query_now, query), on_restored)
+
+    def open_long_view(self) -> View | None:
+        """Return a local view that may stay open for about a second. The caller closes it.
+
+        Returns None if the view would block the catalog, or keep pages that a full disk needs.
+        Raises: ViewBehind, Corruption, Unavailable.
+        """
+        state = self.link.state
+        if state.node in state.without_room or not self._reader.allows_long_views():
+            return None
+        return self._reader.view(generation=state.generation)
+
+    async def durable(self, index: int) -> int:
+        """Lower an applied ``index`` to what the local catalog keeps after a power cut.
+
+        A file that was referenced at the result must stay, because `sos recover` may have to use
+        the catalog without its journal. Only the core takes checkpoints, so with those the caller
+        must ask again later. Otherwise just the last commit can be undone, and this call syncs it.
+        That reaches the disk, so ask only if there is something to unlink.
+
+        Raises: Unavailable, OSError.
+        """
+        if index <= self._durable_index:
+            return index
+        # Read this first: the core may begin checkpoints at any time, but never at a lower index.
+        applied_index = self.peek(lambda view: view.applied_index)
+        try:
+            if (checkpoint := self._reader.checkpoint_index()) is not None:
+                return min(index, checkpoint)
+            await asyncio.to_thread(self._sync_commits)
+        except Corruption as error:
+            raise self.report_corruption(error) from error
+        self._durable_index = max(self._durable_index, applied_index)
+        return min(index, applied_index)
+
+    def _sync_commits(self) -> None:
+        """This runs in a thread, so a failure stops the process even if the caller is cancelled."""
+        try:
+            self._reader.sync_commits()
+        except FatalStop as stop:
+            if self._on_fatal is not None:
+                self._on_fatal(stop)
+            raise
+
+    async def wait_until_durable(self, index: int) -> None:
+        """Return once ``durable`` reaches the applied ``index``. Raises: Unavailable, OSError."""
+        while await self.durable(index) < index:  # noqa: ASYNC110 - another process syncs
+            await asyncio.sleep(_CHECKPOINT_POLL_S)
+
+    def was_deleted(self, blob: BlobId) -> bool:
+        """Whether a commit has freed ``blob``. Only garbage collection may then unlink it.
+
+        Raises: Unavailable.
+        """
+        return self.peek(lambda view: view.was_forgotten(blob))
+
+    def is_named(self, blob: BlobId) -> bool:
+        """Whether the local view references ``blob``. If so, the local replica must be kept.
+
+        Raises: Unavailable.
+        """
+        return self.peek(lambda view: view.blob_file(blob) is not None)
+
+    async def repair_inline_bodies(
+        self, on_progress: Callable[[], object] = lambda: None
+    ) -> CorruptRow | None:
+        """Scan all inline bodies and repair the corrupt ones. A failed repair stops no node.
+
+        Returns the last corrupt row found, whether or not it was repaired. Raises: Unavailable.
+        """
+        bad: CorruptRow | None = None
+        after: bytes | None = b""
+        while after is not None:
+            scan = partial(View.corrupt_bodies, after=after, limit=_SCAN_BATCH_ROWS)
+            after, corrupt_rows = self.peek(scan)
+            for bad in corrupt_rows:
+                await self._restore(bad, ())
+            on_progress()
+            await asyncio.sleep(0)  # let requests run
+        return bad
+
+    def report_corruption(self, error: Corruption) -> Unavailable:
+        """Report the corruption to the core, and return the error to raise in its place."""
+        self.link.report_damage(str(error))
+        return NodeUnavailable(_DAMAGED)
+
+    def follow_generation(self, state: NodeState) -> None:
+        """Switch to a newly installed catalog. Call this with each new state of the core.
+
+        An idle gateway would otherwise keep the replaced catalog, and its disk space, in use.
+        """
+        if state.generation > self._generation:
+            self._generation = state.generation
+            with suppress(Unavailable, OSError, LmdbError):  # the next read tries again
+                self.peek(lambda _: None)
+            self.feeds.notify_all()
+
+    async def _retry(
+        self, attempt: Callable[[], T], on_restored: Callable[[], None] = lambda: None
+    ) -> T:
+        """Run ``attempt``. Repeat it while its view is behind, and after each repaired row."""
+        waited_s = 0.0
+        restored: tuple[bytes, ...] = ()
+        while True:
+            try:
+                answer = attempt()
+            except ViewBehind as error:
+                if waited_s >= self.link.slowdown.disk_stretched(READ_BARRIER_S_MAX):
+                    raise NodeUnavailable("its catalog is behind that of the cluster") from error
+            except Corruption as error:
+                if (row_key := await self._restore(error, restored)) is None:
+                    loop = asyncio.get_running_loop()
+                    loop.call_later(_REPORT_DELAY_S, self.link.report_damage, str(error))
+                    raise NodeUnavailable(_DAMAGED) from error
+                restored += (row_key,)
+            else:
+                for _ in restored:
+                    on_restored()
+                return answer
+            waited_s += _BEHIND_RETRY_S
+            await asyncio.sleep(_BEHIND_RETRY_S)
+
+    async def _restore(self, error: Corruption, tried: tuple[bytes, ...]) -> bytes | None:
+        """Repair the row if it is an inline body and not in ``tried``, and return its key.
+
+        Returns None if nothing was repaired. Raises: Unavailable.
+        """
+        # The frames refer to the view, which would hold its reader slot during the peer request.
+        clear_frames(error.__traceback__)
+        bad = inline_body_error(error)
+        if bad is None or bad.row_key in tried or self._find_original is None:
+            return None
+        try:
+            original = await self._find_original(bad)
+        except Unavailable:
+            return None
+        self.link.restore_row(bad.row_key, original)
+        await self.link.barrier()
+        return bad.row_key
+
+    def _query_after(self, barrier: Barrier, query: Callable[[View], T]) -> T:
+        with self._view_after(barrier) as view:
+            hit("read.in_view")
+            return query(view)
+
+    def _view_after(self, barrier: Barrier) -> _SharedView:
+        """The view for the reads of ``barrier``. Raises: ViewBehind, Corruption, Unavailable."""
+        shared = self._shared
+        if shared is None or shared.barrier is not barrier or shared.is_closed:
+            if shared is not None:
+                shared.close()  # LMDB has few reader slots, so keep one view open at most
+            view = self._reader.view(barrier.index, barrier.generation)
+            shared = self._shared = _SharedView(barrier, view)
+            # The reads that the barrier released are already scheduled, so they run before this.
+            asyncio.get_running_loop().call_soon(shared.close)
+        return shared
+
+    def _query_now(self, query: Callable[[View], T]) -> T:
+        try:
+            # Ask for the core's newest generation, because a replaced catalog never advances.
+            with self._reader.view(generation=self.link.state.generation) as view:
+                return query(view)
+        except ViewBehind as error:
+            raise NodeUnavailable("the catalog is being replaced") from error
+
+
+class _Feed:
+    """The users of one bucket's feed, and the watch that the core has for them."""
+
+    __slots__ = ("timer", "users", "watch")
+
+    def __init__(self) -> None:
+        self.users: list[tuple[Callable[[], None], Watch]] = []
+        self.watch = Watch.OFF
+        self.timer: asyncio.TimerHandle | None = None
+
+
+class FeedWatcher:
+    """Calls back when the local catalog has new events for a bucket. It never polls.
+
+    All users of a bucket's feed share one watch at the core.
+    """
+
+    def __init__(self, link: CoreLink) -> None:
+        self._link = link
+        self._feeds: dict[int, _Feed] = {}
+
+    @contextmanager
+    def watch(
+        self, bucket_id: int, on_change: Callable[[], None], *, is_urgent: bool
+    ) -> Iterator[None]:
+        """Call ``on_change`` after each change of the bucket's events or feed state.
+
+        ``on_change`` is also called soon after the start and whenever a change may have been
+        missed, so a call does not prove a change. ``is_urgent`` makes the cluster commit each event
+        of the bucket to this node's catalog at once, instead of in a batch.
+        """
+        loop = asyncio.get_running_loop()
+        feed = self._feeds.setdefault(bucket_id, _Feed())
+        user = on_change, Watch.URGENT if is_urgent else Watch.BATCHED
+        feed.users.append(user)
+        self._update(bucket_id)
+        first_call = loop.call_soon(on_change)
+        try:
+            yield
+        finally:
+            first_call.cancel()
+            feed.users.remove(user)
+            if feed.timer is not None:
+                feed.timer.cancel()
+            feed.timer = loop.call_later(_LINGER_S, self._update, bucket_id)
+
+    def notify_all(self) -> None:
+        """Call every user, because a snapshot has replaced the catalog."""
+        for feed in list(self._feeds.values()):
+            _notify(feed)
+
+    def _update(self, bucket_id: int) -> None:
+        """Send the core the strongest watch that a user of the bucket needs."""
+        feed = self._feeds[bucket_id]
+        watch = max((watch for _, watch in feed.users), default=Watch.OFF)
+        if watch is not feed.watch:
+            feed.watch = watch
+            self._link.watch_feed(bucket_id, watch, partial(_notify, feed))
+        if watch is Watch.OFF:
+            del self._feeds[bucket_id]
+
+
+def _notify(feed: _Feed) -> None:
+    for on_change, _ in list(feed.users):
+        on_change()

@@ -1,0 +1,1 @@
+"""Serves the change feed of a bucket: ``changes`` reads events, and ``waiters`` waits for them."""

@@ -1,0 +1,389 @@
+"""Creates, fills, completes, aborts and lists multipart uploads."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from sos.base.errors import Corruption
+from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.base.timing.slowdown import Slowdown
+from sos.catalog.rules.conditions import source_allows, without_future
+from sos.catalog.rules.multipart import whole_algorithm
+from sos.catalog.rules.quota import part_quota_refusal
+from sos.catalog.rules.versions import lifecycle
+from sos.catalog.schema.buckets.lifecycle import first_abort
+from sos.catalog.schema.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
+from sos.catalog.schema.model import Stored
+from sos.catalog.schema.results import PartFault, PartRefused, Rejection
+from sos.service.catalog_access import invocations
+from sos.service.encryption.key_requests import check_customer_key
+from sos.service.objects.reader import SOURCE_REJECTIONS, marker_rejection
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from sos.base.timing.clock import Clock, IdSource
+    from sos.catalog.schema.model import (
+        AccessKeyId,
+        BlobRecord,
+        BucketRecord,
+        Expiry,
+        PartRecord,
+        UploadId,
+        UploadRecord,
+    )
+    from sos.catalog.schema.results import Result, UploadPage
+    from sos.catalog.store.views import View
+    from sos.service.catalog_access.session import CatalogSession
+    from sos.service.encryption.key_requests import CustomerKey
+    from sos.service.encryption.keys import DataKeys
+    from sos.service.encryption.streams import BodyEncryption
+    from sos.service.objects.bodies import BodyStore
+    from sos.service.objects.reader import ObjectReader
+    from sos.service.objects.requests import (
+        CompleteRequest,
+        CreateUploadRequest,
+        FoundObject,
+        ObjectRef,
+        PartCopyRequest,
+        UploadBody,
+    )
+    from sos.service.objects.server_side_copy import Copier
+
+T = TypeVar("T")
+_PARTS_PER_BATCH: Final = 256  # parts looked up between two yields to the event loop
+
+
+class ListedParts(NamedTuple):
+    """An open upload and a page of its parts. ``expiry`` is when a lifecycle rule aborts it."""
+
+    record: UploadRecord
+    parts: list[PartRecord]
+    expiry: Expiry | None
+
+
+class UploadService:
+    """The operations on multipart uploads."""
+
+    def __init__(
+        self,
+        *,
+        bodies: BodyStore,
+        copier: Copier,
+        reader: ObjectReader,
+        keys: DataKeys,
+        encryption: BodyEncryption,
+        clock: Clock,
+        slowdown: Slowdown,
+        ids: IdSource,
+    ) -> None:
+        self._bodies = bodies
+        self._copier = copier
+        self._reader = reader
+        self._keys = keys
+        self._encryption = encryption
+        self._clock = clock
+        self._slowdown = slowdown
+        self._ids = ids
+
+    async def create(self, session: CatalogSession, request: CreateUploadRequest) -> Result:
+        """Start an upload. Returns ``UploadCreated`` or a rejection."""
+        self._bodies.check_space()
+        target = request.target
+        key = None if request.encryption is None else await self._keys.create(request.encryption)
+        return await session.propose(
+            CreateUpload(
+                access_key=target.access_key,
+                bucket=target.bucket,
+                key=target.key,
+                random=self._ids.random_bytes(8),
+                initiated_ms=self._clock.wall_ms(),
+                headers=request.headers,
+                algorithm=request.algorithm,
+                composite=request.composite,
+                tags=request.tags,
+                lock=request.lock,
+                encryption=None if key is None else key.encryption,
+            )
+        )
+
+    async def find(
+        self, session: CatalogSession, target: ObjectRef, upload: UploadId
+    ) -> UploadRecord | Rejection:
+        """Return the open upload with this id, if it belongs to the target's key."""
+
+        def query(view: View, bucket: BucketRecord) -> UploadRecord | Rejection:
+            return _find(view, bucket, target, upload)
+
+        return await self._read(session, target.access_key, target.bucket, query)
+
+    async def put_part(
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        upload: UploadRecord,
+        number: int,
+        body: UploadBody,
+        *,
+        is_checksum_sent: bool,
+        customer_key: CustomerKey | None = None,
+    ) -> Result:
+        """Store ``body`` as a part. ``is_checksum_sent`` says that the client supplied its
+        checksum.
+
+        Raises: Unavailable, OutcomeUnknown, NotAllowed, CustomerKeyError, and the errors of
+        ``body``.
+        """
+        key = self._keys.open(upload.encryption, customer_key)
+
+        def quota_refusal(view: View) -> Rejection | None:
+            bucket = session.lookups.bucket(view, target.bucket)
+            if bucket is None or body.expected_bytes is None:
+                return None
+            return part_quota_refusal(view, bucket, upload.upload, number, body.expected_bytes)
+
+        # The local view may be stale, so a rejection is confirmed after a read barrier.
+        if refusal := session.peek(quota_refusal) and await session.read(quota_refusal):
+            return refusal
+        stored, salt = (body, b"") if key is None else self._encryption.of_part(body, key, number)
+        return await self.put_stored_part(
+            session, target, upload, number, stored, is_checksum_sent=is_checksum_sent, salt=salt
+        )
+
+    async def put_stored_part(
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        upload: UploadRecord,
+        number: int,
+        stored: UploadBody,
+        *,
+        is_checksum_sent: bool,
+        salt: bytes,
+    ) -> Result:
+        """Like ``put_part``, but store the bytes as they are. Ciphertext comes with its salt."""
+        staged = await self._bodies.stage(stored, target.bucket)
+        digests = staged.digests
+        whole = None if whole_algorithm(upload) is None else digests.also or digests.checksum
+        while True:
+            command = UploadPart(
+                access_key=target.access_key,
+                bucket=target.bucket,
+                key=target.key,
+                upload=upload.upload,
+                number=number,
+                body=staged.body,
+                md5=digests.md5,
+                modified_ms=self._clock.wall_ms(),
+                sent=digests.checksum if is_checksum_sent else None,
+                whole=whole,
+                salt=salt,
+            )
+            result = await staged.commit(session, command)
+            if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
+                return result
+
+    async def copy_part(
+        self, session: CatalogSession, request: PartCopyRequest, upload: UploadRecord
+    ) -> Result | FoundObject:
+        """Store a range of an object as a part.
+
+        Returns the source's ``FoundObject`` if the range exceeds the source or the maximum part
+        size. All bytes come from one version. The source may change before the commit, which is
+        harmless because a part is not visible. Raises: CustomerKeyError.
+        """
+        check_customer_key(upload.encryption, request.customer_key)
+        self._bodies.check_space()
+        started = self._clock.monotonic()
+        while self._clock.monotonic() - started < self._slowdown.disk_stretched(COMMIT_S_MAX):
+            found = await self._reader.find(session, request.source, with_body=True)
+            if isinstance(found, Rejection):
+                return SOURCE_REJECTIONS.get(found, found)
+            try:
+                return await self._copy_part(session, request, upload, found)
+            except Corruption:
+                if not await self._reader.was_replaced(session, request.source, found):
+                    raise
+        return Rejection.SOURCE_CHANGED
+
+    async def _copy_part(
+        self,
+        session: CatalogSession,
+        request: PartCopyRequest,
+        upload: UploadRecord,
+        found: FoundObject,
+    ) -> Result | FoundObject:
+        if found.record.is_marker:
+            return marker_rejection(request.source)
+        found = self._reader.unlock(found, request.source_customer_key)
+        condition = without_future(request.source_condition, self._clock.wall_ms())
+        if not source_allows(condition, found.record):
+            return Rejection.SOURCE_PRECONDITION_FAILED
+        size_bytes = found.record.size_bytes
+        start, stop = request.span or (0, size_bytes)
+        if stop > size_bytes or stop - start > OBJECT_BYTES_MAX:
+            return found
+        algorithm = upload.algorithm or whole_algorithm(upload)
+        assert algorithm is not None, "an upload without an algorithm has a FULL_OBJECT checksum"
+        async with (
+            self._copier.slot(stop - start),
+            aclosing(self._reader.read(session, found, start, stop)) as chunks,
+        ):
+            body = self._copier.body(chunks, stop - start, algorithm)
+            result = await self.put_part(
+                session,
+                request.target,
+                upload,
+                request.number,
+                body,
+                is_checksum_sent=upload.composite,
+                customer_key=request.customer_key,
+            )
+        if isinstance(result, Stored) and found.is_versioned:
+            return replace(result, source_version=found.record.version)
+        return result
+
+    async def complete(self, session: CatalogSession, request: CompleteRequest) -> Result:
+        """Return ``Stored``. After ``PartRefused`` or a rejection, the upload is unchanged."""
+        target = request.target
+        lost = await self._find_lost(session, request)
+        if lost is not None:
+            return PartRefused(fault=PartFault.INVALID, number=lost)
+        now_ms = self._clock.wall_ms()
+        return await session.propose(
+            CompleteUpload(
+                access_key=target.access_key,
+                bucket=target.bucket,
+                key=target.key,
+                upload=request.upload,
+                parts=request.parts,
+                modified_ms=now_ms,
+                condition=request.condition,
+                checksum=request.checksum,
+                composite=request.composite,
+                size_bytes=request.size_bytes,
+            ),
+            invocations.of_complete(request, now_ms),
+        )
+
+    async def _find_lost(self, session: CatalogSession, request: CompleteRequest) -> int | None:
+        """Return the first listed part without any replica, so that the client can upload it
+        again.
+        """
+        for start in range(0, len(request.parts), _PARTS_PER_BATCH):
+            if start:
+                await asyncio.sleep(0)
+            numbers = [part.number for part in request.parts[start : start + _PARTS_PER_BATCH]]
+            query = partial(self._parts_without_replicas, upload=request.upload, numbers=numbers)
+            if session.peek(query):
+                for number, blob in (await session.read(query)).items():
+                    if await self._reader.is_lost(blob):
+                        return number
+        return None
+
+    def _parts_without_replicas(
+        self, view: View, *, upload: UploadId, numbers: Sequence[int]
+    ) -> dict[int, BlobRecord]:
+        if view.upload(upload) is None:
+            return {}  # apply rejects the command, or repeats its earlier result
+        found = {}
+        for number in numbers:
+            part = view.part(upload, number)
+            if (
+                part
+                and not part.inline
+                and (blob := self._reader.record_if_no_replicas(view, part.blob))
+            ):
+                found[number] = blob
+        return found
+
+    async def abort(self, session: CatalogSession, target: ObjectRef, upload: UploadId) -> Result:
+        """Delete the upload and its parts."""
+        return await session.propose(
+            AbortUpload(
+                access_key=target.access_key,
+                bucket=target.bucket,
+                key=target.key,
+                upload=upload,
+                aborted_ms=self._clock.wall_ms(),
+            )
+        )
+
+    async def list_parts(
+        self,
+        session: CatalogSession,
+        target: ObjectRef,
+        upload: UploadId,
+        *,
+        after: int,
+        limit: int,
+    ) -> ListedParts | Rejection:
+        """Return the upload and up to ``limit`` of its parts with numbers above ``after``."""
+
+        def query(view: View, bucket: BucketRecord) -> ListedParts | Rejection:
+            record = _find(view, bucket, target, upload)
+            if isinstance(record, Rejection):
+                return record
+            return ListedParts(
+                record=record,
+                parts=[*view.parts(upload, after, limit).values()],
+                expiry=first_abort(lifecycle(view, bucket), record.key, record.initiated_ms),
+            )
+
+        return await self._read(session, target.access_key, target.bucket, query)
+
+    async def list_uploads(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        *,
+        prefix: str,
+        delimiter: str,
+        after_key: str,
+        after_upload: UploadId | None,
+        limit: int,
+    ) -> UploadPage | Rejection:
+        """Return one page of the open uploads, from one view."""
+
+        def query(view: View, record: BucketRecord) -> UploadPage | Rejection:
+            return view.list_uploads(
+                record.bucket_id,
+                prefix=prefix,
+                delimiter=delimiter,
+                after_key=after_key,
+                after_upload=after_upload,
+                limit=limit,
+            )
+
+        return await self._read(session, access_key, bucket, query)
+
+    async def _read(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        query: Callable[[View, BucketRecord], T | Rejection],
+    ) -> T | Rejection:
+        lookups = session.lookups
+
+        def in_bucket(view: View) -> T | Rejection:
+            if not lookups.is_valid_key(view, access_key):
+                return Rejection.INVALID_ACCESS_KEY
+            record = lookups.bucket(view, bucket)
+            return Rejection.NO_SUCH_BUCKET if record is None else query(view, record)
+
+        return await session.read(in_bucket)
+
+
+def _find(
+    view: View, bucket: BucketRecord, target: ObjectRef, upload: UploadId
+) -> UploadRecord | Rejection:
+    record = view.upload(upload)
+    if record is None or (record.bucket_id, record.key) != (bucket.bucket_id, target.key):
+        return Rejection.NO_SUCH_UPLOAD
+    return record

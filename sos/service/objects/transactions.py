@@ -1,0 +1,255 @@
+"""Commits transactions. A rename is a transaction with one move."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.checksum import crc64nvme
+from sos.base.errors import BlobLost, FeatureNotEnabled, NotAllowed, Unavailable
+from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.limits import COMMAND_BYTES_MAX, KIB
+from sos.base.packing import pack
+from sos.catalog.schema.codec import encode_command
+from sos.catalog.schema.commands import FINGERPRINT_BYTES
+from sos.catalog.schema.fields import headers_fields, source_condition_fields
+from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
+from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, PutKey, Transact
+from sos.catalog.store.views import View
+from sos.service.catalog_access.invocations import Attempt
+from sos.service.objects.bodies import StagedBlob
+from sos.service.objects.requests import UploadDigests
+from sos.service.objects.transaction_requests import PutData
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator
+
+    from sos.base.timing.clock import Clock
+    from sos.catalog.schema.model import AccessKeyId, BlobRecord
+    from sos.catalog.schema.results import Result
+    from sos.catalog.schema.transaction import KeyOperation
+    from sos.link.client import CoreLink
+    from sos.service.catalog_access.session import CatalogSession
+    from sos.service.encryption.key_requests import EncryptionRequest
+    from sos.service.encryption.keys import DataKeys
+    from sos.service.encryption.streams import BodyEncryption
+    from sos.service.objects.bodies import BodyStore
+    from sos.service.objects.reader import ObjectReader
+    from sos.service.objects.requests import UploadBody
+    from sos.service.objects.transaction_requests import Step, TransactionRequest
+
+_DIGEST_BYTES: Final = 16
+_WRAPPER_BYTES: Final = KIB  # for the fencing token and ``Idempotent``
+_CRC64: Final = ChecksumAlgorithm.CRC64NVME
+
+
+class TransactionTooLarge(ValueError):
+    """The command does not fit into a log entry. Nothing was proposed."""
+
+
+class Call(NamedTuple):
+    """Identifies a transaction across its retries. ``digest`` covers what the client asked for."""
+
+    fingerprint: bytes
+    digest: bytes
+
+
+class Commit(NamedTuple):
+    """One attempt of an authorized transaction. ``encryption`` applies to its puts."""
+
+    access_key: AccessKeyId
+    bucket: str
+    request: TransactionRequest
+    call: Call | None
+    encryption: EncryptionRequest | None
+    may_be_large: bool  # whether the command could exceed the size of a log entry
+
+
+class TransactionService:
+    """Turns a request into one ``Transact`` command, and proposes it."""
+
+    def __init__(
+        self,
+        link: CoreLink,
+        *,
+        bodies: BodyStore,
+        reader: ObjectReader,
+        keys: DataKeys,
+        encryption: BodyEncryption,
+        clock: Clock,
+    ) -> None:
+        self._link = link
+        self._bodies = bodies
+        self._reader = reader
+        self._keys = keys
+        self._encryption = encryption
+        self._clock = clock
+
+    def check_level(self, session: CatalogSession) -> None:
+        """Refuse a transaction while a member runs an older release. Raises: FeatureNotEnabled."""
+        level = LEVEL_TRANSACTIONS
+        if self._link.state.reported_level < level and session.peek(View.level) < level:
+            raise FeatureNotEnabled(f"transactions and renames need feature level {level}")
+
+    async def identify(
+        self,
+        session: CatalogSession,
+        access_key: AccessKeyId,
+        bucket: str,
+        request: TransactionRequest,
+        invocation_id: str,
+    ) -> Call | None:
+        """Return the identity of a request that has a token or an SDK invocation id.
+
+        A token may be used for one request only. An invocation id that comes with another request
+        starts a new call, as it does for the single operations. Raises: Unavailable.
+        """
+        if not (request.token or invocation_id):
+            return None
+        conditions = [
+            (each.key, source_condition_fields(each.condition)) for each in request.conditions
+        ]
+        digest = _hash(([_step_fields(step) for step in request.steps], conditions), _DIGEST_BYTES)
+        name: tuple[object, ...] = ("invocation", invocation_id, digest)
+        if request.token:
+            # A new bucket with the same name must not answer with a result of the old bucket.
+            record = await session.read_unauthorized(lambda view: view.bucket(bucket))
+            name = ("token", request.token, record and record.bucket_id)
+        return Call(_hash((access_key, bucket, name), FINGERPRINT_BYTES), digest)
+
+    async def saved_result(
+        self, session: CatalogSession, access_key: AccessKeyId, call: Call | None, denial: Exception
+    ) -> Result:
+        """Return the result of an earlier attempt of a call that is denied now.
+
+        A move causes that denial itself if its caller may not learn that the source is missing.
+        Raises: ``denial``.
+        """
+        attempt = call and Attempt(access_key, call.fingerprint, self._clock.wall_ms())
+        result = await session.saved_result(attempt, denial)
+        return _if_same_request(result, call)
+
+    async def commit(self, session: CatalogSession, commit: Commit) -> Result:
+        """Propose the transaction once, and return the result of apply.
+
+        Raises: Unavailable, OutcomeUnknown, NotAllowed, TransactionTooLarge, and Corruption if no
+        member has the bytes of a copy's source.
+        """
+        request, call = commit.request, commit.call
+        if not all(type(step) is DeleteKey for step in request.steps):
+            self._bodies.check_space()
+        await self._check_sources(session, commit)
+        blobs: list[StagedBlob] = []
+        try:
+            operations: list[KeyOperation] = [
+                await self._stage(step, commit, blobs) if isinstance(step, PutData) else step
+                for step in request.steps
+            ]
+            command = Transact(
+                access_key=commit.access_key,
+                bucket=commit.bucket,
+                modified_ms=self._clock.wall_ms(),
+                operations=tuple(operations),
+                conditions=request.conditions,
+                request_digest=call.digest if call else b"",
+            )
+            if commit.may_be_large and not _fits_entry(command):
+                raise TransactionTooLarge
+            attempt = call and Attempt(commit.access_key, call.fingerprint, command.modified_ms)
+            result = await session.propose(command, attempt)
+        except (Unavailable, NotAllowed, TransactionTooLarge):
+            await self._drop(blobs)
+            raise
+        if not isinstance(result, Transacted) and result is not Rejection.BLOB_ALREADY_NAMED:
+            await self._drop(blobs)
+        return _if_same_request(result, call)
+
+    async def _stage(self, put: PutData, commit: Commit, blobs: list[StagedBlob]) -> PutKey:
+        """Prepare a put's body. Encryption can make it too large to be stored inline."""
+        upload: UploadBody = _Data(put.data)
+        encryption = None
+        if commit.encryption is not None:
+            key = await self._keys.create(commit.encryption)
+            upload, encryption = self._encryption.of_object(upload, key), key.encryption
+        staged = await self._bodies.stage(upload, commit.bucket)
+        if isinstance(staged, StagedBlob):
+            blobs.append(staged)
+        return PutKey(
+            key=put.key,
+            body=staged.body,
+            md5=staged.digests.md5,
+            checksum=staged.digests.checksum,
+            headers=put.headers,
+            encryption=encryption,
+            acl=put.acl,
+            own_objects_only=put.own_objects_only,
+        )
+
+    async def _drop(self, blobs: list[StagedBlob]) -> None:
+        for blob in blobs:
+            await self._bodies.drop(blob.written)
+
+    async def _check_sources(self, session: CatalogSession, commit: Commit) -> None:
+        """Raise Corruption if a source has no replica left, so that it replaces no good object."""
+        sources = {step.source for step in commit.request.steps if isinstance(step, CopyKey)}
+        if not sources:
+            return
+
+        def without_replicas(view: View) -> list[BlobRecord]:
+            bucket = session.lookups.bucket(view, commit.bucket)
+            if bucket is None:
+                return []
+            records = (view.object(bucket.bucket_id, key) for key in sources)
+            files = (record.blob for record in records if record and not record.inline)
+            found = (self._reader.record_if_no_replicas(view, blob) for blob in files)
+            return [blob for blob in found if blob is not None]
+
+        if session.peek(without_replicas):
+            for blob in await session.read_unauthorized(without_replicas):
+                if await self._reader.is_lost(blob):
+                    raise BlobLost("no member has the source's bytes")
+
+
+class _Data:
+    """An ``UploadBody`` that is already in memory."""
+
+    __slots__ = ("_data", "expected_bytes")
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self.expected_bytes = len(data)
+
+    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+        yield self._data
+
+    async def read_whole(self) -> bytes:
+        return self._data
+
+    def digests(self) -> UploadDigests:
+        checksum = Checksum(algorithm=_CRC64, digest=crc64nvme(self._data).to_bytes(8, "big"))
+        return UploadDigests(hashlib.md5(self._data, usedforsecurity=False).digest(), checksum)
+
+
+def _fits_entry(command: Transact) -> bool:
+    return len(encode_command(command)) <= COMMAND_BYTES_MAX - _WRAPPER_BYTES
+
+
+def _if_same_request(result: Result, call: Call | None) -> Result:
+    """Refuse a saved result that belongs to another request with the same token."""
+    if call is None or not isinstance(result, Transacted | TransactionRefused):
+        return result
+    return result if result.request_digest == call.digest else Rejection.TOKEN_REUSED
+
+
+def _step_fields(step: Step) -> tuple[object, ...]:
+    if isinstance(step, PutData):
+        return "put", step.key, step.data, headers_fields(step.headers)
+    if isinstance(step, DeleteKey):
+        return "delete", step.key
+    condition = source_condition_fields(step.source_condition)
+    return "move" if step.is_move else "copy", step.key, step.source, condition
+
+
+def _hash(fields: object, size_bytes: int) -> bytes:
+    return hashlib.blake2b(pack(fields), digest_size=size_bytes).digest()

@@ -1,0 +1,329 @@
+"""Deletes the files of MinIO that a manifest lists, and names all others.
+
+Each step depends only on the manifest and on the files of one drive, so a cleanup can stop
+anywhere and be repeated. A key's parts go before the file that names them.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Final
+
+from sos.base import failpoints
+from sos.base.errors import SosError, StartRefused
+from sos.base.features import LEVEL_TEAMS
+from sos.host.filesystem.below import parent_below
+from sos.host.storage.volumes import missing_mount, mount_point_of
+from sos.minio.volume.drives import is_ordinary_bucket
+from sos.minio.volume.model import SYSTEM_BUCKET
+from sos.tools.movers.conversion import evidence, state
+from sos.tools.movers.conversion.drive_files import (
+    Folder,
+    Foreign,
+    KeyFiles,
+    SystemFile,
+    walk_data,
+    walk_system,
+)
+from sos.tools.movers.conversion.findings import temporary_files
+from sos.tools.movers.conversion.manifest import Manifest
+from sos.tools.movers.conversion.request import Request, say
+from sos.tools.movers.conversion.review import read_digests, review_volume
+from sos.tools.movers.conversion.source import RunningStore, Source, record_conversion
+from sos.tools.movers.conversion.survey import STALE
+from sos.tools.movers.conversion.watch import MinioWatch
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.runner import run_until_signal
+
+assert sys.platform == "linux"
+
+_COMPARED_PREFIX: Final = "compared-"  # A manifest from a comparison. The cluster's id follows.
+_FORMAT_FILE: Final = f"{SYSTEM_BUCKET}/format.json"
+_WATCH_S: Final = 0.5
+_NO_VOLUME: Final = "has no volume of MinIO, so the drive is new or is not mounted"
+_CONTINUE: Final = "Remove the cause, and run the cleanup again to continue"
+# A path with one of these errors is gone, or is no longer what MinIO made, so it is left alone.
+_NOT_REMOVABLE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENOTEMPTY, errno.EBUSY)
+
+
+@dataclass(slots=True, kw_only=True)
+class Totals:
+    deleted_count: int = 0
+    deleted_bytes: int = 0
+    kept_count: int = 0
+    absent_drives: dict[str, str] = field(default_factory=dict)  # The reason, by path.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConvertedStore:
+    volumes: list[str]  # The drives that have the store and the end of its conversion.
+    cluster_id: str
+    running: RunningStore | None
+
+
+class Cleanup:
+    """One run, which calls ``on_kept`` with each path and reason. Raises: SosError."""
+
+    def __init__(
+        self,
+        request: Request,
+        store: ConvertedStore,
+        on_kept: Callable[[Path, str], None],
+        *,
+        dry_run: bool,
+    ) -> None:
+        self._store = store
+        self._on_kept = on_kept
+        self._dry_run = dry_run
+        self._totals = Totals()
+        self._manifest = Manifest()
+        self._watch = MinioWatch(request)
+        self._watched_at = 0.0
+        self._record = state.newest_record({path: state.read_state(path) for path in store.volumes})
+        self._request = replace(request, carried_settings=self._record.settings)
+        self._has_uncarried_key = False
+        self._source: Source | None = None  # None once too few of MinIO's drives are left.
+        self._why_unreadable = ""
+
+    def run(self) -> Totals:
+        try:
+            self._check_drives()
+            self._clean()
+        except OSError as error:
+            place = f" at {os.fsdecode(error.filename)!r}" if error.filename else ""
+            raise SosError(
+                f"the cleanup has stopped{place}: {error.strerror or error}. {_CONTINUE}"
+            ) from error
+        return self._totals
+
+    def _check_drives(self) -> None:
+        """Find the drives that are absent or cannot be changed, before the way back ends."""
+        sources = self._request.sources
+        written = [path for path in sources if os.path.lexists(Path(path, SYSTEM_BUCKET))]
+        # Until a cleanup has begun, the record tells how many drives must have MinIO's files.
+        former_count = sum(map(bool, self._record.activity_ns))
+        is_short = not self._record.has_cleanup_begun and 0 < len(written) < former_count
+        for path in sources:
+            if path not in written and (is_short or _is_bare(path)):
+                self._totals.absent_drives[path] = missing_mount(path) or _NO_VOLUME
+        written += [str(state.own_files(volume)) for volume in self._store.volumes]
+        problems = dict.fromkeys(filter(None, map(_why_unwritable, written)))
+        if problems and self._dry_run:
+            say(f"a real cleanup would stop: {'; '.join(problems)}")
+        elif problems:
+            raise SosError(f"nothing was deleted: {'; '.join(problems)}. {_CONTINUE}")
+
+    def _clean(self) -> None:
+        drives = [Path(path) for path in self._request.sources]
+        with state.exclusive(self._store.volumes), temporary_files(), closing(self._manifest):
+            self._watch.wait_for_silence()
+            if not self._record.has_seen(self._watch.activity_ns):
+                self._record = review_volume(self._request, self._record, may_start_over=False)
+            try:
+                self._source = Source(self._request, is_converted=True)
+            except SosError as error:
+                self._why_unreadable = str(error)
+            if not any(self._watch.activity_ns):
+                say("these drives have no volume of MinIO. If it is elsewhere, add --convert-from")
+            is_all_carried = self._gather_evidence()
+            if not self._dry_run and (is_all_carried or not self._manifest.is_empty):
+                self._watch.rule_out_reads()
+            self._save(replace(self._record, has_cleanup_begun=True, is_all_carried=is_all_carried))
+            if not (self._dry_run or self._request.is_in_place):
+                for source in filter(state.last_activity_ns, self._request.sources):
+                    state.mark_source(source)
+            with self._request.progress() as meter:
+                for drive in drives:
+                    self._clean_buckets(drive, meter)
+                self._watch.check()
+                if is_all_carried and not self._has_uncarried_key:
+                    self._clean_system(drives, meter)
+                    return
+            self._keep_system(drives)
+
+    def _save(self, record: state.Record) -> None:
+        self._record = replace(record, revision=record.revision + 1)
+        for volume in () if self._dry_run else self._store.volumes:
+            state.write_record(self._record, volume)
+
+    # --- the evidence -----------------------------------------------------------------------------
+    def _gather_evidence(self) -> bool:
+        """Fill the manifest, and return whether the store also has all settings and identities."""
+        store = self._store
+        is_recorded = self._load_manifest(state.MANIFEST_PREFIX + store.cluster_id)
+        if store.running is None and not is_recorded:
+            raise StartRefused(
+                "this volume has no manifest of its conversion, so the cleanup must compare it "
+                "with the store: start `sos minio server`, and run the cleanup beside it"
+            )
+        if store.running is not None:
+            evidence.check_running_store(store.running, store.cluster_id)
+            if not is_recorded:
+                say(
+                    "a cleanup records this conversion in the store, which raises the feature "
+                    f"level to at least {LEVEL_TEAMS}: take a new backup afterwards"
+                )
+                if not self._dry_run:  # An older release converts without recording it.
+                    run_until_signal(record_conversion(store.running, self._record.folders))
+                return self._compare(store.running)
+        if self._dry_run:
+            say("a real cleanup first reads the store's copies, and stops if one is damaged")
+        elif store.running is None:
+            paths = [str(state.own_files(volume).parent) for volume in store.volumes]
+            evidence.check_stopped_store(self._request, paths)
+        else:
+            with self._request.progress() as meter:
+                run_until_signal(evidence.read_copies(store.running, self._record.folders, meter))
+        return self._record.is_all_carried
+
+    def _compare(self, running: RunningStore) -> bool:
+        """The result is saved, because a key that is half deleted cannot be compared again."""
+        name = _COMPARED_PREFIX + self._store.cluster_id
+        was_compared = self._load_manifest(name)
+        if self._source is None:
+            if was_compared:
+                return self._record.is_all_carried
+            raise StartRefused(f"cannot compare MinIO's files with SOS: {self._why_unreadable}")
+        say("this volume has no manifest of its conversion, so every byte is compared")
+        is_all_carried = True
+        for difference in evidence.compare_with_store(
+            self._request, self._source, self._record, running, self._manifest
+        ):
+            say(f"differs: {difference}")
+            is_all_carried = False
+        for volume in () if self._dry_run else self._store.volumes:
+            state.write_own_file(volume, name, self._manifest.fingerprints())
+        return is_all_carried
+
+    def _load_manifest(self, name: str) -> bool:
+        is_found = False
+        for volume in self._store.volumes:
+            with suppress(FileNotFoundError), (state.own_files(volume) / name).open("rb") as file:
+                self._manifest.include(file)
+                is_found = True
+        return is_found
+
+    # --- the buckets ------------------------------------------------------------------------------
+    def _clean_buckets(self, drive: Path, meter: Meter) -> None:
+        meter.begin(f"cleaning {drive}", unit="entries")
+        for item in walk_data(drive):
+            meter.advance(count=1)
+            if time.monotonic() - self._watched_at > _WATCH_S:
+                self._watch.check()
+                self._watched_at = time.monotonic()
+            match item:
+                case KeyFiles():
+                    self._clean_key(drive, item)
+                case Foreign(path, what):
+                    self._keep(drive / path, what)
+                case Folder(path) if self._manifest.has_folder(path):
+                    self._remove_folder(drive, path)
+
+    def _clean_key(self, drive: Path, key: KeyFiles) -> None:
+        is_listed = [self._manifest.has_version(key.bucket, version) for version in key.versions]
+        if is_listed and all(is_listed):
+            for path in dict.fromkeys(key.parts):
+                self._remove_file(drive, path)
+            for folder in set(map(os.path.dirname, key.parts)):
+                self._remove_folder(drive, folder)
+            self._remove_file(drive, key.path)
+            return
+        reason = STALE
+        if not self._is_overruled(key):
+            self._has_uncarried_key |= self._source is not None
+            reason = "SOS has no verified copy of every version and attribute of this key"
+        for path in dict.fromkeys((key.path, *key.parts)):
+            if os.path.lexists(drive / path):
+                self._keep(drive / path, reason)
+
+    def _is_overruled(self, key: KeyFiles) -> bool:
+        """Whether all that MinIO would still serve of a key was carried."""
+        if self._source is None:
+            return False
+        try:
+            served = self._source.tree.versions(key.bucket, key.key)
+        except SosError:
+            return False
+        return all(self._manifest.has_version(key.bucket, version) for version in served)
+
+    # --- MinIO's own folder -----------------------------------------------------------------------
+    def _clean_system(self, drives: list[Path], meter: Meter) -> None:
+        """The formats go first, so that no later deletion is taken for a write of MinIO."""
+        meter.begin(f"cleaning {SYSTEM_BUCKET}", unit="entries")
+        for drive in drives:
+            self._remove_file(drive, _FORMAT_FILE)
+        for drive in drives:
+            for item in walk_system(drive, set(self._record.folders)):
+                meter.advance(count=1)
+                match item:
+                    case SystemFile(path) if path != _FORMAT_FILE:
+                        self._remove_file(drive, path)
+                    case Foreign(path, what):
+                        self._keep(drive / path, what)
+                    case Folder(path):
+                        self._remove_folder(drive, path)
+            for bucket in filter(is_ordinary_bucket, self._record.folders):
+                self._remove_folder(drive, bucket)
+
+    def _keep_system(self, drives: list[Path]) -> None:
+        reason = "MinIO needs it to read the objects, uploads or settings that were not carried"
+        for drive in drives:
+            if os.path.lexists(drive / SYSTEM_BUCKET):
+                self._keep(drive / SYSTEM_BUCKET, reason)
+        # MinIO may run again, and these deletions must not be taken for its writes.
+        if self._source is not None and not self._dry_run:
+            digests = read_digests(self._request, self._source, self._record)
+            self._watch.check()
+            record = digests.next_record(self._record.activity_ns)
+            self._save(replace(record, folders=self._record.folders))
+
+    # --- single paths -----------------------------------------------------------------------------
+    def _keep(self, path: Path, reason: str) -> None:
+        self._totals.kept_count += 1
+        self._on_kept(path, reason)
+
+    def _remove_file(self, drive: Path, path: str) -> None:
+        with _removing(drive / path), parent_below(drive, path) as (folder, name):
+            status = os.stat(name, dir_fd=folder, follow_symlinks=False)
+            if not stat.S_ISREG(status.st_mode):
+                return
+            if not self._dry_run:
+                os.unlink(name, dir_fd=folder)
+                failpoints.hit("cleanup.deleted")
+            self._totals.deleted_count += 1
+            self._totals.deleted_bytes += status.st_size
+
+    def _remove_folder(self, drive: Path, path: str) -> None:
+        """Remove a folder if it is empty."""
+        if not self._dry_run:
+            with _removing(drive / path), parent_below(drive, path) as (folder, name):
+                os.rmdir(name, dir_fd=folder)
+
+
+def _is_bare(path: str) -> bool:
+    """A drive that was cleaned has a mark or a store, unlike a mount point without its drive."""
+    drive = state.read_state(path)
+    return not (drive.has_inner_store or drive.has_own_store or drive.is_converted_elsewhere)
+
+
+def _why_unwritable(path: str) -> str:
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        return f"{mount_point_of(path)} is mounted read-only"
+    return "" if os.access(path, os.W_OK) else f"this user may not write to {path}"
+
+
+@contextmanager
+def _removing(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _NOT_REMOVABLE:
+            raise SosError(f"cannot delete {str(path)!r}: {error.strerror}. {_CONTINUE}") from error

@@ -1,0 +1,210 @@
+"""Says what each file on one of MinIO's drives belongs to. It follows no link.
+
+The walk reads only that drive, so it also works on a volume that a cleanup has half emptied.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Container, Iterator
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from sos.base.errors import SosError
+from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME
+from sos.host.filesystem.below import folder_below
+from sos.minio.volume.drives import is_filesystem_mode, is_listed_name
+from sos.minio.volume.files import sorted_union
+from sos.minio.volume.metadata import METADATA_FILE
+from sos.minio.volume.model import SYSTEM_BUCKET
+from sos.minio.volume.reader import versions_on_drive
+from sos.minio.volume.versions import key_of
+from sos.tools.movers.importer.folder_tree import FolderTree
+from sos.tools.movers.importer.local_tree import LocalVersion, local_versions
+from sos.tools.movers.importer.minio_system import FORMER_FILES
+
+_UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+# What MinIO stores as an object, or as a plain file. Any other name may be a user's backup.
+_SYSTEM_OBJECTS: Final = rf"""
+      (pool|rebalance)\.bin
+    | buckets/\.(background-heal|bloomcycle|healing|tracker|usage)\.(bin|json)(\.bkp)?
+    | buckets/([^/]+/)?\.usage-cache\.bin(\.bkp)?
+    | buckets/([^/]+/)?\.(heal|replication)/(mrf/)?[^/]+\.(bin|stats)
+    | buckets/[^/]+/\.metacache/({_UUID}/block-\d+|index)\.s2
+    | buckets/[^/]+/(\.metadata\.bin|{"|".join(map(re.escape, FORMER_FILES))})
+    | config/(config\.json|history/{_UUID}\.kv|iam/format\.json)
+    | config/iam/(users|service-accounts|sts)/.+/identity\.json
+    | config/iam/(groups/.+/members|policies/.+/policy)\.json
+    | config/iam/policydb/(users|groups|service-accounts|sts-users)/.+\.json
+    | multipart/[0-9a-f]{{64}}/{_UUID}(x\d+)?
+"""
+_OBJECT_FILES: Final = rf"xl\.meta(\.bkp)? | (xl|fs)\.json | ({_UUID}/)?part\.\d+(\.meta)?"
+_TEMPORARY_NAME: Final = rf"(\.writable-check-)?{_UUID}(x\d+|\.tmp)?"
+_SYSTEM_FILE: Final = re.compile(
+    rf"""
+      format\.json
+    | ({_SYSTEM_OBJECTS})(/({_OBJECT_FILES}))?
+    | buckets/[^/]+/.+/fs\.json
+    | tmp(-old)?/(\.trash/)?{_TEMPORARY_NAME}(/(.*/)?({_OBJECT_FILES}|{_TEMPORARY_NAME}))?
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+_BUCKET_SETTINGS: Final = re.compile(rf"{re.escape(SYSTEM_BUCKET)}/buckets/([^./][^/]*)/")
+_LEFTOVER: Final = re.compile(rf".*/({_UUID}/part\.\d+|xl\.meta\.bkp)", re.DOTALL)
+# A listing marks each name with its type. No name can contain a slash.
+_FILE: Final = "/f"
+_FOLDER: Final = "/d"
+_SPECIAL: Final = "/s"
+
+
+class KeyFiles(NamedTuple):
+    """The files of one key, with the versions that this drive lists for it."""
+
+    bucket: str
+    key: str
+    path: str  # The file that lists the versions.
+    versions: list[LocalVersion]  # Empty if that file cannot be read.
+    parts: tuple[str, ...] = ()  # The files that it names, which need not exist.
+
+
+class SystemFile(NamedTuple):
+    """A file with MinIO's settings, identities or bookkeeping."""
+
+    path: str
+
+
+class Foreign(NamedTuple):
+    """A file or a whole folder that MinIO ignores."""
+
+    path: str
+    what: str
+
+
+class Folder(NamedTuple):
+    """A folder, which comes after its content."""
+
+    path: str
+
+
+Item = KeyFiles | SystemFile | Foreign | Folder
+
+
+def walk_data(drive: Path) -> Iterator[Item]:
+    """Yield everything outside ``.minio.sys`` and the store. Raises: SosError, OSError."""
+    plain = FolderTree(drive, is_minio=True) if is_filesystem_mode(drive) else None
+    for name, kind in _listing(drive, ""):
+        if name in (SYSTEM_BUCKET, STORE_NAME, CONVERTED_ELSEWHERE):
+            continue
+        if name == "lost+found" and kind == _FOLDER and not any((drive / name).glob("*")):
+            continue  # Every ext4 drive has this folder.
+        if kind == _FOLDER and is_listed_name(name):
+            yield from _walk(drive, name, plain)
+        else:
+            yield _foreign(name, kind)
+
+
+def walk_system(drive: Path, buckets: Container[str]) -> Iterator[Item]:
+    """Yield the content of ``.minio.sys``, for a volume that has or had ``buckets``."""
+    for item in _walk(drive, SYSTEM_BUCKET, None):
+        settings = _BUCKET_SETTINGS.match(item.path)
+        if isinstance(item, SystemFile) and settings and settings[1] not in buckets:
+            yield Foreign(item.path, "a file for a bucket that does not exist")
+        else:
+            yield item
+
+
+def _walk(drive: Path, top: str, plain: FolderTree | None) -> Iterator[Item]:
+    """The stack replaces recursion, because a key can have hundreds of folders."""
+    stack = [_visit(drive, top, plain, frozenset())]
+    while stack:
+        match next(stack[-1], None):
+            case None:
+                stack.pop()
+            case _Subfolder(path, claimed):
+                stack.append(_visit(drive, path, plain, claimed))
+            case item:
+                yield item
+
+
+class _Subfolder(NamedTuple):
+    path: str
+    claimed: frozenset[str]  # The part files of the key above it.
+
+
+def _visit(
+    drive: Path, folder: str, plain: FolderTree | None, claimed: frozenset[str]
+) -> Iterator[Item | _Subfolder]:
+    top, _, below = folder.partition("/")
+    try:
+        listing = _listing(drive, folder)
+    except FileNotFoundError:  # A cleanup or a running MinIO has just removed it.
+        return
+    except OSError as error:
+        yield Foreign(folder, f"a folder that cannot be read ({error.strerror})")
+        return
+    may_be_key = below and top != SYSTEM_BUCKET and plain is None
+    key = _read_key(drive, top, below) if may_be_key else None
+    if key is not None:
+        yield key
+    parts = frozenset(key.parts if key else ())
+    for name, kind in listing:
+        path = f"{folder}/{name}"
+        inner_path = path.partition("/")[2]
+        if kind == _FOLDER:
+            yield _Subfolder(path, parts)
+        elif kind == _SPECIAL:
+            yield _foreign(path, kind)
+        elif top == SYSTEM_BUCKET:
+            yield SystemFile(path) if _SYSTEM_FILE.fullmatch(inner_path) else _foreign(path, kind)
+        elif plain is not None:
+            yield _read_plain_key(plain, top, inner_path)
+        elif path not in claimed and (key is None or path != key.path):
+            yield _foreign(path, kind)
+    yield Folder(folder)
+
+
+def _read_key(drive: Path, bucket: str, folder: str) -> KeyFiles | None:
+    key = key_of(folder)
+    path = f"{bucket}/{folder}/{METADATA_FILE}"
+    try:
+        versions = versions_on_drive(drive, bucket, key)
+    except SosError:
+        return KeyFiles(bucket, key, path, [])
+    if not versions:
+        return None
+    parts = tuple(part for version in versions for part in version.part_files())
+    return KeyFiles(bucket, key, path, list(local_versions(versions)), parts)
+
+
+def _read_plain_key(tree: FolderTree, bucket: str, key: str) -> KeyFiles:
+    try:
+        versions = tree.versions(bucket, key)
+    except SosError:
+        versions = []
+    return KeyFiles(bucket, key, f"{bucket}/{key}", versions)
+
+
+def _foreign(path: str, kind: str) -> Foreign:
+    if kind == _FOLDER:
+        return Foreign(path, "a folder that cannot be a bucket")
+    if kind == _SPECIAL:
+        return Foreign(path, "a link or a special file")
+    if _LEFTOVER.fullmatch(path):
+        return Foreign(path, "a file that no readable version on this drive uses")
+    return Foreign(path, "a file that is no object")
+
+
+def _listing(drive: Path, path: str) -> Iterator[tuple[str, str]]:
+    """Read a whole folder at once, so that its entries can be deleted. Raises: OSError."""
+    opening = folder_below(drive, path) if path else nullcontext(str(drive))
+    with opening as folder, os.scandir(folder) as entries:
+        marked = sorted_union([(entry.name + _kind(entry) for entry in entries)])
+    return ((name[: -len(_FILE)], name[-len(_FILE) :]) for name in marked)
+
+
+def _kind(entry: os.DirEntry[str]) -> str:
+    if entry.is_dir(follow_symlinks=False):
+        return _FOLDER
+    return _FILE if entry.is_file(follow_symlinks=False) else _SPECIAL

@@ -1,0 +1,139 @@
+"""The evidence that SOS has a key: a fingerprint of each version, and of each folder above it.
+
+A manifest lists a key only if all its versions were verified. Its file holds the fingerprints in
+order and nothing else, so damage to it can only make a cleanup keep more.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import heapq
+import json
+import mmap
+import os
+import sqlite3
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import IO, Final
+
+from sos.minio.volume.versions import folder_of
+from sos.tools.movers.importer.local_tree import LocalVersion
+from sos.tools.movers.importer.pairs import Pair
+
+_FINGERPRINT_BYTES: Final = 16
+_SCHEMA: Final = """
+CREATE TABLE versions (
+    bucket, key, origin, fingerprint, is_verified, PRIMARY KEY (bucket, key, origin)
+) WITHOUT ROWID;
+CREATE VIEW whole_keys AS SELECT bucket, key FROM versions GROUP BY 1, 2 HAVING min(is_verified);
+CREATE TABLE folders (fingerprint PRIMARY KEY) WITHOUT ROWID;
+"""
+_FINGERPRINTS: Final = """
+SELECT fingerprint FROM whole_keys JOIN versions USING (bucket, key)
+UNION SELECT fingerprint FROM folders ORDER BY 1
+"""
+
+
+def _fingerprint(*fields: object) -> bytes:
+    return hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).digest()[:_FINGERPRINT_BYTES]
+
+
+def _of_version(bucket: str, version: LocalVersion) -> bytes:
+    listed = version.listed
+    return _fingerprint(bucket, listed.key, listed.origin.hex(), version.headers, version.tags)
+
+
+class Checklist:
+    """The surveyed versions, until a comparison has verified them. Raises: sqlite3.Error."""
+
+    def __init__(self) -> None:
+        self._database = sqlite3.connect("")
+        self._database.executescript(_SCHEMA)
+
+    def close(self) -> None:
+        self._database.close()
+
+    def expect(self, bucket: str, version: LocalVersion) -> None:
+        self._insert(
+            bucket, version.listed.key, version.listed.origin, _of_version(bucket, version)
+        )
+
+    def exclude(self, bucket: str, key: str) -> None:
+        """Keep a key out of the manifest, by a row that nothing confirms."""
+        self._insert(bucket, key, b"", b"")
+
+    def _insert(self, bucket: str, key: str, origin: bytes, fingerprint: bytes) -> None:
+        row = bucket, os.fsencode(key), origin, fingerprint
+        self._database.execute("INSERT OR IGNORE INTO versions VALUES (?, ?, ?, ?, FALSE)", row)
+
+    def knows(self, bucket: str, key: str, versions: Iterable[LocalVersion]) -> bool:
+        """Whether the survey has reported the key as lost, or has seen all of these versions."""
+        query = "SELECT fingerprint FROM versions WHERE bucket = ? AND key = ?"
+        seen = {row[0] for row in self._database.execute(query, (bucket, os.fsencode(key)))}
+        given = {_of_version(bucket, version) for version in versions}
+        return b"" in seen or (bool(given) and given <= seen)
+
+    def confirm(self, bucket: str, pair: Pair) -> None:
+        """Note an equal pair. A client's upload of the same bytes may have other metadata."""
+        if pair.copy is not None and pair.copy.origin == pair.version.origin:
+            self._database.execute(
+                "UPDATE versions SET is_verified = TRUE WHERE (bucket, key, origin) = (?, ?, ?)",
+                (bucket, os.fsencode(pair.version.key), pair.version.origin),
+            )
+
+    def fingerprints(self) -> Iterator[bytes]:
+        """Yield the content of the manifest."""
+        for bucket, stored in self._database.execute("SELECT * FROM whole_keys"):
+            key = os.fsdecode(stored)
+            names = f"{bucket}/{key}".split("/")
+            above = ("/".join(names[:end]) for end in range(2, len(names)))
+            rows = [(_fingerprint(folder),) for folder in (folder_of(bucket, key), *above)]
+            self._database.executemany("INSERT OR IGNORE INTO folders VALUES (?)", rows)
+        return (row[0] for row in self._database.execute(_FINGERPRINTS))
+
+
+class Manifest:
+    """The union of some manifest files."""
+
+    def __init__(self) -> None:
+        self._maps: list[mmap.mmap] = []
+
+    def close(self) -> None:
+        for content in self._maps:
+            content.close()
+
+    def include(self, file: IO[bytes]) -> None:
+        """Add a file, which the caller may close. Raises: OSError."""
+        if os.fstat(file.fileno()).st_size:
+            self._maps.append(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._maps
+
+    def has_version(self, bucket: str, version: LocalVersion) -> bool:
+        return self._has(_of_version(bucket, version))
+
+    def has_folder(self, path: str) -> bool:
+        return self._has(_fingerprint(path))
+
+    def _has(self, fingerprint: bytes) -> bool:
+        return any(_contains(content, fingerprint) for content in self._maps)
+
+    def fingerprints(self) -> Iterator[bytes]:
+        return (entry for entry, _ in groupby(heapq.merge(*map(_entries, self._maps))))
+
+
+def _entry(content: mmap.mmap, index: int) -> bytes:
+    return content[index * _FINGERPRINT_BYTES : (index + 1) * _FINGERPRINT_BYTES]
+
+
+def _entries(content: mmap.mmap) -> Iterator[bytes]:
+    return (_entry(content, index) for index in range(len(content) // _FINGERPRINT_BYTES))
+
+
+def _contains(content: mmap.mmap, fingerprint: bytes) -> bool:
+    indexes = range(len(content) // _FINGERPRINT_BYTES)
+    found = bisect_left(indexes, fingerprint, key=lambda index: _entry(content, index))
+    return _entry(content, found) == fingerprint

@@ -1,0 +1,134 @@
+"""MinIO's drives as the source of the conversion's imports."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from sos.admin.client import perform
+from sos.admin.operations.declaration import Page
+from sos.admin.operations.keys import LIST_ACCOUNTS
+from sos.base.errors import SosError, StartRefused
+from sos.base.names.bucket_names import is_bucket_name
+from sos.minio.settings import MinioSettings
+from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
+from sos.minio.volume.reader import Volume, is_drive
+from sos.net.address import Address
+from sos.tools.movers.conversion.request import Request
+from sos.tools.movers.importer.bucket import Options
+from sos.tools.movers.importer.folder_tree import FolderTree
+from sos.tools.movers.importer.listing import Unlisted
+from sos.tools.movers.importer.local_store import LocalStore
+from sos.tools.movers.importer.local_tree import DriveTree, LocalVersion, Tree
+from sos.tools.movers.importer.minio_system import SystemFiles, read_settings
+from sos.tools.movers.importer.report import Report
+from sos.tools.movers.importer.run import run_import
+from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.meter import Meter
+
+IMPORT_OPTIONS: Final = Options(
+    account="root", identities=True, minio_policies=True, event_rules=True, drops_leading_slash=True
+)
+
+
+class RunningStore(NamedTuple):
+    admin: Address
+    root_secret: str
+
+
+class Source:
+    """An open volume. Every call raises SosError."""
+
+    def __init__(self, request: Request, *, is_converted: bool = False) -> None:
+        """The drives of a converted volume may have been replaced, removed or added since."""
+        self._root_user = request.root_user
+        self._variables = request.minio_variables
+        self.drives = [Path(path) for path in request.sources]
+        formatted = list(filter(is_drive, self.drives))
+        if not formatted:
+            raise StartRefused(
+                f"{self.drives[0]} is no drive of MinIO, because it lacks "
+                f"{os.path.join(SYSTEM_BUCKET, 'format.json')}: check the path and its mount, or "
+                "name MinIO's drives with --convert-from"
+            )
+        if is_converted:
+            self.drives = formatted
+        self.tree = _open_tree(self.drives, allows_missing=is_converted)
+        assert self.tree.system_files is not None
+        self.files = replace(
+            self.tree.system_files, kms_key=request.kms_key, root_login=request.root_login
+        )
+
+    def selection(self, buckets: Sequence[str], *, has_objects: bool) -> LocalStore:
+        """Return the identities and some buckets, with or without their objects."""
+        tree = _Selection(self.tree, self.files, buckets, has_objects=has_objects)
+        return _SurveyedStore(tree, self.drives, self._root_user, self._variables)
+
+
+def effective_settings(request: Request) -> MinioSettings:
+    """Return the settings that MinIO applies on the request's drives.
+
+    If the stored configuration is unreadable, only the variables count. A survey then says so, and
+    withholds every key.
+    """
+    try:
+        return read_settings(Source(request, is_converted=True).files, request.minio_variables)
+    except SosError:
+        return MinioSettings(variables=request.minio_variables)
+
+
+def _open_tree(drives: Sequence[Path], *, allows_missing: bool) -> Tree:
+    try:
+        return DriveTree(Volume(drives, allows_missing=allows_missing))
+    except FilesystemMode:
+        if drives[1:]:
+            raise
+        return FolderTree(drives[0], is_minio=True)
+
+
+class _Selection:
+    """A part of a ``Tree``."""
+
+    def __init__(
+        self, tree: Tree, files: SystemFiles, buckets: Sequence[str], *, has_objects: bool
+    ) -> None:
+        self.verifies_bodies = tree.verifies_bodies
+        self.system_files: SystemFiles | None = files
+        self._tree = tree
+        self._buckets = buckets
+        self._has_objects = has_objects
+
+    def buckets(self) -> list[str]:
+        return list(self._buckets)
+
+    def walk(self, bucket: str) -> Iterator[LocalVersion | Unlisted]:
+        return self._tree.walk(bucket) if self._has_objects else iter(())
+
+    def versions(self, bucket: str, key: str) -> list[LocalVersion]:
+        return self._tree.versions(bucket, key)
+
+
+class _SurveyedStore(LocalStore):
+    def conclude(self, report: Report, *, are_named: bool) -> None:
+        """Add nothing, because the survey reports what lies outside the buckets."""
+
+
+async def import_into(
+    store: RunningStore, source: LocalStore, options: Options, report: Report, meter: Meter
+) -> None:
+    admin, secret = store
+    _, reply = await asyncio.to_thread(perform, admin, secret, LIST_ACCOUNTS, Page())
+    await run_import(nullcontext(source), admin, secret, reply["accounts"], options, report, meter)
+
+
+async def record_conversion(store: RunningStore, buckets: Iterable[str]) -> None:
+    """Make the store refuse `sos import --delete` for buckets that a cleanup may empty in MinIO."""
+    async with BulkClient(*store) as bulk:
+        for bucket in filter(is_bucket_name, buckets):
+            await IngestClient(bulk).record_conversion(bucket)

@@ -1,0 +1,434 @@
+"""Imports one bucket: lists both sides, stores the settings, copies, deletes and compares."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from dataclasses import dataclass, replace
+from itertools import islice
+from pathlib import Path
+from typing import Final, Protocol
+
+from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE, Pause, Resumption
+from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota
+from sos.admin.operations.declaration import Body, NoArguments, Operation, Reply
+from sos.admin.operations.webhooks import LIST_WEBHOOKS
+from sos.base import failpoints
+from sos.base.concurrency import for_each
+from sos.base.errors import SosError
+from sos.base.values import value
+from sos.catalog.schema.buckets.differences import Consequence
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
+from sos.catalog.schema.model import BucketSetting, Versioning
+from sos.s3.documents.leading_slash import DROP
+from sos.s3.protection.comparison import compare
+from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket, Outcome, Setting
+from sos.tools.movers.importer.comparison import Comparison
+from sos.tools.movers.importer.copier import VersionImport, kind_of
+from sos.tools.movers.importer.inventory import Inventory, State
+from sos.tools.movers.importer.listing import is_outage
+from sos.tools.movers.importer.minio_events import carried_rules
+from sos.tools.movers.importer.protection import SourceProtection, describe_protection
+from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport, Kind, Report
+from sos.tools.movers.importer.scan import Scan
+from sos.tools.movers.importer.settings import SettingsImport, SourceSettings, report_event_rules
+from sos.tools.movers.importer.source import SourceBucket, SourceStore
+from sos.tools.movers.importer.version_map import VersionMap
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.protection_writer import ProtectionWriter
+from sos.tools.transfer.s3_replies import S3ClientError
+
+
+# Sends a signed request to an admin route, given its method, path and body.
+class AdminRequest(Protocol):
+    async def __call__(self, operation: Operation[Body, Reply], body: Body) -> Reply: ...
+
+
+_STEPS_PER_YIELD: Final = 1000
+_OBSTACLES: Final = {
+    State.CONFLICT: (Kind.CONFLICT, "a client or a lifecycle rule has written this key in SOS"),
+    State.TOO_OLD: (
+        Kind.ORDER,
+        "SOS lacks this version but has a newer one: to copy it, save any version that only SOS"
+        " has, delete the key's versions in SOS and import again",
+    ),
+}
+
+
+@value()
+class Options:
+    """The flags of `sos import`. Without ``buckets``, all buckets of the source are imported."""
+
+    buckets: tuple[str, ...] = ()
+    account: str | None = None
+    allow_empty: bool = False
+    allow_namesakes: bool = False
+    decrypt: bool = False
+    delete: bool = False
+    dry_run: bool = False
+    identities: bool = False
+    recheck: bool = False
+    verify: bool = False
+    deep: bool = False
+    parallel: int = 32
+    minio_policies: bool = False
+    event_rules: bool = False  # No flag: only the conversion of a MinIO volume sets it.
+    skip_unreadable: bool = False
+    drops_leading_slash: bool = False
+    version_map: Path | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Job:
+    """What the imports of all buckets share. ``owner`` is a canonical id, or "" for root."""
+
+    source: SourceStore
+    ingest: IngestClient
+    admin: AdminRequest
+    meter: Meter
+    options: Options
+    owner: str
+    version_map: VersionMap | None
+    keeps_redirects: bool  # Every member can store an object's website redirect.
+
+
+class BucketImport:
+    """One run for one bucket. The cluster holds all state that a later run needs."""
+
+    def __init__(self, job: Job, name: str, created_ms: int | None, report: BucketReport) -> None:
+        self._job = job
+        self._name = name
+        self._created_ms = created_ms
+        self._report = report
+
+    async def run(self) -> None:
+        """Raises: SosError or sqlite3.Error if the import of the bucket cannot continue."""
+        job, options = self._job, self._job.options
+        if options.verify:
+            await self._verify()
+            return
+        before = (await job.ingest.find_bucket(self._name)).bucket
+        if before is not None and options.account is not None and before.owner != job.owner:
+            raise SosError(f"the bucket exists in SOS, and {options.account} does not own it")
+        source, protection = await self._open_source(self._report)
+        event_rules = await self._event_rules(source.settings)
+        with closing(Inventory()) as inventory:
+            scan = await self._list(source, inventory, has_target=before is not None)
+            count, size_bytes = await self._plan(inventory)
+            if not options.dry_run:
+                source.may_be_public = await self._prepare(
+                    source.settings, protection, before, scan
+                )
+            copier = VersionImport(
+                source,
+                job.ingest,
+                inventory,
+                self._report,
+                job.meter,
+                parallel=options.parallel,
+                recheck=options.recheck,
+                dry_run=options.dry_run,
+                skips_unreadable=options.skip_unreadable,
+            )
+            job.meter.begin(
+                f"copying {self._name}", total_bytes=size_bytes, total_count=count, unit="versions"
+            )
+            await copier.run()
+            await self._delete(source, scan)
+            if options.dry_run:
+                return
+            if options.drops_leading_slash:
+                await self._drop_leading_slash()
+            # Lifecycle rules are still paused, so they cannot remove what is compared.
+            is_confirmed = await self._compare(source, scan)
+            if not inventory.has_client_objects:
+                await self._set_quota(protection.description)
+        if event_rules and not (outcome := await self._put_event_rules(event_rules)).is_ok:
+            message = f"its event rules were not stored ({outcome.reason}): {SETTING_REMEDY}"
+            self._report.problem(Kind.SETTING, message)
+        has_rules = BucketSetting.LIFECYCLE in source.settings.documents
+        if has_rules and not (copier.is_complete and scan.is_complete and is_confirmed):
+            self._report.note(
+                "its lifecycle rules stay paused until an import completes, or until"
+                f" `sos lifecycle resume {self._name}`"
+            )
+        else:
+            failpoints.hit("import.before_resume")
+            await self._job.admin(RESUME_LIFECYCLE, Resumption(self._name, "import"))
+        await self._compare_protection(source, protection.description)
+
+    async def _verify(self) -> None:
+        with closing(Report()) as settings:  # A setting that differs is no problem of this run.
+            source, protection = await self._open_source(BucketReport(settings, self._name))
+        for each in settings.differences:
+            self._report.differs(each.aspect, each.consequence, each.message)
+        await self._compare(source, None)
+        if (await self._job.ingest.find_bucket(self._name)).bucket is not None:
+            await self._compare_protection(source, protection.description)
+
+    async def _open_source(self, report: BucketReport) -> tuple[SourceBucket, SourceProtection]:
+        store, keeps_encryption = self._job.source, not self._job.options.decrypt
+        self._job.meter.begin(f"reading the settings of {self._name}")
+        settings, described = await store.configuration(self._name, report)
+        if not self._job.options.event_rules:
+            report_event_rules(settings, report)
+        source = store.bucket(self._name, settings, self._report, keeps_encryption=keeps_encryption)
+        source.keeps_redirects = self._job.keeps_redirects
+        return source, describe_protection(
+            self._name, settings, described, report, minio_policies=self._job.options.minio_policies
+        )
+
+    async def _event_rules(self, settings: SourceSettings) -> tuple[NotificationRule, ...]:
+        """Return the rules to store after the copy, which must cause no events."""
+        if not self._job.options.event_rules or settings.event_rules is None:
+            return ()
+        webhooks = (await self._job.admin(LIST_WEBHOOKS, NoArguments())).webhooks
+        return carried_rules(settings.event_rules, [row.name for row in webhooks], self._report)
+
+    async def _put_event_rules(self, rules: tuple[NotificationRule, ...]) -> Outcome:
+        document = pack_notifications(rules)
+        setting = Setting(setting=BucketSetting.NOTIFICATION, document=document, is_stored=True)
+        return await self._job.ingest.put_setting(self._name, setting, replaces=True)
+
+    async def _drop_leading_slash(self) -> None:
+        """This follows the policy and the copy, so that it cannot keep out a Deny or a key."""
+        setting = Setting(setting=BucketSetting.LEADING_SLASH, document=DROP, is_stored=True)
+        outcome = await self._job.ingest.put_setting(self._name, setting)
+        if not outcome.is_ok:
+            self._report.note(
+                f"unlike in MinIO, /a and a are different keys, because {outcome.reason}; then run"
+                f" `sos bucket drop-leading-slash enable {self._name}`"
+            )
+
+    async def _set_quota(self, original: BucketProtection) -> None:
+        """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
+        if (quota := original.quota) is None:
+            return
+        info = await self._job.admin(DESCRIBE_BUCKET, ExistingBucket(self._name))
+        if info.quota.bytes is None and info.quota.objects is None:
+            body = NewQuota(self._name, quota.size_bytes, objects=quota.object_count)
+            await self._job.admin(SET_QUOTA, body)
+
+    async def _compare_protection(self, source: SourceBucket, original: BucketProtection) -> None:
+        copy, differs = await self._job.ingest.protection(self._name), self._report.differs
+        if self._job.options.drops_leading_slash or source.settings.is_minio:
+            original = replace(original, unknown=(*original.unknown, "leading_slash"))
+        for each in compare(original, copy):
+            differs(each.aspect, each.consequence, each.message)
+        is_running = BucketSetting.LIFECYCLE in copy.documents and not copy.is_lifecycle_paused
+        if is_running and source.settings.is_sos and "lifecycle_pause" in original.unknown:
+            message = "The source does not show whether it has paused the rules, which run here."
+            differs("lifecycle_pause", Consequence.MORE_DELETABLE, message)
+        encrypts = BucketSetting.ENCRYPTION in copy.documents
+        if encrypts and source.has_clear_objects:
+            differs("object_encryption", Consequence.STRICTER, "Clear objects were encrypted.")
+        elif not encrypts and source.has_decrypted_objects:
+            differs("object_encryption", Consequence.MORE_OPEN, "Objects were decrypted.")
+
+    async def _list(
+        self,
+        source: SourceBucket,
+        inventory: Inventory,
+        *,
+        has_target: bool,
+        earlier: Scan | None = None,
+    ) -> Scan:
+        """Fill both sides of an inventory."""
+        job, parallel = self._job, self._job.options.parallel
+        job.meter.begin(f"listing {self._name}{' again' if earlier else ''}", unit="entries")
+        scan = Scan(source, inventory, self._report, job.meter, parallel=parallel, earlier=earlier)
+        await scan.run()
+        if has_target:
+            async for listed in job.ingest.list_versions(self._name):
+                inventory.add_target(listed)
+                job.meter.advance(count=1)
+        return scan
+
+    async def _compare(self, source: SourceBucket, earlier: Scan | None) -> bool:
+        """List and compare both sides. Return False if that adds a problem to the report."""
+        job, options = self._job, self._job.options
+        has_target = (await job.ingest.find_bucket(self._name)).bucket is not None
+        if not has_target:
+            self._report.problem(Kind.MISSING, "SOS lacks the bucket")
+        comparison = Comparison(
+            source,
+            job.ingest,
+            self._report,
+            job.meter,
+            imported=None if earlier is None else earlier.inventory,
+            compares_bytes=options.deep,
+            compares_attributes=options.verify and options.recheck,
+        )
+        with closing(Inventory()) as inventory:
+            scan = await self._list(source, inventory, has_target=has_target, earlier=earlier)
+            pairs = inventory.pairs()
+            await comparison.run(scan, pairs, options.parallel)
+            if job.version_map is not None:
+                await job.version_map.add(self._name, pairs)
+        return has_target and scan.is_complete and not comparison.has_new_problems
+
+    async def _plan(self, inventory: Inventory) -> tuple[int, int]:
+        """Mark the keys that need work, and return the number of versions and bytes to do."""
+        options, counts = self._job.options, self._report.counts
+        count = size_bytes = steps = 0
+        for key in inventory.source_keys():
+            count_before = count
+            for version, state, listed in inventory.history(key):
+                if state is State.PRESENT:
+                    counts.unchanged += 1
+                    count += options.recheck and listed is not None and not version.is_marker
+                elif state is not State.MISSING:
+                    self._report.problem(*_OBSTACLES[state], key, version.version_id)
+                    inventory.mark_reported(key, version.version_id)
+                elif options.dry_run:
+                    counts.copied += 1
+                    counts.copied_bytes += version.size_bytes
+                    counts.delete_markers += version.is_marker
+                    count += version.is_archived
+                else:
+                    count += 1
+                    size_bytes += version.size_bytes
+                steps += 1
+                if steps % _STEPS_PER_YIELD == 0:
+                    await asyncio.sleep(0)  # Lets Ctrl-C through.
+            if count > count_before:
+                inventory.add_pending(key)
+        return count, size_bytes
+
+    async def _prepare(
+        self,
+        settings: SourceSettings,
+        protection: SourceProtection,
+        before: BucketInfo | None,
+        scan: Scan,
+    ) -> bool:
+        """Create and configure the bucket. Return whether public ACLs may be stored."""
+        job = self._job
+        versioning = settings.versioning or Versioning.NEVER
+        if versioning is Versioning.NEVER and scan.is_versioned:
+            versioning = Versioning.ENABLED
+        outcome = await job.ingest.create_bucket(
+            NewBucket(
+                name=self._name,
+                account=job.owner if before is None else before.owner,
+                versioning=versioning,
+                has_lock=settings.has_lock,
+                created_ms=self._created_ms,
+            )
+        )
+        if not outcome.is_ok:
+            raise SosError(f"cannot create the bucket: {outcome.reason}")
+        failpoints.hit("import.bucket_created")
+        if before is not None:
+            now = (await job.ingest.find_bucket(self._name)).bucket
+            if now is not None and versioning not in (now.versioning, Versioning.NEVER):
+                self._report.problem(
+                    Kind.CONFLICT,
+                    f"versioning is {versioning.name.lower()} at the source, and stays"
+                    f" {now.versioning.name.lower()} in SOS",
+                )
+            # The rules that an earlier run has stored would report the versions of this run.
+            if job.options.event_rules and not (outcome := await self._put_event_rules(())).is_ok:
+                raise SosError(f"cannot suspend the event rules: {outcome.reason}")
+        pause = await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "import"))
+        writer = ProtectionWriter(job.ingest, protection.description, self._name)
+        if not pause.changed and before is not None and before.is_empty:
+            await writer.resume()  # An earlier run has stopped before its first object.
+        has_rules = BucketSetting.LIFECYCLE in settings.documents
+        if has_rules and protection.description.is_lifecycle_paused:
+            # This outlasts the import.
+            await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "operator"))
+            self._report.note(
+                "its lifecycle rules are paused as at the source, until"
+                f" `sos lifecycle resume {self._name}`"
+            )
+        return await SettingsImport(
+            ingest=job.ingest,
+            writer=writer,
+            source=settings,
+            protection=protection,
+            before=before,
+            present=await job.ingest.protection(self._name),
+            report=self._report,
+            has_client_objects=scan.inventory.has_client_objects,
+            keeps_encryption=not job.options.decrypt,
+            allows_namesakes=job.options.allow_namesakes,
+        ).run()
+
+    async def _delete(self, source: SourceBucket, scan: Scan) -> None:
+        job, counts, inventory = self._job, self._report.counts, scan.inventory
+        count = await count_deletions(inventory) if scan.is_complete else 0
+        if not job.options.delete:
+            counts.deletions_not_applied = count
+        elif job.options.dry_run:
+            counts.deleted = count
+        elif count:
+            job.meter.begin(f"deleting in {self._name}", total_count=count, unit="versions")
+            await apply_deletions(
+                source, job.ingest, inventory, self._report, job.meter, job.options.parallel
+            )
+
+
+# --- versions that the source has deleted ---------------------------------------------------------
+async def apply_deletions(
+    source: SourceBucket,
+    ingest: IngestClient,
+    inventory: Inventory,
+    report: BucketReport,
+    meter: Meter,
+    parallel: int,
+) -> None:
+    """Delete the surplus versions, after the source has confirmed each key's absence."""
+
+    async def delete(key: str) -> None:
+        if not _count(inventory, key) or not await _confirm(source, inventory, key, report):
+            return
+        surplus = inventory.surplus(key)
+        while versions := list(islice(surplus, CHANGES_MAX)):
+            for outcome in await ingest.delete(source.name, versions):
+                if outcome.is_ok:
+                    report.counts.deleted += 1
+                else:
+                    message = f"a version that the source deleted was kept: {outcome.reason}"
+                    report.problem(kind_of(outcome), message, key)
+            meter.advance(count=len(versions))
+
+    await for_each(inventory.target_keys(), delete, parallel)
+
+
+async def count_deletions(inventory: Inventory) -> int:
+    """Return the number of imported versions that the source's listing lacks."""
+    count = 0
+    for at, key in enumerate(inventory.target_keys()):
+        count += _count(inventory, key)
+        if at % 1000 == 0:
+            await asyncio.sleep(0)  # Lets Ctrl-C through.
+    return count
+
+
+def _count(inventory: Inventory, key: str) -> int:
+    return sum(1 for _ in inventory.surplus(key))
+
+
+async def _confirm(
+    source: SourceBucket, inventory: Inventory, key: str, report: BucketReport
+) -> bool:
+    """Ask the source about one key again, because a paged listing can skip entries."""
+    count, is_listed = _count(inventory, key), False
+    try:
+        async for version in source.versions_of(key):
+            inventory.confirm(version)
+            is_listed = True
+        was_skipped = _count(inventory, key) < count or (not is_listed and await source.exists(key))
+    except S3ClientError as error:
+        if is_outage(error):
+            raise
+        report.problem(
+            Kind.UNREADABLE, f"cannot confirm its deletion, so it was kept: {error}", key
+        )
+        return False
+    if was_skipped:
+        report.problem(Kind.LISTING, "the source has versions that its listing omitted", key)
+    return not was_skipped

@@ -1,0 +1,85 @@
+"""Selects the event rules of a MinIO bucket that the receiving store can serve."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from sos.catalog.schema.feed.minio_rules import never_fires
+from sos.catalog.schema.feed.notifications import NotificationRule
+from sos.catalog.schema.feed.webhooks import webhook_of_arn
+from sos.s3.documents.listener_records import MINIO_TYPES
+from sos.s3.documents.notification import parse_notification
+from sos.s3.errors import S3Error
+from sos.s3.protocol import xml
+from sos.tools.movers.importer.report import BucketReport, Kind
+from sos.tools.transfer.s3_replies import Reply, S3ClientError, XmlElement
+
+_ROOT: Final = "NotificationConfiguration"
+_REMOVAL: Final = "remove the rule in MinIO with `mc event rm` and the flags that added it"
+
+
+def carried_rules(
+    document: Reply, webhooks: Collection[str], report: BucketReport
+) -> tuple[NotificationRule, ...]:
+    """Return the rules whose target is one of ``webhooks``, and report each other rule."""
+    try:
+        elements = document.xml(_ROOT).findall("*")
+    except S3ClientError:
+        report.problem(Kind.SETTING, "its event rules are damaged: once SOS serves, add them again")
+        return ()
+    rules = []
+    for element in elements:
+        arn = element.findtext("Queue") or ""
+        try:
+            _check_target(arn, webhooks)
+            rule, silent_types = _parse_rule(element)
+        except ValueError as error:
+            report.problem(Kind.SETTING, f"the event rule for {arn!r} is not carried over: {error}")
+            continue
+        rules.append(rule)
+        if silent_types:
+            report.note(f"the event rule for {arn!r} works, but SOS never sends {silent_types}")
+    return tuple(dict.fromkeys(rules))
+
+
+def _check_target(arn: str, webhooks: Collection[str]) -> None:
+    """Raises: ValueError, with the remedy."""
+    name = webhook_of_arn(arn)
+    if name is None:
+        raise ValueError(
+            f"SOS sends events only to webhooks with plain names; {_REMOVAL}, and add one for a"
+            f" webhook that {_variables('NAME')} declare"
+        )
+    if name not in webhooks:
+        raise ValueError(f"its webhook is not declared; set {_variables(name)}, or {_REMOVAL}")
+
+
+def _variables(webhook: str) -> str:
+    suffix = "" if webhook == "_" else f"_{webhook}"
+    return f"MINIO_NOTIFY_WEBHOOK_ENABLE{suffix}=on and MINIO_NOTIFY_WEBHOOK_ENDPOINT{suffix}=URL"
+
+
+def _parse_rule(element: XmlElement) -> tuple[NotificationRule, str]:
+    """Return the rule, and the names of its event types that never occur. Raises: ValueError."""
+    events = element.findall("Event")
+    silent = [event for event in events if never_fires(event.text or "")]
+    names = ", ".join(repr(event.text) for event in silent)
+    if len(silent) == len(events):
+        raise ValueError(f"SOS never sends its events ({names}); {_REMOVAL}")
+    # The types that SOS accepts stay, so that `mc event add --ignore-existing` finds the rule.
+    for event in silent:
+        if not MINIO_TYPES.fullmatch(event.text or ""):
+            element.remove(event)
+    try:
+        (rule,) = parse_notification(xml.document(_ROOT, _render(element)), minio_compat=True)
+    except S3Error as error:
+        raise ValueError(f"{error.message} Change or {_REMOVAL}") from error
+    return rule, names
+
+
+def _render(element: XmlElement) -> str:
+    name = str(element.tag)
+    if children := element.findall("*"):
+        return f"<{name}>{''.join(map(_render, children))}</{name}>"
+    return xml.element(name, element.text or "")

@@ -1,0 +1,111 @@
+"""Describes the protection of a source's bucket, from S3's documents and from what SOS adds."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from sos.base.errors import SosError
+from sos.base.packing import PackingError
+from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.differences import Consequence
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
+from sos.s3.errors import S3Error
+from sos.s3.handlers.bucket_config import stored_setting
+from sos.tools.movers.importer.acls import stored_acl
+from sos.tools.movers.importer.minio_policy import translate_policy
+from sos.tools.movers.importer.policy import readable_policy
+from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport
+from sos.tools.transfer.s3_replies import S3Refused
+
+if TYPE_CHECKING:
+    from sos.tools.movers.importer.settings import SourceSettings
+    from sos.tools.transfer.s3_client import S3Client
+
+_IN_MIRROR: Final = "Not copied: the source is a mirror, which shows this only after a promotion."
+
+
+class SourceProtection(NamedTuple):
+    description: BucketProtection
+    lacks_deny: bool  # Whether the source's policy may have a Deny that the description lacks.
+
+
+def describe_protection(
+    bucket: str,
+    source: SourceSettings,
+    described: BucketProtection | None,
+    report: BucketReport,
+    *,
+    minio_policies: bool,
+) -> SourceProtection:
+    """Also report the parts that a description cannot hold. Raises: SosError."""
+    if minio_policies and source.is_sos:
+        raise SosError("the source is SOS and not MinIO: leave out --minio-policies")
+    owner_id = source.owner_id if CANONICAL_ID.fullmatch(source.owner_id) else ""
+    base = described or BucketProtection.of_settings(
+        bucket, source.versioning or Versioning.NEVER, {}, owner_id
+    )
+    documents: dict[BucketSetting, bytes | None] = {
+        setting: stored for setting, stored in base.documents.items() if stored
+    }
+    unknown = {"notification", *base.unknown, *source.unreadable}
+    for setting in IMPORTED_SETTINGS:
+        aspect = SETTINGS[setting]
+        if aspect.selector in source.unreadable:
+            unknown.add(aspect.name)
+            report.differs(aspect.name, aspect.if_missing, "The source's keys may not read it.")
+        elif setting in source.documents and setting is not BucketSetting.POLICY:
+            try:
+                data = source.documents[setting]
+                documents[setting] = stored_setting(setting, data, bucket, is_stored=False)
+            except (S3Error, ValueError):
+                unknown.add(aspect.name)
+                report.differs(aspect.name, aspect.if_missing, "SOS refuses the source's document.")
+        elif source.needs_removal_of(setting):
+            documents[setting] = b""
+        elif aspect.default is not None:  # The source grants nothing that this could restrict.
+            unknown.add(aspect.name)
+        elif setting in base.documents and not aspect.controls_access:
+            report.differs(aspect.name, aspect.if_missing, _IN_MIRROR)
+            if setting is BucketSetting.OBJECT_LOCK:
+                report.differs("object_locks", aspect.if_missing, _IN_MIRROR)
+    if source.acl is not None:
+        documents[BucketSetting.ACL] = stored_acl(source.acl.xml("AccessControlPolicy"))
+    lacks_deny = False
+    policy = source.documents.get(BucketSetting.POLICY)
+    if policy and (source.is_minio or minio_policies):
+        policy, notes, differences = translate_policy(
+            policy, bucket, is_anonymous_only=minio_policies
+        )
+        for note in notes:
+            report.note(note)
+        for difference in differences:
+            report.differs("policy", *difference)
+    if described is None and policy:
+        documents[BucketSetting.POLICY], omissions, lacks_deny = readable_policy(policy, bucket)
+        for omission in omissions:
+            message = f"SOS cannot evaluate a part of the policy, and omits {omission}"
+            loss = f"{message.removesuffix('.')}; {SETTING_REMEDY}"
+            report.lost_setting("policy", loss, part=message)
+            consequence = Consequence.MORE_OPEN if lacks_deny else Consequence.STRICTER
+            report.differs("policy", consequence, message)
+    description = replace(base.with_documents(documents), unknown=tuple(sorted(unknown)))
+    newer = set(base.settings) - set(base.with_documents(base.documents).settings)
+    settings = (*description.settings, *sorted(newer))
+    return SourceProtection(replace(description, settings=settings), lacks_deny)
+
+
+async def ask_sos(client: S3Client, bucket: str, report: BucketReport) -> BucketProtection | None:
+    """An older release ignores the argument, and answers with the policy or with a 404."""
+    try:
+        reply = await client.request("GET", bucket, query=[("policy", ""), ("x-protection", "1")])
+        return BucketProtection.unpack(reply.body)
+    except (S3Refused, PackingError) as error:
+        if isinstance(error, S3Refused) and error.status not in (403, 404):
+            raise
+    report.note(
+        "the source does not show its lifecycle pause, quota, history or the policies of its users:"
+        " that needs a release after 0.6.0, and keys with s3:GetBucketPolicy"
+    )
+    return None

@@ -1,0 +1,266 @@
+"""Runs an import: checks both ends, and imports one bucket after another."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+import sqlite3
+from collections.abc import Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
+from dataclasses import replace
+from typing import Final
+
+from sos.admin.client import (
+    AdminRefused,
+    AdminUnreachable,
+    Answer,
+    CredentialRefused,
+    perform,
+    request_json,
+)
+from sos.admin.messages import JsonObject
+from sos.admin.operations.buckets import LIST_BUCKETS
+from sos.admin.operations.declaration import Body, Operation, Page, Reply
+from sos.admin.operations.public import STATUS_PATH
+from sos.base.errors import SosError, StartRefused
+from sos.base.features import LEVEL_TEAMS
+from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
+from sos.net.address import Address
+from sos.tools.movers.importer.bucket import BucketImport, Job, Options
+from sos.tools.movers.importer.copier import SourceDown
+from sos.tools.movers.importer.folder_tree import FolderTree
+from sos.tools.movers.importer.listing import SourceBuckets
+from sos.tools.movers.importer.local_store import LocalStore
+from sos.tools.movers.importer.minio_identities import IdentityImport, import_quota
+from sos.tools.movers.importer.report import BucketReport, Kind, Problem, Report, Sample
+from sos.tools.movers.importer.source import SourceStore
+from sos.tools.movers.importer.version_map import VersionMap
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.s3_replies import CredentialsExpired, S3Unreachable
+
+_LEVEL_POLL_S: Final = 0.1
+_LEVEL_POLLS_MAX: Final = 50
+
+
+async def run_import(
+    store: AbstractAsyncContextManager[SourceStore],
+    admin: Address,
+    root_secret: str,
+    accounts: Sequence[JsonObject],
+    options: Options,
+    report: Report,
+    meter: Meter,
+) -> None:
+    """Import into the cluster at ``admin``, whose ``accounts`` start with the root account.
+
+    Raises: SosError, only before anything was changed. Later failures go to ``report``.
+    """
+    owner = _find_owner(accounts, options.account)
+    async with store as source, BulkClient(admin, root_secret) as bulk, AsyncExitStack() as stack:
+
+        async def request(operation: Operation[Body, Reply], body: Body) -> Reply:
+            async def attempt() -> Answer[Reply]:
+                try:
+                    return await asyncio.to_thread(perform, admin, root_secret, operation, body)
+                except AdminUnreachable as error:
+                    raise BulkInterrupted(str(error)) from error
+
+            return (await bulk.retrying(attempt)).reply
+
+        found = await source.buckets(are_named=bool(options.buckets))
+        if any(account["canonical_id"] == found.owner_id for account in accounts):
+            raise StartRefused(
+                f"{source.name} is the cluster at {admin}, or one of them was restored from"
+                " the other: give --from the endpoint of another store"
+            )
+        if options.verify and not (options.buckets or found.created_ms):
+            raise SosError(
+                "nothing was compared, because the source lists no bucket for these keys: use the"
+                " keys of the buckets' owner, or name the buckets with --bucket"
+            )
+        ingest, version_map = IngestClient(bulk), None
+        if options.version_map is not None:
+            version_map = stack.enter_context(closing(VersionMap(options.version_map, ingest)))
+            await version_map.load()
+        job = Job(
+            source=source,
+            ingest=ingest,
+            admin=request,
+            meter=meter,
+            options=options,
+            owner=owner,
+            version_map=version_map,
+            keeps_redirects=not await _has_member_below(LEVEL_TEAMS, bulk, root_secret),
+        )
+        if options.delete:
+            await _refuse_converted(job, found)
+        if options.delete and not options.allow_empty:
+            await _refuse_emptied_folders(job, found, report)
+        if options.identities:
+            await _import_identities(job, found, report, root_secret)
+            if not report.problem_count:  # Each of MinIO's users is here, with the same secret.
+                job = replace(job, options=replace(options, allow_namesakes=True))
+        await _import_buckets(job, found, report)
+        _conclude(job, report)
+
+
+async def _has_member_below(level: int, bulk: BulkClient, root_secret: str) -> bool:
+    """Return whether a member is known to lack the feature level."""
+
+    def read_status() -> JsonObject:
+        try:
+            return request_json(bulk.address, "GET", STATUS_PATH)
+        except CredentialRefused:  # Only a node with --admin-auth all answers a signed request.
+            return request_json(bulk.address, "GET", STATUS_PATH, root_secret_key=root_secret)
+
+    async def attempt() -> JsonObject:
+        try:
+            return await asyncio.to_thread(read_status)
+        except (AdminUnreachable, AdminRefused) as error:
+            raise BulkInterrupted(str(error)) from error
+
+    # The members of a store that has just started have not reported their levels yet.
+    for _ in range(_LEVEL_POLLS_MAX):
+        status = await bulk.retrying(attempt)
+        levels = [member.get("level") for member in status.get("members", ())]
+        if any(known and known < level for known in levels):
+            return True
+        if (status.get("level") or 0) >= level or (levels and all(levels)):
+            break
+        await asyncio.sleep(_LEVEL_POLL_S)
+    return False
+
+
+def _conclude(job: Job, report: Report) -> None:
+    try:
+        if job.version_map is not None:
+            job.version_map.save()
+            report.has_saved_map = True
+        job.source.conclude(report, are_named=bool(job.options.buckets))
+    except SosError as error:
+        report.add(Problem(Kind.LISTING, "", None, None, str(error)))
+
+
+async def _import_identities(
+    job: Job, found: SourceBuckets, report: Report, root_secret: str
+) -> None:
+    export, source_key = await job.source.identities()
+    if job.options.account is None:
+        await _refuse_other_buckets(job, found)
+    identities = IdentityImport(job, export, report, source_key=source_key, root_secret=root_secret)
+    try:
+        await identities.run()
+    except SosError as error:
+        report.is_unfinished = True
+        message = f"the import of identities did not finish: {error}"
+        report.add(Problem(Kind.IDENTITY, "", None, None, message))
+
+
+async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
+    others, after = Sample(), ""
+    while rows := (await job.admin(LIST_BUCKETS, Page(after))).buckets:
+        for row in rows:
+            if row.account == "root" and row.name not in found.created_ms:
+                others.add(row.name)
+        after = rows[-1].name
+    if others.count:
+        raise StartRefused(
+            f"the root account has {others.describe('bucket')} that MinIO does not list, and"
+            " policies such as readwrite cover every bucket of an account: import into a new"
+            " account with --account NAME, or accept this with --account root"
+        )
+
+
+async def _refuse_converted(job: Job, found: SourceBuckets) -> None:
+    """After a cleanup, MinIO looks as if its clients had deleted every carried object."""
+    danger = "a cleanup may have removed objects that only SOS has now. Leave out --delete"
+    if isinstance(job.source, LocalStore) and (drive := job.source.converted_drive):
+        raise SosError(f"nothing was changed: {drive} was converted, and {danger}")
+    converted = Sample()
+    for name in filter(is_bucket_name, job.options.buckets or found.created_ms):
+        if await job.ingest.is_converted(name):
+            converted.add(name)
+    if converted.count:
+        raise SosError(
+            f"nothing was changed: SOS has converted {converted.describe('bucket')} from a volume"
+            f" of MinIO, where {danger}, or name other buckets with --bucket"
+        )
+
+
+def _folders(job: Job) -> FolderTree | None:
+    return job.source.folders if isinstance(job.source, LocalStore) else None
+
+
+async def _refuse_emptied_folders(job: Job, found: SourceBuckets, report: Report) -> None:
+    """A folder whose disk is not mounted looks as if all its files had been deleted."""
+    if (tree := _folders(job)) is None:
+        return
+    emptied = [
+        repr(str(tree.folder_of(name)))
+        for name in filter(is_bucket_name, job.options.buckets or found.created_ms)
+        if await asyncio.to_thread(tree.is_empty, name) and await _has_imported_file(job, name)
+    ]
+    if not emptied:
+        return
+    message = (
+        f"the source has become empty in {', '.join(emptied)}, so --delete would delete every"
+        " object that was imported from there. If a disk is not mounted, mount it. To delete"
+        " those objects, add --allow-empty"
+    )
+    if not job.options.dry_run:
+        raise SosError(f"nothing was changed: {message}")
+    report.notes.append(f"Without --dry-run, the command stops: {message}.")
+
+
+async def _has_imported_file(job: Job, bucket: str) -> bool:
+    if (await job.ingest.find_bucket(bucket)).bucket is not None:
+        async for version in job.ingest.list_versions(bucket):
+            if version.origin is not None and not version.key.endswith("/"):
+                return True
+    return False
+
+
+def _name_refusal(job: Job, name: str) -> str:
+    remedy = "At the source, copy its objects into a bucket with such a name"
+    if (tree := _folders(job)) is not None and tree.system_files is None:
+        folder = shlex.quote(str(tree.folder_of(name)))
+        remedy = f"Rename the folder, or run `sos import --from {folder} --into BUCKET`"
+    return f"SOS does not accept this bucket name: {NAMING_RULE}. {remedy}"
+
+
+def _find_owner(accounts: Sequence[JsonObject], name: str | None) -> str:
+    if name is None:
+        return ""
+    for at, account in enumerate(accounts):
+        if name in (account["name"], account["number"], account["canonical_id"]):
+            return str(account["canonical_id"]) if at else ""
+    raise StartRefused(f"there is no account {name!r}: create it with `sos account create`")
+
+
+async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> None:
+    has_stopped = False
+    work, done = ("comparison", "compared") if job.options.verify else ("import", "imported")
+    for name in dict.fromkeys(job.options.buckets or sorted(found.created_ms)):
+        part = BucketReport(report, name)
+        if has_stopped:
+            part.problem(Kind.BUCKET, f"not {done}, because the {work} stopped earlier")
+            continue
+        if not is_bucket_name(name):
+            part.problem(Kind.BUCKET, f"not {done}, because {_name_refusal(job, name)}")
+            continue
+        try:
+            await BucketImport(job, name, found.created_ms.get(name), part).run()
+            if job.options.identities:
+                await import_quota(job, name, report)
+        except SosError as error:
+            part.problem(Kind.BUCKET, f"the {work} of the bucket did not finish: {error}")
+            report.is_unfinished = True
+            has_stopped = isinstance(
+                error, SourceDown | CredentialsExpired | S3Unreachable | BulkInterrupted
+            )
+        except sqlite3.OperationalError as error:
+            report.is_unfinished = True
+            message = f"cannot keep the listings in a temporary file: {error}; free space in TMPDIR"
+            part.problem(Kind.BUCKET, message)

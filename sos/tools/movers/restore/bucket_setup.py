@@ -1,0 +1,228 @@
+"""Creates the bucket of a bucket restore, with its owner, settings and quota.
+
+A bucket that the restore did not create keeps all of these. The restore gives its own bucket the
+backup's time as the creation date, by which a repeated run recognizes the bucket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+from sos.admin.client import perform
+from sos.admin.messages import JsonObject
+from sos.admin.operations.backups import PAUSE_LIFECYCLE, Pause
+from sos.admin.operations.buckets import (
+    DESCRIBE_BUCKET,
+    ENABLE_FEED,
+    SET_QUOTA,
+    ExistingBucket,
+    NewFeed,
+    NewQuota,
+)
+from sos.admin.operations.declaration import Body, Operation, Page
+from sos.admin.operations.keys import LIST_ACCOUNTS
+from sos.base.errors import SosError, StartRefused
+from sos.base.failpoints import hit
+from sos.catalog.rules.versions import has_lock
+from sos.catalog.schema.buckets.bucket_aspects import RESTORED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.feed.changes import FeedSetting
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
+from sos.catalog.schema.security.encryption_default import BucketEncryption
+from sos.net.address import Address
+from sos.s3.protocol.dates import format_iso_ms
+from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
+from sos.tools.movers.restore.staging import Omission, OnOmission, decoding_rows
+from sos.tools.transfer.ingest_client import IngestClient
+from sos.tools.transfer.protection_writer import ProtectionWriter
+
+
+class BucketSetup:
+    """Prepares the bucket ``name``. ``notes`` describes each decision for the operator."""
+
+    def __init__(
+        self,
+        ingest: IngestClient,
+        source: BucketRecord,
+        name: str,
+        *,
+        admin: Address,
+        root_secret: str,
+        backup_ms: int,
+        allows_namesakes: bool,
+    ) -> None:
+        self._ingest = ingest
+        self._source = source
+        self._name = name
+        self._admin = admin
+        self._root_secret = root_secret
+        self._backup_ms = backup_ms
+        self._allows_namesakes = allows_namesakes
+        self._existing: BucketInfo | None = None
+        self._is_own = True
+        self.notes: list[str] = []
+
+    async def check(self) -> None:
+        """Look at the cluster without changing it. Raises: StartRefused, SosError."""
+        self._existing = existing = (await self._ingest.find_bucket(self._name)).bucket
+        if existing is None:
+            return
+        self._is_own = await self._has_backup_time()
+        is_versioned = self._source.versioning is not Versioning.NEVER
+        for feature, is_lacking in (
+            ("versioning", is_versioned and existing.versioning is Versioning.NEVER),
+            ("object lock", has_lock(self._source) and not existing.has_lock),
+        ):
+            if is_lacking and not self._is_own:
+                raise StartRefused(
+                    f"the bucket {self._name} exists without {feature}, which {self._source.name} "
+                    f"has in the backup: enable {feature} first, or give a new name to --into"
+                )
+
+    async def prepare(self, original: BucketProtection, on_omission: OnOmission) -> None:
+        """Create the bucket, pause its lifecycle rules, and then give it its settings."""
+        # The settings precede the first version, so a bucket with versions already has them.
+        is_unfinished = self._is_own and (self._existing is None or self._existing.is_empty)
+        if is_unfinished:
+            await self._create(original)
+            hit("restore.bucket.created")
+        await self._request(PAUSE_LIFECYCLE, Pause(bucket=self._name, reason="restore"))
+        if is_unfinished:
+            hit("restore.bucket.before_settings")
+            await self._put_settings(original, on_omission)
+        elif self._allows_namesakes:
+            self.notes.append(
+                f"--allow-namesakes did not change the settings that {self._name} already had: "
+                f"`sos bucket allow-namesakes {self._name}` does."
+            )
+        if not self._is_own:
+            self.notes.append(f"{self._name} existed, and keeps its owner, settings and quota.")
+        if self._name != original.bucket:
+            self.notes.append(
+                "Policies of users, groups, roles and keys were not changed: a Deny that names "
+                f"{original.bucket} does not protect {self._name}."
+            )
+        if self._source.keeps_history:
+            self.notes.append(
+                f"{self._name} gets no snapshots, schedule or history window from the backup. "
+                "--snapshot NAME restores the objects of one snapshot."
+            )
+
+    async def finish(self, original: BucketProtection) -> None:
+        """Block SSE-C, enable the change feed and set the quota.
+
+        The backup may hold older objects that the block or the quota refuses.
+        """
+        if not self._is_own:
+            return
+        encryption = original.documents.get(BucketSetting.ENCRYPTION)
+        if encryption and BucketEncryption.unpack(encryption).blocks_customer_keys:
+            stored = Setting(setting=BucketSetting.ENCRYPTION, document=encryption, is_stored=True)
+            outcome = await ProtectionWriter(self._ingest, original, self._name).put(stored)
+            if not outcome.is_ok:
+                self.notes.append(f"{self._name} does not block SSE-C: {outcome.reason}")
+        if keep_s := FeedSetting.unpack(original.documents.get(BucketSetting.CHANGES)).keep_s:
+            await self._enable_feed(keep_s)
+        quota = original.quota
+        if quota and (await self._describe())["quota"] == {"bytes": None, "objects": None}:
+            limits = NewQuota(self._name, bytes=quota.size_bytes, objects=quota.object_count)
+            await self._request(SET_QUOTA, limits)
+            self.notes.append(f"{self._name} has the quota that {original.bucket} had.")
+
+    async def _enable_feed(self, keep_s: int) -> None:
+        changes = (await self._describe()).get("changes")
+        if changes is None:
+            self.notes.append(f"{self._name} has no change feed: this cluster's release has none.")
+        elif not changes["is_enabled"]:
+            body = NewFeed(self._name, keep_s)
+            await self._request(ENABLE_FEED, body)
+            self.notes.append(f"{self._name} has a new change feed, without the old events.")
+
+    async def _create(self, original: BucketProtection) -> None:
+        outcome = await self._ingest.create_bucket(
+            NewBucket(
+                name=self._name,
+                account=self._existing.owner if self._existing else await self._owner(original),
+                versioning=original.versioning,
+                has_lock=BucketSetting.OBJECT_LOCK in original.documents,
+                created_ms=self._backup_ms,
+            )
+        )
+        if not outcome.is_ok:
+            raise SosError(f"the bucket {self._name} cannot be created: {outcome.reason}")
+        if not await self._has_backup_time():
+            raise SosError(f"a client has just created the bucket {self._name}: run this again")
+
+    async def _owner(self, original: BucketProtection) -> str:
+        """Return the canonical id of the new bucket's owner, or "" for the root account."""
+        name = original.owner_name
+        owner = await self._find_account(original) if self._source.owner else ""
+        if owner is None:
+            self.notes.append(
+                f"The backup's account {name} does not exist in this cluster, so {self._name} "
+                "belongs to the root account. An account of that name needs --allow-namesakes."
+            )
+        else:
+            self.notes.append(f"{self._name} belongs to the account {name}, as in the backup.")
+        return owner or ""
+
+    async def _find_account(self, original: BucketProtection) -> str | None:
+        after = ""
+        while rows := (await self._request(LIST_ACCOUNTS, Page(after)))["accounts"]:
+            for row in rows:
+                is_namesake = self._allows_namesakes and row["name"] == original.owner_name
+                if is_namesake or row["canonical_id"] == original.owner_id:
+                    return str(row["canonical_id"])
+            after = rows[-1]["number"]
+        return None
+
+    async def _put_settings(self, original: BucketProtection, on_omission: OnOmission) -> None:
+        carried = await self._ingest.carry(
+            original, self._name, allows_namesakes=self._allows_namesakes
+        )
+        with decoding_rows():
+            steps = _first_settings(original, carried)
+        writer = ProtectionWriter(self._ingest, original, self._name)
+        for setting, document in steps:
+            outcome = await writer.put(Setting(setting=setting, document=document, is_stored=True))
+            # A cluster's default that cannot be carried is only a difference.
+            if not outcome.is_ok and not _is_inherited(original, setting):
+                reason = f"the setting {setting.name.lower()} was refused: {outcome.reason}"
+                on_omission(Omission(bucket=original.bucket, reason=reason))
+        for setting in original.documents:
+            if setting not in RESTORED_SETTINGS:
+                self.notes.append(f"The {SETTINGS[setting].title} was not restored: set it again.")
+
+    async def _has_backup_time(self) -> bool:
+        with decoding_rows():
+            created = format_iso_ms(self._backup_ms)
+        return bool((await self._describe())["created"] == created)
+
+    async def _describe(self) -> JsonObject:
+        return await self._request(DESCRIBE_BUCKET, ExistingBucket(self._name))
+
+    async def _request(self, operation: Operation[Body, Any], body: Body) -> JsonObject:
+        answer = await asyncio.to_thread(perform, self._admin, self._root_secret, operation, body)
+        return answer.document
+
+
+def _is_inherited(original: BucketProtection, setting: BucketSetting) -> bool:
+    return setting is BucketSetting.ENCRYPTION and setting.value not in dict(original.settings)
+
+
+def _first_settings(
+    original: BucketProtection, carried: BucketProtection
+) -> list[tuple[BucketSetting, bytes]]:
+    """Return the documents to store before the first version, in order."""
+    steps: list[tuple[BucketSetting, bytes]] = []
+    for setting in RESTORED_SETTINGS:
+        # An absent setting is stored too, because a new bucket of this cluster may be more open.
+        document = carried.documents.get(setting, SETTINGS[setting].default)
+        is_in_effect = carried.has_cluster_encryption and _is_inherited(original, setting)
+        if document is None or is_in_effect or setting is BucketSetting.CHANGES:
+            continue
+        if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
+            document = BucketEncryption.unpack(document)._replace(blocks_customer_keys=False).pack()
+        steps.append((setting, document))
+    return steps

@@ -1,0 +1,120 @@
+"""The bucket that a bucket restore copies, and how the result differs from it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from sos.base.errors import StartRefused
+from sos.catalog.schema.buckets.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, ObjectRecord
+from sos.catalog.store.row_reader import RowReader
+from sos.mirror.protection import NEVER_MIRRORED, plan_promotion, plan_removal
+from sos.s3.access.acl import OWNER_ONLY_ACLS
+from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.protection.comparison import compare, lacking_restriction
+from sos.s3.protection.description import describe
+from sos.s3.protection.mirror_source import may_have_object_acls
+from sos.s3.protection.mirrors import MirrorProtection
+from sos.tools.movers.restore.staging import visible_versions
+
+_Versions = Callable[[], Iterator[ObjectRecord]]
+
+
+class Original:
+    """A bucket of a backup. A mirror has the ``protection`` that a promotion would give it."""
+
+    def __init__(
+        self, rows: RowReader, bucket: BucketRecord, *, is_snapshot: bool, allows_namesakes: bool
+    ) -> None:
+        self._rows, self._bucket, self._is_snapshot = rows, bucket, is_snapshot
+        mirror = rows.get(MIRRORS, bucket.name)
+        self._is_incomplete = mirror is not None and mirror.base is None
+        self._mirrored: BucketProtection | None = None  # The mirror's source.
+        self._unmirrored: list[ProtectionDifference] = []
+        if mirror is None:
+            self.protection = describe(rows, bucket)
+        elif self._is_incomplete:
+            self.protection = plan_removal(rows, mirror).protection
+        else:
+            plan = plan_promotion(rows, mirror, allows_namesakes=allows_namesakes)
+            self.protection, self._unmirrored = plan.protection, plan.differences
+            self._mirrored = MirrorProtection(rows, bucket, mirror).sources[-1]
+
+    def check_complete(self) -> None:
+        """Raise StartRefused for a mirror that has no objects yet."""
+        if self._is_snapshot or not self._is_incomplete:
+            return
+        if not any(visible_versions(self._rows, self._bucket, "")):
+            raise StartRefused(
+                f"in this backup, the mirror {self._bucket.name} has not finished its first copy, "
+                "so it has no objects: choose a later --backup, or a backup of its source"
+            )
+
+    def differences(
+        self, copy: BucketProtection, versions: _Versions
+    ) -> list[ProtectionDifference]:
+        """Compare the restored bucket, which has received ``versions``, with this one."""
+        return self._of_settings(copy) + in_bucket(copy.bucket, self._of_objects(copy, versions))
+
+    def _of_settings(self, copy: BucketProtection) -> list[ProtectionDifference]:
+        found = compare(self.protection, copy)
+        if (source := self._mirrored) is None:
+            return found
+        # The source says what may be granted. The mirror can only have added restrictions.
+        if not lacking_restriction(self.protection, copy):
+            found = [one for one in found if one.aspect != "policy"]
+        # The plan also names what no comparison shows, such as the source's older versions.
+        compared = compare(source, self.protection)
+        found += [
+            replace(one, bucket=copy.bucket)
+            for one in self._unmirrored
+            if one not in compared and one.aspect in (*source.unknown, *NEVER_MIRRORED)
+        ]
+        return list(dict.fromkeys(compare(source, copy) + found))
+
+    def _of_objects(
+        self, copy: BucketProtection, versions: _Versions
+    ) -> Iterator[AspectDifference]:
+        if self._is_incomplete:
+            text = "The mirror's first copy was unfinished, so these objects predate its adoption."
+            yield "mirroring", Consequence.OTHER, text
+        if self._is_snapshot:
+            yield from self._of_snapshot()
+        if count := self._bucket.upload_count:
+            yield "uploads", Consequence.OTHER, f"Unfinished uploads ({count:,}) were not restored."
+        lacking = lacking_restriction(self.protection, copy)
+        if lacking and any(one.acl not in OWNER_ONLY_ACLS for one in versions()):
+            text = f"Objects lose their ACLs, because {lacking}."
+            yield "object_acls", Consequence.STRICTER, text
+        elif copy.root_id != self.protection.root_id and any(map(_names_account, versions())):
+            text = "The owners or ACLs of objects name another cluster's accounts, and no namesake."
+            yield "object_acls", Consequence.STRICTER, text
+        if BucketSetting.ENCRYPTION in copy.documents and any(map(_is_clear, versions())):
+            text = "Objects that the backup holds in clear are encrypted when they are restored."
+            yield "object_encryption", Consequence.STRICTER, text
+
+    def _of_snapshot(self) -> Iterator[AspectDifference]:
+        bucket, policy = self._bucket, self.protection.documents.get(BucketSetting.POLICY)
+        if bucket.version_count:
+            yield "versions", Consequence.MORE_DELETABLE, "A snapshot has no older versions."
+        if may_have_object_acls(self._rows, bucket, self.protection):
+            yield "object_acls", Consequence.STRICTER, "The objects of a snapshot have no ACLs."
+        if policy and parse_bucket_policy(policy, bucket.name).uses_object_tags:
+            text = "Objects have the snapshot's tags, so a Deny on later tags does not apply."
+            yield "policy", Consequence.MORE_OPEN, text
+
+
+def _names_account(record: ObjectRecord) -> bool:
+    return CANONICAL_ID.search(f"{record.owner} {record.acl}") is not None
+
+
+def _is_clear(record: ObjectRecord) -> bool:
+    return record.encryption is None and not record.is_marker

@@ -1,0 +1,269 @@
+"""Stores the versions of a backed-up bucket that the cluster lacks, each key's oldest first.
+
+A key is continued only if its current version is one that a restore of this bucket stored. So a
+run resumes an earlier one, and never replaces or buries anything else.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from contextlib import aclosing, nullcontext
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from sos.base.concurrency import Batcher, batches
+from sos.base.errors import SosError
+from sos.base.failpoints import hit
+from sos.base.limits import KIB
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
+from sos.catalog.schema.security.encryption import body_size
+from sos.catalog.store.row_reader import RowReader
+from sos.s3.access.acl import OWNER_ONLY_ACLS
+from sos.s3.protection.comparison import lacking_restriction
+from sos.service.ingest.messages import (
+    WHOLE_BYTES_MAX,
+    ListedVersion,
+    NewVersion,
+    Status,
+    origin_of,
+)
+from sos.service.ingest.records import version_of
+from sos.tools.movers.backup.body_index import BodyIndex
+from sos.tools.movers.backup.body_reader import Unreadable, read_bodies, whole_body
+from sos.tools.movers.backup.memory import parallel_tasks
+from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.restore.staging import (
+    DAMAGED,
+    Omission,
+    OnOmission,
+    blobs_of,
+    decoding_rows,
+    history,
+    omitted_version,
+    parts_of,
+)
+from sos.tools.transfer.ingest_client import Body, IngestClient
+from sos.tools.transfer.meter import Meter
+from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier
+
+_BATCHES_MAX: Final = 4
+_STREAMS_MAX: Final = 4
+# Small bodies are read in batches, because neighbours in a pack share one request.
+_READS_MAX: Final = 4
+_READ_BODIES_MAX: Final = 64
+_READ_AHEAD_BYTES: Final = 64 * KIB  # Within the history of one key.
+_OCCUPIED: Final = "the key has a newer or different version, which was left alone"
+_HELD_BACK: Final = "an older version of the key was not restored"
+
+
+class _BodyDamaged(SosError):
+    """A streamed body cannot be read from the backup."""
+
+
+@dataclass(slots=True, kw_only=True)
+class _Key:
+    """A key with versions to store."""
+
+    name: str
+    current: ObjectRecord
+    chain: VersionChain
+    done_count: int = 0  # The number of its oldest versions that need no storing.
+    is_occupied: bool = False  # A client wrote the key during the restore.
+
+
+class VersionRestore:
+    """Copies the versions of ``source`` from the staged ``rows`` to the bucket ``into``.
+
+    If that bucket restricts ACLs less than the original did, every version becomes private.
+    """
+
+    def __init__(
+        self,
+        repository: Repository,
+        index: BodyIndex,
+        ingest: IngestClient,
+        rows: RowReader,
+        *,
+        source: BucketRecord,
+        protection: BucketProtection,
+        into: str,
+        skips_damaged: bool,
+        meter: Meter,
+        on_omission: OnOmission,
+    ) -> None:
+        self._read_bodies = partial(read_bodies, repository, index)
+        self._reader: Batcher[ObjectRecord, Body | None] = Batcher()
+        self._streams = asyncio.Semaphore(_STREAMS_MAX)
+        self._copier = VersionCopier(ingest, into, lambda: hit("restore.bucket.stored"))
+        self._ingest = ingest
+        self._rows = rows
+        self._source = source
+        self._protection = protection
+        self._has_lock = BucketSetting.OBJECT_LOCK in protection.documents
+        self._into = into
+        self._skips_damaged = skips_damaged
+        self._lacking_restriction = ""
+        self._has_dropped_acl = False
+        self._meter = meter
+        self._on_omission = on_omission
+        with decoding_rows():
+            self._formation = rows.formation()
+        self._read_error: Exception | None = None
+        self.restored_count = self.restored_bytes = self.present_count = 0
+
+    async def copy(self, prefix: str, selected: Iterator[tuple[str, ObjectRecord]]) -> None:
+        """Copy the ``selected`` keys, which start with ``prefix``. Raises: SosError, OSError."""
+        copy = await self._ingest.protection(self._into)
+        self._lacking_restriction = lacking_restriction(self._protection, copy)
+        async with self._reader.serving(
+            self._bodies, parallel=parallel_tasks(_READS_MAX), count_max=_READ_BODIES_MAX
+        ):
+            await self._copier.run(
+                self._pending_keys(prefix, selected), self._copy_key, batches_max=_BATCHES_MAX
+            )
+
+    # --- comparing --------------------------------------------------------------------------------
+    async def _pending_keys(
+        self, prefix: str, selected: Iterator[tuple[str, ObjectRecord]]
+    ) -> AsyncIterator[_Key]:
+        """Merge the backup's keys with the cluster's listing, and yield those with work to do."""
+        listing = self._ingest.list_versions(self._into, prefix)
+        listed = await anext(listing, None)
+        for name, current in selected:
+            key, newest = _Key(name=name, current=current, chain=VersionChain()), None
+            present: set[object] = set()
+            while listed is not None and listed.key.encode() <= name.encode():
+                if listed.key == name:
+                    newest = newest or listed
+                    present.add(listed.origin or _likeness(listed))
+                listed = await anext(listing, None)
+            if newest is not None:
+                self._compare(key, newest, present)
+            if key.done_count <= current.older:
+                yield key
+
+    def _compare(self, key: _Key, newest: ListedVersion, present: set[object]) -> None:
+        """Account for the versions up to the cluster's current one, or for all if it is foreign."""
+        for record in self._history(key):
+            key.done_count += 1
+            origin = self._origin(record)
+            if origin in present or _likeness(record) in present:
+                self.present_count += 1
+                self._meter.add_total(-record.size_bytes, -1)
+            else:
+                self._omit(key, record, _OCCUPIED)
+            if origin == newest.origin:
+                key.chain.current = origin
+                return
+
+    def _history(self, key: _Key) -> Iterator[ObjectRecord]:
+        return history(self._rows, self._source.bucket_id, key.name, key.current)
+
+    def _origin(self, record: ObjectRecord) -> bytes:
+        lineage, bucket_id = self._formation.owner_id, self._source.bucket_id
+        identity = (lineage, bucket_id, record.order, record.modified_ms, record.etag)
+        return origin_of(*identity, is_restored=True)
+
+    # --- storing ----------------------------------------------------------------------------------
+    async def _copy_key(self, key: _Key) -> None:
+        missing = islice(self._history(key), key.done_count, None)
+        for records in batches(missing, body_size, _READ_BODIES_MAX, _READ_AHEAD_BYTES):
+            bodies = [self._reader.submit(record) for record in records]
+            for record, body in zip(records, bodies, strict=True):
+                copy = partial(self._copy, key, record, await body)
+                if await key.chain.append(self._origin(record), copy) is Result.HELD_BACK:
+                    self._omit(key, record, _HELD_BACK)
+
+    async def _copy(
+        self, key: _Key, record: ObjectRecord, body: Body | None, follows: bytes | None
+    ) -> Result:
+        if body is None:
+            return self._omit_damaged(key, record)
+        async with nullcontext() if _is_small(record) else self._streams:
+            outcome = await self._copier.store(self._new_version(key, record, follows), body)
+        if self._read_error is not None:
+            raise self._read_error
+        if outcome.status in (Status.BODY_FAILED, Status.BAD_DIGEST):
+            return self._omit_damaged(key, record)
+        if not outcome.is_ok:
+            key.is_occupied = outcome.status in (Status.CLIENT_WROTE, Status.OUT_OF_ORDER)
+            self._omit(key, record, outcome.reason or _OCCUPIED)
+            return Result.FAILED
+        self.restored_count += 1
+        self.restored_bytes += record.size_bytes
+        self._meter.advance(record.size_bytes if _is_small(record) else 0, 1)
+        return Result.STORED
+
+    def _new_version(self, key: _Key, record: ObjectRecord, follows: bytes | None) -> NewVersion:
+        parts = parts_of(self._rows, record)
+        return replace(
+            version_of(key.name, record, parts, self._origin(record)),
+            follows=follows,
+            is_null=record.is_null,
+            acl=self._acl_of(record),
+            owner=record.owner,
+            lock=record.lock if self._has_lock else None,  # A removed mirror's are not in effect.
+        )
+
+    def _acl_of(self, record: ObjectRecord) -> str:
+        if not self._lacking_restriction or record.acl in OWNER_ONLY_ACLS:
+            return record.acl
+        if not self._has_dropped_acl:
+            self._has_dropped_acl = True
+            reason = f"objects got a private ACL, because {self._lacking_restriction}"
+            self._on_omission(Omission(bucket=self._source.name, reason=reason))
+        return ""
+
+    def _omit_damaged(self, key: _Key, record: ObjectRecord) -> Result:
+        self._omit(key, record, DAMAGED)
+        return Result.SKIPPED if self._skips_damaged else Result.FAILED
+
+    def _omit(self, key: _Key, record: ObjectRecord, reason: str) -> None:
+        secret = self._formation.token_secret
+        omission = omitted_version(secret, self._source.name, key.name, record, reason)
+        shows_older = key.chain.current is not None and not key.is_occupied
+        self._on_omission(replace(omission, has_gone_back=record is key.current and shows_older))
+        self._meter.add_total(-record.size_bytes, -1)
+
+    # --- bodies -----------------------------------------------------------------------------------
+    async def _bodies(self, batch: Sequence[ObjectRecord]) -> list[Body | None]:
+        """Read the small bodies, with None for a damaged one. The others are streamed later."""
+        wanted = [record.blob for record in batch if record.blob and _is_small(record)]
+        bodies: list[Body | None] = []
+        async with aclosing(self._read_bodies(wanted)) as items:
+            for record in batch:
+                if not _is_small(record):
+                    bodies.append(partial(self._stream, record))
+                elif record.blob:
+                    bodies.append(await whole_body(items, body_size(record)))
+                else:
+                    bodies.append(b"")
+        return bodies
+
+    async def _stream(self, record: ObjectRecord) -> AsyncGenerator[bytes, None]:
+        try:
+            async with aclosing(self._read_bodies(blobs_of(self._rows, record))) as items:
+                async for item in items:
+                    if isinstance(item, Unreadable):
+                        break
+                    self._meter.advance(len(item.data))
+                    yield item.data
+                else:
+                    return
+        except (SosError, OSError) as error:
+            self._read_error = error  # An unreachable backup must not count as a damaged one.
+            raise
+        raise _BodyDamaged(DAMAGED)
+
+
+def _is_small(record: ObjectRecord) -> bool:
+    return record.manifest is None and body_size(record) <= WHOLE_BYTES_MAX
+
+
+def _likeness(version: ObjectRecord | ListedVersion) -> tuple[int, str]:
+    """Identify a version without an origin, so that the original bucket's versions match."""
+    return version.modified_ms, "" if version.is_marker else version.etag

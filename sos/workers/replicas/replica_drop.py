@@ -1,0 +1,104 @@
+"""Drops surplus replicas: verifies the other holders, then commits.
+
+``dropped_replicas`` unlinks the files. See docs/internals/blob-lifecycle.md, "Dropping a
+replica".
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from sos.base.errors import Corruption, Unavailable
+from sos.base.limits import RESYNC_BATCH_BLOBS
+from sos.base.reporting.telemetry import log
+from sos.blob.rpc.errors import NotHere
+from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.placement import placement_policy
+from sos.catalog.schema.replicas.drops import DROPS_MAX, DropReplicas, Surplus
+from sos.workers.resync.protocol import request_outcomes
+from sos.workers.resync.pull import Puller
+
+if TYPE_CHECKING:
+    from sos.blob.rpc.client import PeerClient
+    from sos.blob.rpc.handshake import PeerAddress
+    from sos.catalog.schema.model import BlobId, NodeId
+    from sos.catalog.store.views import View
+    from sos.service.catalog_access.client import CatalogClient
+    from sos.service.replicas.peers import MemberAddresses
+
+__all__ = ["ReplicaDropper", "Surplus"]
+
+_BATCH_REPLICAS: Final = min(DROPS_MAX, RESYNC_BATCH_BLOBS)
+
+
+class ReplicaDropper:
+    """Drops replicas through the log. Apply decides, so a stale request is harmless."""
+
+    def __init__(
+        self,
+        *,
+        access: CatalogClient,
+        members: MemberAddresses,
+        peers: PeerClient,
+        puller: Puller,
+        self_id: NodeId,
+    ) -> None:
+        self._access = access
+        self._members = members
+        self._request = partial(
+            request_outcomes, peers=peers, puller=puller, self_id=self_id, download=False
+        )
+
+    async def drop(self, surplus: Sequence[Surplus]) -> list[Surplus]:
+        """Have each ``keep`` node read its replica, then drop the replicas that are still surplus.
+
+        Returns those of ``surplus`` that the catalog no longer lists. A holder that is unreachable
+        or finds its replica corrupt does not count. Raises: Unavailable, OutcomeUnknown.
+        """
+        dropped: list[Surplus] = []
+        for start in range(0, len(surplus), _BATCH_REPLICAS):
+            batch = surplus[start : start + _BATCH_REPLICAS]
+            verified = await self._verify(batch)
+            if promising := self._access.peek(partial(_with_enough_holders, verified)):
+                await self._access.propose(DropReplicas(replicas=promising))
+            dropped += await self._access.read(partial(_unlisted, batch))
+        return dropped
+
+    async def _verify(self, batch: Sequence[Surplus]) -> list[Surplus]:
+        """Return ``batch`` with only the verified holders in ``keep``."""
+        asked: dict[NodeId, set[BlobId]] = {}
+        for one in batch:
+            for node in one.keep:
+                asked.setdefault(node, set()).add(one.blob)
+        valid: set[tuple[NodeId, BlobId]] = set()
+        async with asyncio.TaskGroup() as group:
+            for holder in self._members.of(frozenset(asked)):
+                group.create_task(self._verify_at(holder, sorted(asked[holder.node]), valid))
+        return [
+            replace(one, keep=tuple(node for node in one.keep if (node, one.blob) in valid))
+            for one in batch
+        ]
+
+    async def _verify_at(
+        self, holder: PeerAddress, blobs: list[BlobId], valid: set[tuple[NodeId, BlobId]]
+    ) -> None:
+        try:
+            async with aclosing(self._request(holder, blobs)) as pages:
+                async for page in pages:
+                    valid.update((holder.node, blob) for blob, is_here in page.pulled if is_here)
+        except (Unavailable, NotHere, Corruption) as error:
+            log.warning("drop.unverified", holder=holder.node, why=str(error))
+
+
+def _with_enough_holders(batch: Sequence[Surplus], view: View) -> tuple[Surplus, ...]:
+    redundancy = Redundancy(placement_policy(view), view.members())
+    return tuple(one for one in batch if redundancy.allows_drop(one.keep))
+
+
+def _unlisted(batch: Sequence[Surplus], view: View) -> list[Surplus]:
+    return [one for one in batch if one.node not in view.holders(one.blob)]

@@ -1,0 +1,102 @@
+"""The request that makes a member pull or verify replicas, and the format of its results.
+
+The request is a list of blob ids. The response has 16 bytes of id and one byte of result for each
+blob. ``pull`` does the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+from sos.base.checksum import crc64nvme
+from sos.base.errors import Unavailable
+from sos.blob.store.format import BLOB_ID_BYTES
+from sos.catalog.schema.model import BlobId, NodeId
+
+if TYPE_CHECKING:
+    from sos.blob.rpc.client import PeerClient
+    from sos.blob.rpc.handshake import PeerAddress
+
+ROUTE: Final = "/pull"
+VERIFY_ROUTE: Final = "/verify"
+_OUTCOME_BYTES: Final = BLOB_ID_BYTES + 1
+# Each page ends with a pseudo id: this prefix followed by ``begun_bytes``. An older leader ignores
+# ids that it did not request.
+_PROGRESS_PREFIX: Final = b"\xff" * 8
+
+
+class Pulled(NamedTuple):
+    """The committed result for one blob. A deleted blob counts as present."""
+
+    blob: BlobId
+    is_here: bool
+
+
+class Outcomes(NamedTuple):
+    """The results since the last page, and the bytes received of unfinished blobs."""
+
+    pulled: list[Pulled]
+    begun_bytes: int = 0
+
+
+class LocalPuller(Protocol):
+    """The part of ``resync_pull.Puller`` that answers a request to this node."""
+
+    def pull(
+        self, blobs: Sequence[BlobId], *, download: bool = True
+    ) -> AsyncGenerator[Outcomes, None]: ...
+
+
+async def request_outcomes(
+    member: PeerAddress,
+    blobs: Sequence[BlobId],
+    *,
+    peers: PeerClient,
+    puller: LocalPuller,
+    self_id: NodeId,
+    download: bool = True,
+) -> AsyncGenerator[Outcomes, None]:
+    """Run ``Puller.pull`` on ``member``, which may be this node. Raises: Unavailable."""
+    if member.node == self_id:
+        async with aclosing(puller.pull(blobs, download=download)) as pages:
+            async for outcomes in pages:
+                yield outcomes
+        return
+    route = ROUTE if download else VERIFY_ROUTE
+    async with (
+        peers.call(member, "POST", route, body=b"".join(blobs)) as answer,
+        aclosing(answer.body()) as body,
+    ):
+        async for piece, _ in body:
+            yield parse_outcomes(piece)
+
+
+async def as_pieces(
+    pages: AsyncGenerator[Outcomes, None],
+) -> AsyncGenerator[tuple[bytes, int], None]:
+    """Encode each page of results, and yield it with its checksum."""
+    async with aclosing(pages):
+        async for page in pages:
+            begun = Pulled(
+                BlobId(_PROGRESS_PREFIX + page.begun_bytes.to_bytes(8, "big")), is_here=False
+            )
+            piece = b"".join(one.blob + bytes((one.is_here,)) for one in (*page.pulled, begun))
+            yield piece, crc64nvme(piece)
+
+
+def parse_outcomes(data: bytes | memoryview) -> Outcomes:
+    """Decode one page of results. Raises: Unavailable if it is malformed."""
+    if len(data) % _OUTCOME_BYTES:
+        raise Unavailable("malformed pull response")
+    data = bytes(data)
+    pulled = [
+        Pulled(BlobId(data[at : at + BLOB_ID_BYTES]), data[at + BLOB_ID_BYTES] == 1)
+        for at in range(0, len(data), _OUTCOME_BYTES)
+    ]
+    if pulled and pulled[-1].blob.startswith(_PROGRESS_PREFIX):
+        return Outcomes(
+            pulled[:-1], int.from_bytes(pulled[-1].blob.removeprefix(_PROGRESS_PREFIX), "big")
+        )
+    return Outcomes(pulled)

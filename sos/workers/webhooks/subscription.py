@@ -1,0 +1,229 @@
+"""Sends the events of one bucket to one webhook, in order and at least once.
+
+An event is sent only after the webhook has accepted the one before it. The position is committed
+afterwards, so a new leader may repeat events but never skips one. Every attempt reads the catalog
+again, and so uses the current rules, URL and secret.
+
+An arn:minio: rule makes one exception: an event that the receiver rejects is counted and skipped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from sos.base.errors import OutcomeUnknown, Unavailable
+from sos.base.reporting.telemetry import log
+from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.feed.changes import EventPosition, FeedEntry
+from sos.catalog.schema.feed.minio_rules import REJECTION_STATUSES, matching_minio_rule
+from sos.catalog.schema.feed.notifications import (
+    EventSource,
+    NotificationRule,
+    matching_rule,
+    unpack_notifications,
+)
+from sos.catalog.schema.feed.webhooks import Delivery, RecordDelivery, WebhookRecord
+from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.catalog.schema.tables import DELIVERIES, WEBHOOKS
+from sos.catalog.store.changes import events_after, oldest_position
+from sos.catalog.store.views import View
+from sos.service.catalog_access.client import CatalogClient
+
+# Renders the body that a rule sends for an event (``sos.s3.documents.webhook_bodies``).
+RenderEvent = Callable[[FeedEntry, EventSource, NotificationRule], dict[str, Any]]
+
+COMMIT_PERIOD_S: Final = 1.0  # A new leader repeats the events of about this much time.
+BACK_OFF_S_MIN: Final = 0.25
+BACK_OFF_S_MAX: Final = 30.0
+_SCAN_ROWS_MAX: Final = 100  # The events that one step may filter out before it yields.
+
+
+class Message(NamedTuple):
+    """The request for one event. ``message_id`` is the same in every attempt, on every leader."""
+
+    message_id: str
+    body: bytes
+    key: str
+    skip_statuses: tuple[int, ...]  # After these responses, the event is not sent again.
+
+
+class Failure(NamedTuple):
+    """Why an attempt failed. ``status`` is None if there was no response."""
+
+    reason: str
+    status: int | None = None
+
+
+# Makes one attempt, and returns None or why it failed.
+Send = Callable[[WebhookRecord, Message], Awaitable[Failure | None]]
+
+
+class _Step(NamedTuple):
+    """What follows the current position: a gap, a message, or events that no rule selects."""
+
+    stored: Delivery
+    position: EventPosition  # The position once the step is done.
+    is_gap: bool = False
+    message: Message | None = None
+    webhook: WebhookRecord | None = None
+
+
+class Subscription:
+    """Follows one bucket's feed for one webhook."""
+
+    def __init__(
+        self,
+        bucket: str,
+        webhook: str,
+        *,
+        access: CatalogClient,
+        send: Send,
+        render: RenderEvent,
+        clock: Clock,
+    ) -> None:
+        self._bucket = bucket
+        self._webhook = webhook
+        self._access = access
+        self._send = send
+        self._render = render
+        self._clock = clock
+        self._bucket_id = 0
+        self._position = EventPosition(0, 0)  # This runs ahead of the stored position.
+        self._error: str | None = None
+        self._backoff = Backoff(BACK_OFF_S_MIN, BACK_OFF_S_MAX)
+        self._commit_at_s = 0.0
+        self._changed = asyncio.Event()
+
+    async def run(self) -> None:
+        """Deliver until the bucket is deleted or no longer names the webhook."""
+        bucket = self._access.peek(lambda view: view.bucket(self._bucket))
+        if bucket is None:
+            return
+        self._bucket_id = bucket.bucket_id
+        with self._access.feeds.watch(bucket.bucket_id, self._changed.set, is_urgent=False):
+            while True:
+                self._changed.clear()
+                try:
+                    if (step := self._access.peek(self._next_step)) is None:
+                        return
+                    await self._take(step)
+                except (Unavailable, OutcomeUnknown) as error:
+                    self._log(log.info, "webhook.later", why=str(error))
+                    await asyncio.sleep(self._backoff.next_pause_s())
+
+    async def _take(self, step: _Step) -> None:
+        if step.is_gap:
+            # The gap is committed before any later event is sent, so that no failover hides it.
+            await self._commit(step.position, self._error or step.stored.error, ends_gap=True)
+            self._log(log.error, "webhook.gap", why="events were trimmed before their delivery")
+            self._position = step.position
+            return
+        if step.message is not None and (error := await self._attempt(step.webhook, step.message)):
+            await self._handle_failure(step, step.message, error)
+            return
+        if step.message is not None and self._error is not None:
+            self._log(log.info, "webhook.recovered")
+        is_at_end = step.position == self._position
+        self._position, self._error = step.position, None
+        self._backoff.reset()
+        is_committed = await self._commit_if_due(step.stored)
+        if not is_at_end:
+            await asyncio.sleep(0)  # Let requests run.
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if is_committed else COMMIT_PERIOD_S):
+                await self._changed.wait()
+
+    async def _handle_failure(self, step: _Step, message: Message, failure: Failure) -> None:
+        """Skip a rejected event, or wait until the next attempt is due."""
+        if failure.status in message.skip_statuses:
+            # Like a gap, a skip is committed at once, so that no failover hides it.
+            await self._commit(step.position, None, is_skip=True)
+            self._log(log.warning, "webhook.skipped", key=message.key, why=failure.reason)
+            self._position, self._error = step.position, None
+            self._backoff.reset()
+            return
+        if failure.reason != self._error:
+            self._log(log.warning, "webhook.failing", why=failure.reason)
+        self._error = failure.reason
+        await self._commit_if_due(step.stored)
+        await asyncio.sleep(self._backoff.next_pause_s())
+
+    async def _attempt(self, webhook: WebhookRecord | None, message: Message) -> Failure | None:
+        if webhook is None:
+            return Failure("the webhook is not registered")
+        return await self._send(webhook, message)
+
+    async def _commit_if_due(self, stored: Delivery) -> bool:
+        """Commit the progress at most once in each period. Return whether it is committed."""
+        if (stored.position, stored.error) == (self._position, self._error):
+            return True
+        if self._clock.monotonic() < self._commit_at_s:
+            return False
+        await self._commit(self._position, self._error)
+        return True
+
+    async def _commit(
+        self,
+        position: EventPosition,
+        error: str | None,
+        *,
+        ends_gap: bool = False,
+        is_skip: bool = False,
+    ) -> None:
+        try:
+            await self._access.propose(
+                RecordDelivery(
+                    bucket=self._bucket,
+                    webhook=self._webhook,
+                    position=position,
+                    now_ms=self._clock.wall_ms(),
+                    error=error,
+                    ends_gap=ends_gap,
+                    is_skip=is_skip,
+                )
+            )
+        finally:
+            self._commit_at_s = self._clock.monotonic() + COMMIT_PERIOD_S
+
+    def _next_step(self, view: View) -> _Step | None:
+        """Find the next step, or return None if the subscription has ended."""
+        bucket, row = view.bucket(self._bucket), view.get(DELIVERIES, self._bucket)
+        stored = None if row is None else row.find(self._webhook)
+        if bucket is None or bucket.bucket_id != self._bucket_id or stored is None:
+            return None
+        position = self._position = max(self._position, stored.position)
+        if position < (floor := oldest_position(view, bucket)):
+            return _Step(stored, floor, is_gap=True)
+        configuration = view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION)
+        rules = unpack_notifications(configuration or b"")
+        for entry in islice(events_after(view, bucket, position), _SCAN_ROWS_MAX):
+            rule = matching_rule(rules, self._webhook, entry.event)
+            rule = rule or matching_minio_rule(rules, self._webhook, entry.event)
+            if rule is not None:
+                self._position = position
+                message = _message(self._render, view, bucket, entry, rule)
+                webhook = view.get(WEBHOOKS, self._webhook)
+                return _Step(stored, entry.position, message=message, webhook=webhook)
+            position = entry.position
+        return _Step(stored, position)
+
+    def _log(self, write: Callable[..., None], event: str, **fields: str) -> None:
+        write(event, webhook=self._webhook, bucket=self._bucket, **fields)
+
+
+def _message(
+    render: RenderEvent, view: View, bucket: BucketRecord, entry: FeedEntry, rule: NotificationRule
+) -> Message:
+    number, ordinal = entry.position
+    formation = view.formation()
+    message_id = f"evt_{formation.cluster_id.hex()[:16]}{number:016x}{ordinal:08x}"
+    document = render(entry, EventSource(bucket=bucket, formation=formation), rule)
+    body = json.dumps(document, separators=(",", ":")).encode()
+    return Message(message_id, body, entry.event.key, REJECTION_STATUSES if rule.minio_arn else ())
