@@ -74,7 +74,8 @@ def _snapshots(row: BucketRow) -> str:
 
 def describe_quota(row: BucketRow) -> str:
     """Describe each limit together with the usage that counts toward it."""
-    size_bytes, objects = row.quota.bytes, row.quota.objects
+    size_bytes = row.quota.bytes
+    objects = row.quota.objects
     limits = []
     if size_bytes is not None:
         limits.append(f"{format_bytes(row.bytes + row.upload_bytes)} of {format_bytes(size_bytes)}")

@@ -66,7 +66,8 @@ async def _client(stores: Stores, provider_id: str) -> JsonObject:
 
 
 async def _sign_in(stores: Stores, **fields: object) -> JsonObject:
-    logins, person = await stores.logins(), msgspec.convert(fields, Person)
+    logins = await stores.logins()
+    person = msgspec.convert(fields, Person)
     return asdict(await logins.sign_in(await stores.identities(), person))
 
 

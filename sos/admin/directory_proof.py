@@ -31,7 +31,8 @@ def _identity(directory: str) -> str:
 @contextmanager
 def placed_secret(directory: str, challenge: str) -> Iterator[str]:
     """Keep a new secret in the directory for the duration of one request. Raises: OSError."""
-    path, identity = _path(directory, challenge), os.stat(_identity(directory))
+    path = _path(directory, challenge)
+    identity = os.stat(_identity(directory))
     secret = secrets.token_hex(_SECRET_CHARS // 2)
     descriptor = files.open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:

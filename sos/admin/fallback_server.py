@@ -80,7 +80,8 @@ class FallbackServer:
             except OSError:  # the backlog is empty; after any other error, the next call retries
                 break
             self._deadlines_s[client] = time.monotonic() + _REQUEST_S_MAX
-        clients, self._deadlines_s = self._deadlines_s, {}
+        clients = self._deadlines_s
+        self._deadlines_s = {}
         for index, (client, deadline_s) in enumerate(clients.items()):
             if (waiting := self._advance(client)) is None:
                 continue

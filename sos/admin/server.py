@@ -160,7 +160,8 @@ async def _call_with_remarks(route: Route[Body, Reply], call: Call, payload: byt
 
     A command raises the level even if apply then rejects it, so error replies have that field too.
     """
-    operation, member = route.operation, call.stores.member
+    operation = route.operation
+    member = call.stores.member
     # A route that works without a majority must not wait for a barrier.
     is_watched = operation.method not in READ_METHODS and operation.auth.barrier is Barrier.REQUIRED
     level = raisable_from(member) if is_watched and operation is not RAISE_LEVEL else None

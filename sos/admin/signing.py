@@ -66,7 +66,8 @@ class RequestSignature:
         cls, secret: str, *, method: str, path: str, headers: Mapping[str, str], body: bytes
     ) -> RequestSignature | None:
         """Return the request's signature if ``secret`` made it. ``headers`` must be ASCII."""
-        challenge, nonce = headers.get(CHALLENGE_HEADER, ""), headers.get(_NONCE_HEADER, "")
+        challenge = headers.get(CHALLENGE_HEADER, "")
+        nonce = headers.get(_NONCE_HEADER, "")
         proof = cls.of(
             secret, challenge=challenge, nonce=nonce, method=method, path=path, body=body
         )

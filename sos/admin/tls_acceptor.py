@@ -73,7 +73,8 @@ class TlsAcceptor:
         if await _first_byte(client) != TLS_FIRST_BYTE:
             await _refuse_plain(client)
             return
-        context, connection = await self._certificate.context(), self._new_connection()
+        context = await self._certificate.context()
+        connection = self._new_connection()
         await accept_tls(
             client, context, connection, lambda: connection.is_protected, lambda _: None
         )
@@ -81,7 +82,8 @@ class TlsAcceptor:
 
 async def _first_byte(client: socket.socket) -> bytes:
     """Wait for the first byte, and leave it in the socket. Raises: OSError."""
-    loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    is_readable = asyncio.Event()
     loop.add_reader(client.fileno(), is_readable.set)
     try:
         await is_readable.wait()

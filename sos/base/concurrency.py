@@ -50,7 +50,8 @@ def batches(
         size_bytes += size_of(item)
         if len(batch) >= count_max or size_bytes >= full_bytes:
             yield batch
-            batch, size_bytes = [], 0
+            batch = []
+            size_bytes = 0
     if batch:
         yield batch
 

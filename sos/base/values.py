@@ -25,7 +25,9 @@ def value(*, kw_only: bool = True) -> Callable[[type[_Class]], type[_Class]]:
         # Set the methods before ``dataclass`` recreates the class with slots. It is slower
         # afterwards.
         methods: Any = cls
-        methods.__eq__, methods.__hash__, methods.__repr__ = _is_equal, _hash, _text
+        methods.__eq__ = _is_equal
+        methods.__hash__ = _hash
+        methods.__repr__ = _text
         made: Any = make(cls)
         # Instances without fields are all equal.
         names = [f.name for f in fields(made)] or ["__class__"]

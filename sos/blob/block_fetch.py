@@ -173,7 +173,8 @@ class BlockFetcher:
         been encoded, the fetch fails and sets ``wanted.stripe``.
         """
         while start < stop:
-            before, unreachable = start, False
+            before = start
+            unreachable = False
             last_error: Exception | None = None
             for source in self._sources(wanted, stop - start, local=local):
                 try:
@@ -186,7 +187,8 @@ class BlockFetcher:
                     # garbage collection.
                     error.__traceback__ = None
                     if isinstance(error, Unavailable):
-                        unreachable, last_error = True, error
+                        unreachable = True
+                        last_error = error
                     last_error = last_error or error
                 if start == stop:
                     return
@@ -195,7 +197,8 @@ class BlockFetcher:
                     if await self.follow_move(wanted) and wanted.stripe is None:
                         continue
                 except Unavailable as error:
-                    unreachable, last_error = True, error
+                    unreachable = True
+                    last_error = error
             if start == before and wanted.stripe is not None:
                 raise ReplicasUnreachable(f"blob {wanted.blob_id.hex()} has been encoded")
             if start == before and wanted.allow_quarantined:
@@ -341,17 +344,20 @@ class BlockFetcher:
         self, peer: PeerAddress, wanted: BlobRead, start: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
         """Like ``_from_peer``, but request no more than the current read-ahead window at once."""
-        now, window = asyncio.get_running_loop().time, 1
+        now = asyncio.get_running_loop().time
+        window = 1
         while start < stop:
             end = piece_stop(start + (window - 1) * BLOCK_BYTES, stop)
-            began, own_s = now(), 0.0
+            began = now()
+            own_s = 0.0
             blocks = self._from_peer(peer, wanted, start, end, allow_quarantined=allow_quarantined)
             async with aclosing(blocks):
                 async for block in blocks:
                     given = now()
                     yield block
                     own_s += now() - given
-            start, window = end, _next_window(window, holder_s=now() - began - own_s, own_s=own_s)
+            start = end
+            window = _next_window(window, holder_s=now() - began - own_s, own_s=own_s)
 
     async def _from_peer(
         self, peer: PeerAddress, wanted: BlobRead, start: int, stop: int, *, allow_quarantined: bool

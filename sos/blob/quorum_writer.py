@@ -355,7 +355,8 @@ class BlobWriter:
 
 async def _one_piece(chunks: AsyncIterator[Buffer], size_bytes: int, ledger: BufferLedger) -> Piece:
     """Join all chunks, of at most ``size_bytes``, in a buffer that counts in ``ledger``."""
-    data, filled = memoryview(b""), 0
+    data = memoryview(b"")
+    filled = 0
     hold = NO_HOLD
     try:
         async for chunk in chunks:
@@ -391,7 +392,8 @@ async def to_pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerat
             rest = rest[room:]
             yield _join(parts)
             sent = clock.monotonic()
-            parts, room = [], PIECE_BYTES
+            parts = []
+            room = PIECE_BYTES
         if len(rest):
             # A short rest may wait for a slow client, and must not keep a whole block in memory.
             parts.append(rest if len(rest) >= _SHORT_PIECE_BYTES else bytes(rest))

@@ -54,7 +54,8 @@ class BlobStream:
     async def __anext__(self) -> memoryview:
         """Return the next piece. Raises: Unavailable or Corruption if no holder can supply it."""
         if self._first is not None:
-            first, self._first = self._first, None
+            first = self._first
+            self._first = None
             return first
         if self._rest is None:
             raise StopAsyncIteration
@@ -134,7 +135,8 @@ class BlobReader:
         stop = size_bytes if stop is None else stop
         assert 0 <= start <= stop <= size_bytes
         wanted = BlobRead(blob_id, size_bytes, crc64, holders, stripe=stripe)
-        first, rest = None, None
+        first = None
+        rest = None
         if stripe is None:
             first = self.blocks.read_cached(wanted, start, stop)
         elif not self.fragments.seems_readable(stripe):

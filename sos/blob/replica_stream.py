@@ -129,7 +129,8 @@ class ReplicaStream:
 
     def unsent_since_last_poll(self) -> int:
         """Return how many of ``unsent_bytes`` were already buffered at the previous call."""
-        new_bytes, self._new_bytes = self._new_bytes, 0
+        new_bytes = self._new_bytes
+        self._new_bytes = 0
         return max(self.unsent_bytes - new_bytes, 0)
 
     def push(self, piece: Piece | None) -> None:

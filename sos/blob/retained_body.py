@@ -76,7 +76,8 @@ class RetainedBody:
             filled = self.size_bytes % BLOCK_BYTES
             if not filled:
                 self._blocks.append(aligned_buffer(BLOCK_BYTES))
-            part, rest = rest[: BLOCK_BYTES - filled], rest[BLOCK_BYTES - filled :]
+            part = rest[: BLOCK_BYTES - filled]
+            rest = rest[BLOCK_BYTES - filled :]
             self._blocks[-1][filled : filled + len(part)] = part
             self.size_bytes += len(part)
 
@@ -116,7 +117,8 @@ class RetainedBody:
         self._blocks.clear()
         self._release_unused()
         # A failed task and this object would otherwise form a cycle that holds a chunk.
-        receiving, self._receiving = self._receiving, None
+        receiving = self._receiving
+        self._receiving = None
         if receiving is not None and receiving.cancel():
             await asyncio.gather(receiving, return_exceptions=True)
 

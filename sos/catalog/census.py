@@ -118,7 +118,8 @@ class _Risk:
         self.zone_failures: set[int] = set()
 
     def add(self, one: HolderSet) -> None:
-        redundancy, holders = self._redundancy.of(one.scheme), one.holders
+        redundancy = self._redundancy.of(one.scheme)
+        holders = one.holders
         if redundancy.is_under_replicated(holders):
             self.under_replicated += one.blob_count
         if redundancy.is_at_risk(holders):
@@ -149,7 +150,8 @@ class Tally:
     def add(self, sets: Iterable[HolderSet]) -> Tally:
         for one in sets:
             redundancy = self._redundancy.of(one.scheme)
-            holders, blobs = one.holders, one.blob_count
+            holders = one.holders
+            blobs = one.blob_count
             self._listed.add(one)
             self._compared.add(one)
             if redundancy.missing_zones(holders) and not redundancy.is_under_replicated(holders):
@@ -181,7 +183,8 @@ class Tally:
 
     def _add_departure(self, node: NodeId, one: HolderSet) -> None:
         short, stranded = self._departures[node]
-        remaining, is_holder = self._remaining[node].of(one.scheme), node in one.holders
+        remaining = self._remaining[node].of(one.scheme)
+        is_holder = node in one.holders
         redundancy = self._redundancy.of(one.scheme)
         if redundancy.is_lost(one.holders) and node not in redundancy.reachable:
             return  # The removal of an unreachable member asks for consent to all lost blobs.
@@ -193,7 +196,9 @@ class Tally:
         self._departures[node] = Departure(short, stranded)
 
     def census(self) -> Census:
-        redundancy, listed, compared = self._redundancy, self._listed, self._compared
+        redundancy = self._redundancy
+        listed = self._listed
+        compared = self._compared
         unreachable = _if_proven(listed.unreachable, compared.unreachable)
         return Census(
             under_replicated=_if_proven(listed.under_replicated, compared.under_replicated),
@@ -221,7 +226,8 @@ class Tally:
         if not listed:
             listed = compared = {min(possible, self._redundancy.wanted - self._redundancy.needed)}
         if self._erasure is not None:  # A blob can be encoded at any moment.
-            listed, compared = listed | {self._erasure.parity}, compared | {self._erasure.parity}
+            listed = listed | {self._erasure.parity}
+            compared = compared | {self._erasure.parity}
         return max(min(listed) + 1, 0) if min(listed) == min(compared) else None
 
 

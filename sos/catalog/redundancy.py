@@ -44,7 +44,9 @@ class Redundancy:
         scheme: Scheme | None = None,
     ) -> None:
         """By default, every member is reachable and has room."""
-        self._policy, self._listed, self._full = policy, members, frozenset(full)
+        self._policy = policy
+        self._listed = members
+        self._full = frozenset(full)
         self._by_scheme: dict[Scheme | None, Redundancy] = {}
         self.scheme = scheme
         self.is_full_replication = policy.replicas is None and scheme is None
@@ -61,7 +63,8 @@ class Redundancy:
             self.needed, self.wanted = 1, policy.replicas or len(self.staying)
             self.write_quorum = write_quorum(members, policy.replicas)
         else:
-            self.needed, self.wanted = scheme.data, scheme.total
+            self.needed = scheme.data
+            self.wanted = scheme.total
             self.write_quorum = scheme.data + 1  # With fewer, the next failure loses the blob.
         # Full replication treats no member as out, so nothing may wait for all of them.
         self._enough = self.write_quorum if self.is_full_replication else self.wanted

@@ -90,7 +90,8 @@ class LiveLine:
             self._status.update(f"{elapsed:.0f} s: {escape(text)}")
         elif now - self._shown_at > (_CHANGE_S if text != self._shown else _REPEAT_S):
             self._console.print(f"  {elapsed:.1f} s: {text}", markup=False, soft_wrap=True)
-            self._shown, self._shown_at = text, now
+            self._shown = text
+            self._shown_at = now
 
 
 class TransferProgress:

@@ -121,9 +121,11 @@ def _parse_time_s(text: str) -> float:
     """
     found = _ZONE_NAME.fullmatch(" ".join(text.upper().strip("[]").split()))
     assert found is not None
-    written, zone = _SHORT_HOUR.sub("0", found[1]), found[2]
+    written = _SHORT_HOUR.sub("0", found[1])
+    zone = found[2]
     if zone in ("UTC", "GMT"):
-        written, zone = f"{written}Z", None
+        written = f"{written}Z"
+        zone = None
     try:
         moment = parse_iso_time(written)
         readings = {moment.replace(fold=fold).timestamp() for fold in (0, 1)}

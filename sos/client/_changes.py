@@ -113,7 +113,9 @@ class Changes:
         # An immediate response ends an outage, so the next one has a new deadline.
         retry = self._request(after, wait_s=0)
         page = self._transport.send_with_retries(request, _parse_page, self._reconnect_s, retry)
-        self._cursor, self._page, self._unread = after, page, deque(page.events)
+        self._cursor = after
+        self._page = page
+        self._unread = deque(page.events)
 
     def _request(self, after: str | None, wait_s: float) -> Request:
         query = {"sos-changes": "", "prefix": self._prefix, "wait": f"{wait_s:.3f}"}

@@ -270,7 +270,8 @@ def _parse_task(row: _Json) -> Task:
 
 
 def _parse_status(document: _Json) -> HistoryStatus:
-    window, schedule = document["history"] or {}, document["schedule"] or {}
+    window = document["history"] or {}
+    schedule = document["schedule"] or {}
     return HistoryStatus(
         retained_bytes=document["retained_bytes"],
         keep_s=window.get("keep_s"),

@@ -84,7 +84,8 @@ class Transport:
         retry: Request | None = None,
     ) -> Parsed:
         """Send a read. While the node is unavailable, repeat it or ``retry``, up to a deadline."""
-        deadline_s, pause_s = None, _FIRST_PAUSE_S
+        deadline_s = None
+        pause_s = _FIRST_PAUSE_S
         while True:
             try:
                 return self.send(request, parse)

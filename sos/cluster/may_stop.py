@@ -54,7 +54,8 @@ class StopChecks:
         status = parse_status(await self._statuses.next_result())
         if (reasons := reasons_not_to_stop(status, name)) or is_down(status.members, name):
             return reasons
-        loop, checks = asyncio.get_running_loop(), self._member.write_checks
+        loop = asyncio.get_running_loop()
+        checks = self._member.write_checks
         may_sleep = any(row.may_sleep for row in status.members)
         deadline = loop.time() + write_check_s_max(may_sleep=may_sleep)
         entry = asyncio.create_task(self._commit())

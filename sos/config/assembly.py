@@ -130,9 +130,12 @@ def _limit_memory(draft: Draft) -> int | None:
 
 
 def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
-    given, problems = draft.given["node"], draft.problems
+    given = draft.given["node"]
+    problems = draft.problems
     before = len(problems)
-    name, seeds, join = given.get("name", ""), given.get("seeds", ()), given.get("join", ())
+    name = given.get("name", "")
+    seeds = given.get("seeds", ())
+    join = given.get("join", ())
     if draft.is_missing("node", "data"):
         problems.append(
             "--data is missing: give the directory for this node's files, as in "
@@ -327,7 +330,8 @@ def _assemble_certificates(draft: Draft) -> None:
     generated = HttpsFiles.of(node.get("data", "")).server if node.get("https") else ""
     for port in ("s3", "admin"):
         given = draft.given[port]
-        certificate, key = given.get("tls_cert", ""), given.get("tls_key", "")
+        certificate = given.get("tls_cert", "")
+        key = given.get("tls_key", "")
         # The output of `sos config check` names the generated file, which may not exist yet.
         if {certificate, key} <= {"", generated}:
             given["tls_cert"] = given["tls_key"] = generated
@@ -368,7 +372,8 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets:
     before = len(problems)
     _read_root_files(draft)
     given = Secrets(**draft.given["secrets"])
-    access, secret = given.root_access_key, given.root_secret_key
+    access = given.root_access_key
+    secret = given.root_secret_key
     if bool(access) != bool(secret) and len(problems) == before:
         problems.append("SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY: give both or none")
     if access and not ACCESS_KEY_PATTERN.match(access):
@@ -385,7 +390,8 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets:
             "SOS_ROOT_SECRET_KEY starts or ends with a space, which is part of the secret: "
             "clients must sign with it"
         )
-    key, path = given.cluster_key, given.cluster_key_file
+    key = given.cluster_key
+    path = given.cluster_key_file
     if key and path:
         problems.append("SOS_CLUSTER_KEY and --cluster-key-file: give one of them")
     elif path:
@@ -410,7 +416,8 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets:
 def _read_root_files(draft: Draft) -> None:
     given = draft.given["secrets"]
     for name in ("root_access_key", "root_secret_key"):
-        variable, path = f"SOS_{name.upper()}", given.get(f"{name}_file")
+        variable = f"SOS_{name.upper()}"
+        path = given.get(f"{name}_file")
         if path and given.get(name):
             draft.problems.append(f"{variable} and {variable}_FILE: give one of them")
         elif path:
@@ -421,7 +428,8 @@ def _read_root_files(draft: Draft) -> None:
 
 
 def _with_admin_token(given: Secrets, draft: Draft) -> Secrets:
-    token, path = given.admin_token, given.admin_token_file
+    token = given.admin_token
+    path = given.admin_token_file
     if token and path:
         draft.problems.append("SOS_ADMIN_TOKEN and --admin-token-file: give one of them")
     elif path:
@@ -435,7 +443,8 @@ def _with_admin_token(given: Secrets, draft: Draft) -> Secrets:
 
 
 def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:
-    text, path = given.master_key, given.master_key_file
+    text = given.master_key
+    path = given.master_key_file
     if text and path:
         draft.problems.append("SOS_MASTER_KEY and --master-key-file: give one of them")
     elif text or path:

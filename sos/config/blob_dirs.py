@@ -49,7 +49,8 @@ def overlap(path: str, others: Iterable[str], data: str) -> str | None:
         if own.is_relative_to(real) or real.is_relative_to(own):
             relation = "is inside" if own.is_relative_to(real) else "contains"
             return f"{relation} {other!r}: blob directories must not be nested"
-    real, home = Path(files.comparable_path(data)), home_directory(data)
+    real = Path(files.comparable_path(data))
+    home = home_directory(data)
     if (own.is_relative_to(real) or real.is_relative_to(own)) and not is_same_path(path, home):
         return (
             f"overlaps the data directory {data!r}: choose a directory beside it, or give "

@@ -77,7 +77,9 @@ class KeyRing:
     def confirm(self, peer: str, key: bytes) -> None:
         """Record that ``peer`` proved the spelling ``key``."""
         choice = self._choice(peer)
-        choice.index, choice.rejections, choice.is_confirmed = self.spellings.index(key), 0, True
+        choice.index = self.spellings.index(key)
+        choice.rejections = 0
+        choice.is_confirmed = True
 
     def reject(self, peer: str, key: bytes) -> bool:
         """Move on to the next spelling. Returns whether a spelling is left for ``peer`` to try."""

@@ -106,4 +106,5 @@ class MasterKeys:
         if configured != self._configured:
             keys = [MasterKey(bytes.fromhex(digits)) for digits in configured]
             self._keys |= {key.key_id: key for key in keys}
-            self._configured, self._key_ids = configured, tuple(key.key_id for key in keys)
+            self._configured = configured
+            self._key_ids = tuple(key.key_id for key in keys)

@@ -238,7 +238,8 @@ def _parse_network(text: str) -> str:
 def _parse_size(text: str) -> int:
     if not (match := _SIZE.fullmatch(text)):
         raise ValueError("expected a number of bytes, or a size such as 512MB or 1GiB")
-    number, prefix = match["number"], (match["prefix"] or "").upper()
+    number = match["number"]
+    prefix = (match["prefix"] or "").upper()
     if prefix and not match["binary"] and not match["byte"]:
         # Docker and systemd read 1G as 2**30, Kubernetes as 10**9.
         raise ValueError(f"the unit is ambiguous: write {number}{prefix}iB or {number}{prefix}B")

@@ -16,7 +16,8 @@ def describe(config: Config) -> str:
     for setting in SETTINGS:
         if setting.section == "test" and not config.test.enabled:
             continue
-        lines, value = sections.setdefault(setting.section, []), setting.value_in(config)
+        lines = sections.setdefault(setting.section, [])
+        value = setting.value_in(config)
         if setting.option.is_secret:
             lines.append(f"# {setting.name}: {'set' if value else 'not set'}")
         # The key file is reported through the key. The loader would reject an empty list of nodes.

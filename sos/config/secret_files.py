@@ -20,7 +20,8 @@ def secret_variable(name: str) -> str:
 
     Raises: ValueError that names the variable.
     """
-    text, path = os.environ.get(name, ""), os.environ.get(f"{name}_FILE")
+    text = os.environ.get(name, "")
+    path = os.environ.get(f"{name}_FILE")
     if text.encode(errors="replace").decode() != text:
         raise ValueError(f"{name} is not UTF-8 text")
     if text or not path:

@@ -64,7 +64,8 @@ class AdminClient:
             path=path,
             body=payload,
         )
-        key, browser = caller.credentials, caller.browser
+        key = caller.credentials
+        browser = caller.browser
         headers = (
             CONSOLE_HEADERS | proof.headers | signer_headers(key.access_key, key.session_token)
         )

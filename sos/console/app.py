@@ -216,7 +216,8 @@ class Console:
         return response
 
     async def _show_session(self, call: Call) -> web.StreamResponse:
-        config, session = self._backend.config, call.session
+        config = self._backend.config
+        session = call.session
         return respond_json(
             {
                 "access_key": session.credentials.access_key,

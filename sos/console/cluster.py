@@ -228,11 +228,13 @@ def _quantile_ms(cumulative: Counter[float], quantile: float) -> float | None:
     rank = quantile * max(cumulative.values(), default=0)
     if not rank:
         return None
-    lower_s, below = 0.0, 0
+    lower_s = 0.0
+    below = 0
     for upper_s, count in sorted(cumulative.items())[:-1]:  # The last bucket is unbounded.
         if count >= rank:
             return round(
                 1000 * (lower_s + (upper_s - lower_s) * (rank - below) / (count - below)), 2
             )
-        lower_s, below = upper_s, count
+        lower_s = upper_s
+        below = count
     return 1000 * lower_s

@@ -116,7 +116,8 @@ class S3Client:
         self, caller: Caller, request: S3Request
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send a request, and provide the response for streaming. Raises: NodeUnavailable."""
-        path, headers = object_path(request.bucket, request.key), dict(request.headers)
+        path = object_path(request.bucket, request.key)
+        headers = dict(request.headers)
         if isinstance(request.body, bytes) and request.method in ("PUT", "POST"):
             digest = hashlib.md5(request.body, usedforsecurity=False).digest()
             headers["content-md5"] = b64encode(digest).decode()

@@ -86,7 +86,8 @@ class S3Proxy:
     async def preview(self, call: Call) -> web.StreamResponse:
         """Return an image or a PDF for display. The first bytes decide the type."""
         parameters = call.raw.query
-        bucket, key = parameters.get("bucket", ""), parameters.get("key", "")
+        bucket = parameters.get("bucket", "")
+        key = parameters.get("key", "")
         if not bucket or not key:
             raise ConsoleError(400, "A preview needs the parameters bucket and key.")
         version_id = parameters.get("version_id")
@@ -126,7 +127,8 @@ class S3Proxy:
 
 async def _parse_request(raw: web.BaseRequest) -> S3Request:
     """Raises: ConsoleError."""
-    bucket, key = raw.query.get("bucket", ""), raw.query.get("key", "")
+    bucket = raw.query.get("bucket", "")
+    key = raw.query.get("key", "")
     if key and not bucket:
         raise ConsoleError(400, "The parameter key needs the parameter bucket.")
     # An empty key must not turn a request for an object into one for its bucket.

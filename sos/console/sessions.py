@@ -91,7 +91,8 @@ class SignInLimit:
 
     def take(self, address: str) -> None:
         """Count an attempt. Raises: ConsoleError, if the client has no token left."""
-        client, now_s = _client_of(address), self._clock.monotonic()
+        client = _client_of(address)
+        now_s = self._clock.monotonic()
         full_at_s = self._full_at_s[client] = max(self._full_at_s.pop(client, now_s), now_s)
         wait_s = math.ceil(full_at_s - now_s - (SIGN_IN_BURST - 1) * SIGN_IN_INTERVAL_S)
         if wait_s > 0:

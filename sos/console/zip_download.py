@@ -78,7 +78,8 @@ class _Download:
         """Record the first cause of a failure. This does nothing after the download has ended."""
         if self.is_active:
             self.selection = None
-            self.progress.state, self.progress.error = "failed", error
+            self.progress.state = "failed"
+            self.progress.error = error
 
 
 class ZipDownloads:
@@ -117,7 +118,8 @@ class ZipDownloads:
     async def send(self, call: Call) -> web.StreamResponse:
         """Stream the archive. After a failure, neither the archive nor the response has an end."""
         download = self._find(call)
-        selection, download.selection = download.selection, None
+        selection = download.selection
+        download.selection = None
         if selection is None:
             raise ConsoleError(410, "This download cannot be repeated. Start it in the console.")
         download.progress.state = "sending"

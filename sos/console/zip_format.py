@@ -78,7 +78,8 @@ class ZipWriter:
         name = self._folder_name(path)
         if not is_folder:
             name = self._claim(name, path.rpartition("/")[2])
-        encoded, offset = name.encode(), self._offset
+        encoded = name.encode()
+        offset = self._offset
         is_zip64 = max(size_bytes, offset) >= _ZIP64_FROM
         dos_time, time_extra = _encode_time(modified)
         version = _VERSION_ZIP64 if is_zip64 else _VERSION
@@ -94,7 +95,8 @@ class ZipWriter:
             return struct.pack("<3H4I2H", *fields), encoded + extra
 
         await self._emit(b"PK\x03\x04", *header(0, 0, 0, 0))
-        crc, end = 0, self._offset + size_bytes
+        crc = 0
+        end = self._offset + size_bytes
         async for piece in body:
             crc = zlib.crc32(piece, crc)
             await self._emit(piece)
@@ -112,7 +114,8 @@ class ZipWriter:
 
     async def finish(self) -> None:
         """Write the central directory and the end records, which make the archive valid."""
-        start, count = self._offset, self._entry_count
+        start = self._offset
+        count = self._entry_count
         records = self._scratch.execute("SELECT record FROM directory ORDER BY rowid")
         while rows := records.fetchmany(_RECORDS_PER_WRITE):
             await self._emit(*(record for (record,) in rows))
@@ -124,7 +127,9 @@ class ZipWriter:
             )
             await self._emit(b"PK\x06\x06", struct.pack("<Q", len(record)), record)
             await self._emit(b"PK\x06\x07", struct.pack("<4xQI", end, 1))
-            count, size, start = _ENTRIES_MAX_16, _SEE_ZIP64, _SEE_ZIP64
+            count = _ENTRIES_MAX_16
+            size = _SEE_ZIP64
+            start = _SEE_ZIP64
         await self._emit(b"PK\x05\x06", struct.pack("<4xHHII2x", count, count, size, start))
 
     async def invalidate(self) -> None:
@@ -138,7 +143,8 @@ class ZipWriter:
 
     def _folder_name(self, path: str) -> str:
         """Return the name in the archive for ``path`` up to its last "/"."""
-        name, folder = "", b""
+        name = ""
+        folder = b""
         for segment in path.split("/")[:-1]:
             folder += f"{segment}/".encode()
             found = self._scratch.execute("SELECT name FROM folders WHERE path = ?", (folder,))

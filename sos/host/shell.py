@@ -64,9 +64,11 @@ def with_variables(variables: Mapping[str, str], command: str) -> str:
 def split_words(line: str) -> list[str]:
     """Split a configured command. On Windows, a backslash is part of a path. Raises: ValueError."""
     lexer = shlex.shlex(line, posix=True)
-    lexer.whitespace_split, lexer.commenters = True, ""
+    lexer.whitespace_split = True
+    lexer.commenters = ""
     if sys.platform == "win32":
-        lexer.escape, lexer.quotes = "", '"'
+        lexer.escape = ""
+        lexer.quotes = '"'
     return list(lexer)
 
 

@@ -35,7 +35,8 @@ def is_terminal(stream: TextIO | None) -> bool:
 def enable_log_colors() -> None:
     """A Windows console would otherwise print the log's escape sequences as text."""
     if sys.platform == "win32" and is_terminal(sys.stderr):
-        kernel, mode = ctypes.windll.kernel32, ctypes.c_ulong()
+        kernel = ctypes.windll.kernel32
+        mode = ctypes.c_ulong()
         handle = ctypes.c_void_p(msvcrt.get_osfhandle(sys.stderr.fileno()))
         kernel.GetConsoleMode(handle, ctypes.byref(mode))
         kernel.SetConsoleMode(handle, mode.value | _ENABLE_VIRTUAL_TERMINAL_PROCESSING)

@@ -38,7 +38,8 @@ def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
     for name in buckets:
         if not is_bucket_name(name):
             raise InvalidInput(message=f"No bucket can have the name {name!r}.")
-    on_buckets, on_objects = [*_INSPECT], ["GetObject*"]
+    on_buckets = [*_INSPECT]
+    on_objects = ["GetObject*"]
     listings = ["ListBucket", "ListBucketVersions"]
     if access == "deploy":
         if prefixes:

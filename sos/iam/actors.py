@@ -77,7 +77,8 @@ class SignedCaller:
         Almost any change could lift a limit: a new key or trust policy, an attached policy, a tag
         that a condition reads, or a deleted Deny.
         """
-        caller, key = self.caller, self.caller.key
+        caller = self.caller
+        key = self.caller.key
         has_limits = key.read_only or key.objects_only or key.buckets or key.prefixes
         if caller.principal.narrowing or has_limits:
             raise AccessDenied(

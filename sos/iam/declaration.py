@@ -155,7 +155,8 @@ def _resource(scope: Scope, action: Action, arguments: dict[str, Any]) -> str:
     match action.on:
         case On.IDENTITY:
             assert action.kind is not None
-            name, path = arguments["name"], arguments.get("path")
+            name = arguments["name"]
+            path = arguments.get("path")
             if path is None and (record := scope.find_identity(action.kind, name)):
                 return scope.arn_of(record)
             return scope.arn(f"{noun(action.kind)}{path or '/'}{name}")

@@ -78,7 +78,8 @@ def _provider(scope: Scope, address: str, public_url: str) -> ProviderRecord:
 
 
 def _sign_in(scope: Scope, wanted: DeclaredIssuer, old: SignInSettings | None) -> SignInSettings:
-    secret, wrapped = wanted.client_secret.encode(), old.client_secret if old else None
+    secret = wanted.client_secret.encode()
+    wrapped = old.client_secret if old else None
     if wrapped is None or plain_secret(wrapped, scope.master_keys) != secret:
         wrapped = scope.draft.wrap(secret, scope.master_keys) if secret else None
     return SignInSettings(

@@ -128,7 +128,8 @@ class IssuerCheck:
 
     def _check_console(self, provider: ProviderRecord, token: UnverifiedToken, view: View) -> None:
         assert provider.sign_in is not None
-        claim, client_id = provider.sign_in.policy_claim, provider.sign_in.client_id
+        claim = provider.sign_in.policy_claim
+        client_id = provider.sign_in.client_id
         tokens.check_client(token, client_id)
         identity = tokens.identity_for(token, Issuer.of(provider), [client_id])
         token_tags(identity.claims)  # Malformed tags end a sign-in.
@@ -149,7 +150,8 @@ class IssuerCheck:
         self, provider: ProviderRecord, identity: WebIdentity, role: IdentityRecord, view: View
     ) -> None:
         number = principal_of(role.account, view.formation().owner_id).number
-        arn, now_ms = f"arn:aws:iam::{number}:role/{role.name}", self._clock.wall_ms()
+        arn = f"arn:aws:iam::{number}:role/{role.name}"
+        now_ms = self._clock.wall_ms()
         request = AssumeRoleWithWebIdentity(role_arn=arn, web_identity_token="")
         SessionRules(view, context_of_time(now_ms), now_ms).web_session(provider, identity, request)
         names = list(policy_names(IdentityReader(view), role.attached_policies).values())

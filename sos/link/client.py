@@ -201,7 +201,8 @@ class CoreLink:
         """
         if self._transport is None or self._on_catch_up_ended is not None:
             return False
-        self._unsent_catch_up, self._on_catch_up_ended = m.CatchUp(term, index), on_ended
+        self._unsent_catch_up = m.CatchUp(term, index)
+        self._on_catch_up_ended = on_ended
         self._schedule_flush()
         return True
 

@@ -116,7 +116,8 @@ class Operations:
         """
         if not self._outbox:
             return []
-        outbox, self._outbox = self._outbox, []
+        outbox = self._outbox
+        self._outbox = []
         batches: list[list[tuple[bytes, int, bytes]]] = []
         rows: list[tuple[bytes, int, bytes]] = []
         size = 0
@@ -129,7 +130,8 @@ class Operations:
             size += len(operation.command)
             if size >= ENTRY_BYTES_TARGET:
                 batches.append(rows)
-                rows, size = [], 0
+                rows = []
+                size = 0
         if rows:
             batches.append(rows)
         return batches
@@ -176,7 +178,8 @@ class Operations:
         )  # Thousands of operations share a few deadlines.
         for operation in list(self._waiting.values()):
             is_definite = not operation.was_unknown and not operation.is_in_flight
-            began_s, deadline_s = operation.began_s, operation.deadline_s
+            began_s = operation.began_s
+            deadline_s = operation.deadline_s
             if operation.future.cancelled():
                 if not operation.is_in_flight:
                     self._end(operation, None)
@@ -237,7 +240,8 @@ class BarrierRounds:
         """Return the number of the round to send now, or None if none is due."""
         if self._is_in_flight or not self._next:
             return None
-        self._in_flight, self._next = self._next, []
+        self._in_flight = self._next
+        self._next = []
         self._is_in_flight = True
         self._number += 1
         return self._number
@@ -247,7 +251,8 @@ class BarrierRounds:
         if number != self._number or not self._is_in_flight:
             return
         self._is_in_flight = False
-        in_flight, self._in_flight = self._in_flight, []
+        in_flight = self._in_flight
+        self._in_flight = []
         for _, future in in_flight:
             if not future.done():
                 future.set_result(barrier)
@@ -280,4 +285,5 @@ class BarrierRounds:
         for _, future in self._in_flight + self._next:
             if not future.done():
                 future.set_exception(NodeUnavailable("it is shutting down"))
-        self._in_flight, self._next = [], []
+        self._in_flight = []
+        self._next = []

@@ -72,7 +72,8 @@ class PositionReader:
         """Return the current position, or None if the page is empty or is being written."""
         content = self._page[:]
         if content != self._content:
-            record, checksum = content[: _RECORD.size], content[_RECORD.size :]
+            record = content[: _RECORD.size]
+            checksum = content[_RECORD.size :]
             is_valid = content != _EMPTY and _checksum(record) == checksum
             self._content = content
             self._position = Position(*_RECORD.unpack(record)) if is_valid else None

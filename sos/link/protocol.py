@@ -313,7 +313,8 @@ class FrameBuffer:
             data = bytes(kept)
             kept.clear()
         frames = []
-        position, end = 0, len(data)
+        position = 0
+        end = len(data)
         view = memoryview(data)
         while end - position >= 4:
             length = _checked_length(data, position)
@@ -345,4 +346,5 @@ def answers_by_frame(
         size_bytes += max(len(result), least_bytes)
         if size_bytes >= _ANSWERS_BYTES or stop == len(answers):
             yield answers[start:stop]
-            start, size_bytes = stop, 0
+            start = stop
+            size_bytes = 0

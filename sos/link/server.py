@@ -65,7 +65,8 @@ class GatewayConnection(asyncio.Protocol):
 
     def flush(self) -> None:
         """Send the queued answers."""
-        answers, self._answers = self._answers, []
+        answers = self._answers
+        self._answers = []
         for rows in answers_by_frame(answers):
             self.send(m.Results(self._server.applied_index, rows))
 
@@ -101,7 +102,8 @@ class GatewayConnection(asyncio.Protocol):
         if self.gateway < 0:
             self._greet(message)
         elif type(message) is m.Heartbeat:
-            self.is_alive, self.is_disk_hung = True, message.is_disk_hung
+            self.is_alive = True
+            self.is_disk_hung = message.is_disk_hung
             self.disk_wait_s = message.disk_wait_s
             self.disk_checked_at_ms = message.disk_checked_at_ms
             self.is_disk_unchecked = message.is_disk_unchecked

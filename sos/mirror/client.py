@@ -135,7 +135,8 @@ class SourceClient:
         self, bucket: str, arguments: Arguments, size_bytes: int
     ) -> AsyncGenerator[bytes, None]:
         """Yield an object's stored bytes. After a short outage, continue at the same offset."""
-        start, backoff = 0, Backoff(0.25, 4.0)
+        start = 0
+        backoff = Backoff(0.25, 4.0)
         deadline_s = self._clock.monotonic() + _SILENCE_S_MAX
         chunk_bytes = MIB if self._throttle is unthrottled else 16 * KIB
         while start < size_bytes:
@@ -162,7 +163,8 @@ class SourceClient:
         self, method: str, bucket: str, arguments: Arguments, *, corrections: int = 2
     ) -> aiohttp.ClientResponse:
         """Return a successful response, whose body is unread."""
-        unpaid_bytes, self._unpaid_bytes = self._unpaid_bytes, 0
+        unpaid_bytes = self._unpaid_bytes
+        self._unpaid_bytes = 0
         await self._throttle(unpaid_bytes)
         path = object_path(bucket)
         query = [(name, str(value)) for name, value in arguments.items() if value is not None]

@@ -102,7 +102,8 @@ class Comparer:
 
     async def _read_crc(self, key: str, *, decrypts: bool) -> bytes:
         """Return b"" if the object is gone, or if its decryption needs a customer's key."""
-        reader, crc = self._services.reader, 0
+        reader = self._services.reader
+        crc = 0
 
         def locate(view: View, bucket: BucketRecord) -> tuple[FoundObject, list[Segment]] | None:
             record = view.visible_object(bucket, key)

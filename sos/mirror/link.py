@@ -59,7 +59,8 @@ class Link:
 
     async def open(self) -> None:
         """Create the client, unless it exists. Raises: MasterKeyUnavailable."""
-        source, clock = self._source, self.target.clock
+        source = self._source
+        clock = self.target.clock
         async with self._opening:
             if not self._is_open:
                 throttle = average_throttle(clock, source.bandwidth_bytes_per_s)

@@ -132,7 +132,9 @@ def _plan(
         sides.rows, sides.bucket, policy, sides.rows.level()
     ):
         result = result.with_documents({**wanted, BucketSetting.LEADING_SLASH: None})
-    own, before, after = sides.own, sides.own.documents, result.documents
+    own = sides.own
+    before = sides.own.documents
+    after = result.documents
     changed = [each for each in MIRRORED_SETTINGS if before.get(each) != after.get(each)]
     handover = Handover(
         basis=basis_of(sides.bucket, sides.mirror),

@@ -116,7 +116,8 @@ class Puller:
 
     async def _begin_round(self) -> Page | None:
         """Open a round if the source has changed, and return its first page of differences."""
-        mirror, base = self._mirror, self._mirror.base
+        mirror = self._mirror
+        base = self._mirror.base
         known = base if mirror.round is None else mirror.round.state
         if mirror.finding or (base is not None and base.revision < mirror.revision):
             self._report_at_s = 0.0  # `sos mirror wait` asks for a report by a new revision.
@@ -154,7 +155,8 @@ class Puller:
         require_accepted(begun)
         assert isinstance(begun, TaskStarted)
         opened = MirrorRound(round_id=begun.task_id, state=state, is_full=is_full)
-        self._mirror, self._replace_at_ms = replace(mirror, round=opened), None
+        self._mirror = replace(mirror, round=opened)
+        self._replace_at_ms = None
         self._report_at_s = self._clock.monotonic() + _IDLE_REPORT_S
         return None if is_full else offer.changes
 
@@ -185,7 +187,8 @@ class Puller:
                 timer.cancel()
 
     async def _commit(self, opened: MirrorRound) -> None:
-        bucket, now_ms = self._mirror.bucket, self._clock.wall_ms()
+        bucket = self._mirror.bucket
+        now_ms = self._clock.wall_ms()
         commit = CommitRound(bucket=bucket, round_id=opened.round_id, now_ms=now_ms)
         require_accepted(await self._catalog.propose(commit))
         if await self._refresh():

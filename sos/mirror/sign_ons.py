@@ -64,7 +64,8 @@ class _Issuer:
         self._here = {name: self._layers(self._provider, name) for name in sorted(names)}
 
     def differences(self) -> Iterator[AspectDifference]:
-        comparison, provider = self._comparison, self._provider
+        comparison = self._comparison
+        provider = self._provider
         sessions = comparison.sessions
         assert provider.sign_in is not None
         if self._sent and self._sent.policy_claim == provider.sign_in.policy_claim:

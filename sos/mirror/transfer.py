@@ -65,12 +65,17 @@ class Transfer:
     """
 
     def __init__(self, link: Link, mirror: MirrorRecord, view: View) -> None:
-        bucket, staging = view.bucket(mirror.bucket), view.bucket(mirror.staging)
+        bucket = view.bucket(mirror.bucket)
+        staging = view.bucket(mirror.staging)
         if mirror.round is None or bucket is None or staging is None:
             raise Unavailable("the mirror has changed during the round")
-        self._link, self._target, self._catalog = link, link.target, link.target.catalog
-        self._mirror, self._round = mirror, mirror.round
-        self._bucket, self._staging = bucket, staging
+        self._link = link
+        self._target = link.target
+        self._catalog = link.target.catalog
+        self._mirror = mirror
+        self._round = mirror.round
+        self._bucket = bucket
+        self._staging = staging
         self._encrypts = requires_encryption(view, bucket)  # An adopted bucket can have a default.
         self._session = link.target.services.sessions.for_request(
             OperatorAuthorization(staging.name)
@@ -104,7 +109,8 @@ class Transfer:
             cursor: str | None = self._round.cursor.decode()
             with_bodies = not self._bucket.object_count
             while cursor is not None:
-                page, first_page = first_page or await self._read_page(cursor, with_bodies), None
+                page = first_page or await self._read_page(cursor, with_bodies)
+                first_page = None
                 _check_page(page, cursor, is_ordered=self._round.is_full)
                 changed = self._catalog.peek(partial(self._changed, page))
                 # A comparison asks for small bodies only where most of them are missing.
@@ -149,7 +155,8 @@ class Transfer:
 
     async def _delete_unlisted(self, page: Page, after: str) -> None:
         """Delete the target's keys that a page of the source's listing has passed over."""
-        listed, end = {entry.key for entry in page.entries}, page.cursor
+        listed = {entry.key for entry in page.entries}
+        end = page.cursor
         list_keys = partial(View.list_keys, bucket_id=self._bucket.bucket_id, limit=STAGED_MAX)
         while end is None or after < end:
             local = self._catalog.peek(partial(list_keys, after=after))
@@ -246,7 +253,8 @@ class Transfer:
 
     async def _store(self, entry: Entry, version: NewVersion, chunks: _Chunks) -> None:
         if version.ciphertext is not None:  # Ingest verifies only the digests of plaintext.
-            version, chunks = await self._rewrapped(version), _verified(entry, chunks)
+            version = await self._rewrapped(version)
+            chunks = _verified(entry, chunks)
         elif self._encrypts:
             version = replace(version, needs_encryption=True)
         ingest = self._target.services.ingest
@@ -286,7 +294,8 @@ def _failure(key: str, reason: str, finding: Finding = Finding.OBJECT_FAILED) ->
 
 def _check_page(page: Page, after: str, *, is_ordered: bool) -> None:
     """A listing that is out of order would make the comparison delete the wrong keys."""
-    keys, end = [entry.key for entry in page.entries], page.cursor
+    keys = [entry.key for entry in page.entries]
+    end = page.cursor
     texts = keys if end is None else [*keys, end]
     is_valid = end != after and all(0 < len(text.encode()) <= KEY_BYTES_MAX for text in texts)
     if is_ordered:

@@ -150,7 +150,8 @@ def open_listener(
     family, local = resolved[0]
     wants_both = address.host in ANY_HOSTS and address.port in dual_stack_ports
     if is_dual_stack := wants_both and socket.has_dualstack_ipv6():
-        family, local = socket.AF_INET6, ("::", address.port)
+        family = socket.AF_INET6
+        local = ("::", address.port)
     try:
         with ExitStack() as on_failure:
             # The standard loop sets TCP_NODELAY only on sockets that name their protocol.

@@ -54,8 +54,10 @@ def _run(channel: socket.socket, is_behind: Callable[[float], bool]) -> None:
         return
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # The guard ends with its gateway.
     channel.settimeout(_POLL_S)
-    libc, held = ctypes.CDLL(None), dict[bytes, int]()
-    healthy_at, reset_at = 0.0, 0.0
+    libc = ctypes.CDLL(None)
+    held = dict[bytes, int]()
+    healthy_at = 0.0
+    reset_at = 0.0
     while True:
         with suppress(TimeoutError):
             message, descriptors, _, _ = socket.recv_fds(channel, 32, 1)

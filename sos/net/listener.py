@@ -54,7 +54,8 @@ class Listener:
 
     async def stop(self) -> None:
         """Stop accepting. The listening socket stays open."""
-        loop, self._loop = self._loop, None
+        loop = self._loop
+        self._loop = None
         if loop is None:
             return
         loop.remove_reader(self._socket)

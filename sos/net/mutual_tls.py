@@ -72,7 +72,8 @@ def _read_pem(flag: str, path: str, label: bytes) -> bytes:
 
 def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> None:
     """Run a handshake in memory. Raises: ssl.SSLError."""
-    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
     ends = (
         client.wrap_bio(to_client, to_server),
         server.wrap_bio(to_server, to_client, server_side=True),

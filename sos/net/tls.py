@@ -138,7 +138,8 @@ class Certificate:
         if self._stamp is not None:
             event = "s3.tls.reloaded"
             self._log(log.info, event, certificate=self._paths[0])
-        self._stamp, self._refused = stamp, None
+        self._stamp = stamp
+        self._refused = None
         self._hosts = None
         self._is_usable.set()
 
@@ -205,7 +206,8 @@ class CertificateWarnings:
         except (StartRefused, ValueError) as error:
             self._error = str(error)
         else:
-            self._stamp, self._error = stamp, None
+            self._stamp = stamp
+            self._error = None
 
 
 def _stamps(paths: tuple[str, str]) -> _Stamps:

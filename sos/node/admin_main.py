@@ -85,7 +85,8 @@ def _wait_until_needed(inheritance: Inheritance, clients: selectors.BaseSelector
 
 
 def _serves_shared_address(inheritance: Inheritance) -> bool:
-    drive, drives = inheritance.config.drive, inheritance.drives
+    drive = inheritance.config.drive
+    drives = inheritance.drives
     return drive is not None and drives is not None and drives.serves_admin(drive.index)
 
 

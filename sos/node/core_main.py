@@ -130,7 +130,8 @@ def _note_damage(config: Config, opened: OpenDirectory, error: StartRefused | Fa
     """Record ``error`` if it is damage. Return whether the next start will rebuild this node."""
     if error.exit_code != EXIT_DAMAGE or opened.directory.damage is not None:
         return False
-    identity, why = opened.directory.identity, str(error)
+    identity = opened.directory.identity
+    why = str(error)
     is_noted = note_damage(
         config, disk=SystemDisk(), identity=identity, listed=opened.listed, why=why
     )

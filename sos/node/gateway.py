@@ -136,7 +136,8 @@ async def serve(
     reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
     asyncio.get_running_loop().set_default_executor(ThreadPool())
     die = partial(_exit_on_disk_error, inheritance)
-    metrics, clock = Metrics(), node_clock(config.test.clock_file)
+    metrics = Metrics()
+    clock = node_clock(config.test.clock_file)
     waits = DiskWaits(clock, inheritance.waits_memory)
     disk_wait_s = partial(health.disk_wait_s, waits) if health else waits.assumed_s
     slowdown = Slowdown(cpu or track_cpu_waits(), disk_wait_s)

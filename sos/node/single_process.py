@@ -163,7 +163,8 @@ async def _wait_for_any(
 async def _serve_admin(shared: Inheritance, stop: asyncio.Event) -> None:
     """Load the admin server at its first client, because aiohttp is large."""
     certificate = admin_main.load_certificate(shared.config)
-    loop, has_client = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    has_client = asyncio.Event()
     loop.add_reader(shared.sockets["admin"], has_client.set)
     await _wait_for_any(stop, asyncio.create_task(has_client.wait()))
     loop.remove_reader(shared.sockets["admin"])
@@ -177,7 +178,8 @@ def main() -> int:
     _exit_on_signals()
     make_lossy()
     state, argument = resume()
-    start, code = msgspec.convert(json.loads(state), _Start, str_keys=True), int(argument)
+    start = msgspec.convert(json.loads(state), _Start, str_keys=True)
+    code = int(argument)
     is_again = time.monotonic() - start.restarts_s.get(code, -inf) < RESTART_WINDOW_S
     if code == EXIT_FULL:
         _wait_for_space(start.config, FULL_AGAIN_DELAY_S if is_again else SPACE_POLL_S)
@@ -193,7 +195,8 @@ def main() -> int:
 
 
 def _wait_for_space(config: Config, at_least_s: float) -> None:
-    fallback, not_before = open_fallback(config), time.monotonic() + at_least_s
+    fallback = open_fallback(config)
+    not_before = time.monotonic() + at_least_s
     report_full_disk(config)
     while time.monotonic() < not_before or not has_space_again(config):
         time.sleep(SPACE_POLL_S)

@@ -107,7 +107,8 @@ class RestartPolicy:
 
     def on_dead(self, node: NodeProcesses) -> None:
         """Restart the node, unless it failed in the same way just before."""
-        now, code = time.monotonic(), node.exit_code
+        now = time.monotonic()
+        code = node.exit_code
         if code == EXIT_FULL:
             report_full_disk(node.config)
             self._space_waiter.begin(node)

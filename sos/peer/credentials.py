@@ -76,7 +76,8 @@ class NodeCredentials:
     def update(self, state: TlsState) -> None:
         """Use ``state`` from now on."""
         if state != self._state:
-            self._state, self._contexts = state, {}
+            self._state = state
+            self._contexts = {}
             for listener in self._listeners:
                 listener()
 

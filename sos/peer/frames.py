@@ -59,11 +59,13 @@ class FrameReader:
         """Return a non-empty view to read into."""
         if self._long is not None:
             return self._long[self.partial_bytes :]
-        start, end = self._start, self._end
+        start = self._start
+        end = self._end
         if start:
             # Less than one frame remains, so each byte is moved at most once.
             self._buffer[: end - start] = self._buffer[start:end]
-            self._start, self._end = 0, end - start
+            self._start = 0
+            self._end = end - start
         return self._buffer[self._end :]
 
     def filled(self, count: int) -> None:
@@ -78,7 +80,9 @@ class FrameReader:
         if self._long is not None:
             if self.partial_bytes < len(self._long):
                 return None
-            payload, self._long, self.partial_bytes = self._long, None, 0
+            payload = self._long
+            self._long = None
+            self.partial_bytes = 0
             return payload
         start = self._start + self.head_bytes
         have = self._end - start
@@ -106,4 +110,5 @@ class FrameReader:
         rest = self._buffer[self._start : self._end]
         self._buffer = _allocate(buffer_bytes)
         self._buffer[: len(rest)] = rest
-        self._start, self._end = 0, len(rest)
+        self._start = 0
+        self._end = len(rest)

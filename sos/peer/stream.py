@@ -127,7 +127,8 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
             if sock is not None:
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if peer := transport.get_extra_info("peername"):
-                self.host, self.remote = str(peer[0]), f"{peer[0]}:{peer[1]}"
+                self.host = str(peer[0])
+                self.remote = f"{peer[0]}:{peer[1]}"
         if self._role is Role.DIAL_PLAIN:
             self._open()
         elif self._role is Role.DIAL_TLS:
@@ -176,7 +177,8 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         self._protocol = protocol
 
     def write(self, data: Buffer) -> None:
-        tls, transport = self._tls, self._socket
+        tls = self._tls
+        transport = self._socket
         if tls is None or transport is None or not 0 < len(data) <= _RECORD_BYTES:
             self.writelines((data,))
         elif not self._is_closed and not transport.is_closing():
@@ -320,7 +322,8 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
 
         Raises: ssl.SSLWantReadError until the peer's proof has arrived, HandshakeFailed.
         """
-        is_dialer, keys = self._role is Role.DIAL_TLS, self._credentials.plain_keys
+        is_dialer = self._role is Role.DIAL_TLS
+        keys = self._credentials.plain_keys
         own_proof = key_proof(keys[0], by_dialer=is_dialer, sender=own, receiver=peer)
         if is_dialer and not self._has_sent_proof:
             self._has_sent_proof = True
@@ -388,12 +391,14 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
 
     def _decrypt(self, tls: ssl.SSLObject) -> None:
         """Decrypt all complete records directly into the protocol's buffers."""
-        incoming, protocol = self._incoming, self._protocol
+        incoming = self._incoming
+        protocol = self._protocol
         read: Callable[..., Any] = tls.read  # With a buffer, it returns a count.
         has_more = self._is_open and incoming.pending > 0
         while has_more and not self._is_closed:
             space = cast(memoryview, protocol.get_buffer(-1))
-            filled, size = 0, len(space)
+            filled = 0
+            size = len(space)
             error: Exception | None = None
             try:
                 while has_more and filled < size:

@@ -151,8 +151,10 @@ class Applier:
 
     def _batch(self) -> Steps[None]:
         engine = self._engine
-        commit_index, applied = engine.commit_index(), engine.applied_index()
-        held, leads = max(self._held_index, applied), engine.is_leader()
+        commit_index = engine.commit_index()
+        applied = engine.applied_index()
+        held = max(self._held_index, applied)
+        leads = engine.is_leader()
         is_due = self._is_due(commit_index - applied) or self._has_slow_entry(held, commit_index)
         # No proposer waits for a follower's results, so a follower applies only when a commit is
         # due.
@@ -279,7 +281,8 @@ class Applier:
         A commit is due if a reader is waiting, the batch is full, or the oldest entry has waited
         for ``apply_gather_s``.
         """
-        settings, now = self._settings, self._clock.monotonic()
+        settings = self._settings
+        now = self._clock.monotonic()
         if self._commit_at_s is None:
             self._commit_at_s = now + settings.apply_gather_s
         return bool(self._wanted) or count >= settings.apply_entries_max or now >= self._commit_at_s

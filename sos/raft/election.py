@@ -129,7 +129,8 @@ class Election:
         log_term, log_index = self.log_end()
         if not self._may_elect(log_index, log_term):
             return False
-        now, term = self._clock.monotonic(), self._engine.term() + 1
+        now = self._clock.monotonic()
+        term = self._engine.term() + 1
         if self._round.due(
             now_s=now,
             term=term,
@@ -188,7 +189,8 @@ class Election:
             self._send(peer, m.Vote(engine.term()))
 
     def on_pre_vote(self, peer: NodeId, message: m.PreVote) -> None:
-        engine, settings = self._engine, self._settings
+        engine = self._engine
+        settings = self._settings
         if message.term < engine.term():
             self._send(peer, m.NewerTerm(engine.term()))
             return

@@ -379,7 +379,8 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
 
     def forget_match(self, node: NodeId, index: int) -> None:
         """Lower the match index of ``node`` to ``index``, because its disk was rolled back."""
-        matches, peer = self._SyncObj__raftMatchIndex, self.node(node)
+        matches = self._SyncObj__raftMatchIndex
+        peer = self.node(node)
         matches[peer] = min(matches.get(peer, 0), index)
 
     def heard_s_ago(self, node: NodeId) -> float:
@@ -495,7 +496,8 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         super()._SyncObj__onBecomeLeader()
 
     def _SyncObj__setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        self._SyncObj__raftCurrentTerm, self._SyncObj__votedForNodeId = term, votedForNodeId
+        self._SyncObj__raftCurrentTerm = term
+        self._SyncObj__votedForNodeId = votedForNodeId
         if votedForNodeId is not None:
             self._write_vote(term, votedForNodeId)
         elif not self._may_vote_next:

@@ -66,13 +66,15 @@ def check_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:
     """Compare ``message`` with the log. Only a conflicting entry truncates (Raft dissertation
     3.5).
     """
-    first, last = log.first_index, log.last_index
+    first = log.first_index
+    last = log.last_index
     prev = message.prev_index
     if prev < first or prev > last or log.term_at(prev) != message.prev_term:
         return Rejected()
     terms = message.terms
     count = len(terms)
-    skip, prev_term = 0, message.prev_term
+    skip = 0
+    prev_term = message.prev_term
     while skip < count and prev + 1 + skip <= last and log.term_at(prev + 1 + skip) == terms[skip]:
         prev_term = terms[skip]
         skip += 1
@@ -166,7 +168,8 @@ class Follower:
         """
         if self._is_outdated(peer, message.term):
             return
-        log, wanted = self._log, _up_to_term_start(message)
+        log = self._log
+        wanted = _up_to_term_start(message)
         verdict = self._check(wanted)
         match verdict:
             case Matched():
@@ -198,7 +201,8 @@ class Follower:
         """Whether the local log is close to the leader's and may be needed to commit its first
         entry.
         """
-        log, committed = self._log, message.commit_index
+        log = self._log
+        committed = message.commit_index
         if message.term <= self._dropped_entries_term or committed - log.last_index > NEAR_ENTRIES:
             return False
         known = max(min(committed, log.last_index), log.first_index)
@@ -301,7 +305,8 @@ class Follower:
             self._held = None
         if not self._replies:
             return False
-        replies, self._replies = self._replies, []
+        replies = self._replies
+        self._replies = []
         term = self._engine.term()
         count = len(replies)
         for at, (peer, reply) in enumerate(replies):

@@ -178,5 +178,6 @@ class ListHistory:
 
     def reset(self, index: int, members: MemberList) -> None:
         """Replace the history with the list of a snapshot at ``index``."""
-        self.base_index, self.base = index, members
+        self.base_index = index
+        self.base = members
         self._appended = []

@@ -147,7 +147,10 @@ class RaftNode:
         ids: IdSource,
         apply_worker: Worker | None,
     ) -> None:
-        engine, log, clock, settings = self._engine, self._log, self._clock, self._settings
+        engine = self._engine
+        log = self._log
+        clock = self._clock
+        settings = self._settings
         self._replicator = Replicator(
             engine=engine,
             log=log,
@@ -279,7 +282,8 @@ class RaftNode:
         It is None until the log ends in the current term and its member list is applied, and while
         no leader is known.
         """
-        engine, last_index = self._engine, self._log.last_index
+        engine = self._engine
+        last_index = self._log.last_index
         is_settled = (
             self._log.term_at(last_index) == engine.term()
             and self._membership.is_applied
@@ -354,7 +358,9 @@ class RaftNode:
 
     def peers(self) -> tuple[PeerStatus, ...]:
         """Return the status of the other members and the learners."""
-        engine, leads, membership = self._engine, self.is_leader, self._membership
+        engine = self._engine
+        leads = self.is_leader
+        membership = self._membership
         return tuple(
             PeerStatus(
                 node=node,
@@ -381,7 +387,9 @@ class RaftNode:
 
         A follower waits for its election timeout. A leader leaves out every second heartbeat.
         """
-        engine, membership, now = self._engine, self._membership, self._clock.monotonic()
+        engine = self._engine
+        membership = self._membership
+        now = self._clock.monotonic()
         last_index = self._log.last_index
         if (
             now < self._idle_from_s
@@ -575,7 +583,8 @@ class RaftNode:
 
     # --- the tick ---------------------------------------------------------------------------------
     def _tick(self) -> None:
-        engine, log = self._engine, self._log
+        engine = self._engine
+        log = self._log
         self._links.flush()  # Replies queued since the last tick must not wait for this one.
         self._election.tick()
         if self._proposals.are_queued and self._proposals.take():
@@ -729,7 +738,8 @@ class RaftNode:
         """
         kind = message["type"]
         if kind == "next_node_idx":
-            next_index, success = message["next_node_idx"], message["success"]
+            next_index = message["next_node_idx"]
+            success = message["success"]
             assert isinstance(next_index, int)
             assert isinstance(success, bool)
             reset = bool(message["reset"])

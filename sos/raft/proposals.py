@@ -87,7 +87,9 @@ class Proposals:
 
     def take(self) -> bool:
         """Append the queued proposals to the log. Returns True if there are new entries to send."""
-        engine, log, queue = self._engine, self._log, self._queue
+        engine = self._engine
+        log = self._log
+        queue = self._queue
         if not engine.is_leader():
             self.refuse_queued()
             return False

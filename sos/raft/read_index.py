@@ -65,7 +65,8 @@ class ReadRounds(Generic[Waiter]):
             self._rounds[-1].asked_s = now_s
             return self._rounds[-1].seq
         self.seq += 1
-        waiters, self._waiting = self._waiting, []
+        waiters = self._waiting
+        self._waiting = []
         self._rounds.append(_Round(self.seq, term, commit_index, now_s, waiters))
         return self.seq
 
@@ -101,7 +102,8 @@ class ReadRounds(Generic[Waiter]):
     def take_all(self) -> list[Waiter]:
         """Remove and return all waiters."""
         waiters = [waiter for round_ in self._rounds for waiter in round_.waiters] + self._waiting
-        self._rounds, self._waiting = [], []
+        self._rounds = []
+        self._waiting = []
         return waiters
 
     @property
@@ -200,7 +202,8 @@ class ReadIndexRequests:
     def take_all(self) -> list[LocalBarrier]:
         """Remove and return all waiters."""
         waiters = self._all()
-        self._asked, self._waiting = [], []
+        self._asked = []
+        self._waiting = []
         return waiters
 
     def drop(self, is_late: Callable[[LocalBarrier], bool]) -> list[LocalBarrier]:
@@ -256,7 +259,9 @@ class ReadIndex:
         """Send the requests that are due, and answer the barriers that are confirmed."""
         if not self.are_waiting:
             return
-        engine, requests, rounds = self._engine, self._requests, self._rounds
+        engine = self._engine
+        requests = self._requests
+        rounds = self._rounds
         if engine.is_leader():
             for waiter in requests.take_all():
                 rounds.add(waiter)
@@ -281,7 +286,8 @@ class ReadIndex:
         # Finish rounds first: the next round cannot start before that, and no further reply may
         # arrive to trigger it.
         self._answer_confirmed()
-        engine, rounds = self._engine, self._rounds
+        engine = self._engine
+        rounds = self._rounds
         term = engine.term()
         # Until an entry of this term commits, acknowledged entries may lie above the commit index.
         if engine.own_term_committed():
@@ -294,7 +300,8 @@ class ReadIndex:
         self._answer_confirmed()
 
     def _answer_confirmed(self) -> None:
-        term, membership = self._engine.term(), self._membership
+        term = self._engine.term()
+        membership = self._membership
         for index, waiters in self._rounds.finished(
             term=term, voters=membership.voters, self_node=membership.self_id
         ):
@@ -312,7 +319,8 @@ class ReadIndex:
 
     def asked_by(self, peer: str, ask: m.ReadIndexRequest) -> None:
         """Handle a follower's request, which itself confirms the term and may complete a quorum."""
-        engine, membership = self._engine, self._membership
+        engine = self._engine
+        membership = self._membership
         if engine.own_term_committed() and self._rounds.is_confirmed(
             ask.term == engine.term(), {peer}, membership.voters, membership.self_id
         ):

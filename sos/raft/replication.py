@@ -176,7 +176,9 @@ class Replicator:
         Returns the seconds until the next batch is due, or None if the peer is up to date or must
         reply first.
         """
-        engine, log, settings = self._engine, self._log, self._settings
+        engine = self._engine
+        log = self._log
+        settings = self._settings
         state = self._peers.setdefault(peer, _Peer())
         next_index = engine.next_index(peer)
         if next_index <= self._snapshot_only_index:
@@ -281,7 +283,8 @@ class StorageFeed:
 
         Returns the seconds until a tick is needed, or None if the regular ticks suffice.
         """
-        now, settings = self._clock.monotonic(), self._settings
+        now = self._clock.monotonic()
+        settings = self._settings
         due = sorted((at_s, node) for node in nodes if (at_s := self._due_at_s(node)) <= now)
         delays_s = [0.0] if len(due) > _NODES_PER_TICK else []
         for _, node in due[:_NODES_PER_TICK]:

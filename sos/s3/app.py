@@ -215,11 +215,13 @@ class S3App:
                 connection.abort()  # The request was held in vain.
         except (Corruption, Unavailable) as error:
             log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
-            status, record.error_code = 500, InternalError.code
+            status = 500
+            record.error_code = InternalError.code
             connection.abort()  # the head was sent, so only an abort can signal the failure
         except Exception as error:  # noqa: BLE001 - a bug; abort the connection
             log.error("s3.request.failed", error=repr(error), operation=record.operation)
-            status, record.error_code = 500, InternalError.code
+            status = 500
+            record.error_code = InternalError.code
             connection.abort()
         finally:
             REQUEST_ID.reset(context)
@@ -450,7 +452,8 @@ class S3App:
         self, head: bytes, response: Response, connection: Connection, *, has_body: bool
     ) -> None:
         """Write the head and the streamed body. Raises: ClientGone; whatever the stream raises."""
-        stream, length = response.stream, response.content_length
+        stream = response.stream
+        length = response.content_length
         assert stream is not None
         connection.write_soon(head)  # It leaves together with the first piece.
         try:

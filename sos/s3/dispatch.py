@@ -66,8 +66,10 @@ class Handlers:
         clock: Clock,
         admission: UploadAdmission,
     ) -> None:
-        sessions, buckets = services.sessions, services.buckets
-        reader, objects = services.reader, services.objects
+        sessions = services.sessions
+        buckets = services.buckets
+        reader = services.reader
+        objects = services.objects
         cluster = ClusterInfo(sessions.catalog)
         checker = BucketChecker(buckets, cluster)
         defaults = EncryptionDefaults(services.keys, clock)
@@ -215,7 +217,8 @@ class _Resolver:
         A key that the caller has no permission for counts as absent, so the answer does not
         reveal whether it exists. A key that a policy explicitly denies ends the search.
         """
-        source, caller = operation.source, exchange.caller
+        source = operation.source
+        caller = exchange.caller
         permitted = [
             replace(operation, source=each)
             for each in (source, *source.alternatives)

@@ -78,7 +78,9 @@ class Tracer:
         lines = []
         if recording is not None:
             lines = recording.lines
-            recording.poll, recording.lines, recording.size_bytes = poll, [], 0
+            recording.poll = poll
+            recording.lines = []
+            recording.size_bytes = 0
         return Batch(
             trace=poll.trace,
             gateway=self._gateway,

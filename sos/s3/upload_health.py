@@ -129,7 +129,8 @@ class UploadHealth:
 
     def _is_receiving_long_upload(self) -> bool:
         """Whether an admitted upload advances. Long uploads can fill a gateway for many minutes."""
-        now, is_receiving = self._clock.monotonic(), False
+        now = self._clock.monotonic()
+        is_receiving = False
         for record, running in self._running.items():
             received_bytes = running.body.received_bytes
             has_advanced = running.seen_bytes not in (None, received_bytes)

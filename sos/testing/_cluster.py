@@ -422,7 +422,9 @@ class Cluster:
         self._groups = groups
 
     def _reset_state(self) -> None:
-        self._keeper, self._nodes, self._endpoint_ports = None, [], []
+        self._keeper = None
+        self._nodes = []
+        self._endpoint_ports = []
         self._paused, self._groups = set(), [list(range(self._count))]
         self._keys.clear()
 

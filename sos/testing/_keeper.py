@@ -50,7 +50,8 @@ def borrow_keeper() -> Iterator[Keeper]:
 
     One keeper is saved for the next cluster, because importing the server dominates a start.
     """
-    owner, keeper = os.getpid(), _take_spare() or Keeper()
+    owner = os.getpid()
+    keeper = _take_spare() or Keeper()
     try:
         yield keeper
     finally:

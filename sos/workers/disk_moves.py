@@ -63,12 +63,14 @@ class DiskMover:
 
     async def step(self, job: MoveBlobs, report: Report[None]) -> MoveStep:
         """Raises: Unavailable."""
-        path, after = job.path, job.after
+        path = job.path
+        after = job.after
         await self._files.attached.refresh()
         source = next((disk for disk in self._files.disks() if disk.path == path), None)
         if source is None:
             raise Unavailable("the disk is not in service")
-        step, loop = MoveStep(), asyncio.get_running_loop()
+        step = MoveStep()
+        loop = asyncio.get_running_loop()
         if not after and source.state is DiskState.DRAINING:
             # The data directory stays in service, so a late blob there does no harm.
             step.is_writing = await source.directory.is_writing(seals=bool(path))

@@ -378,7 +378,8 @@ class GarbageCollector:
         state = (free_bytes // MIB, self._access.peek(lambda view: view.counters().blob_bytes))
         if free_bytes < AMPLE_BYTES and state != self._searched:
             began_s = self._clock.monotonic()
-            self._unlisted, self._searched = await self._unlisted_fragments(), state
+            self._unlisted = await self._unlisted_fragments()
+            self._searched = state
             now = self._clock.monotonic()
             pause_s = (
                 self._abandon_wait_s if self._unlisted else _SEARCH_PAUSE_FACTOR * (now - began_s)

@@ -287,7 +287,8 @@ def _find_versions(
             noncurrent += 1
         if rule is not None:
             due.append(DueVersion(entry.key, rule, None if is_latest else entry.version))
-        key, written_ms = entry.key, entry.modified_ms
+        key = entry.key
+        written_ms = entry.modified_ms
     done_key = next((entry.key for entry in reversed(page.versions) if entry.key != key), "")
     following = None
     if page.truncated and page.last is not None:

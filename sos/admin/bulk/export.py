@@ -194,7 +194,8 @@ class _BodySender:
 
     async def flush(self) -> None:
         if self._queued:
-            items, self._queued = self._queued, []
+            items = self._queued
+            self._queued = []
             await self._call.send_message(items)
 
     async def send_file(self, record: BlobRecord, offset: int) -> None:

@@ -56,7 +56,8 @@ async def relay(transport: asyncio.Transport, request: Request, address: Private
 
     Raises: OSError if no gateway can be reached. The connection is then left as it was.
     """
-    client, gateway = _End(), _End()
+    client = _End()
+    gateway = _End()
     await adopt(connect_now(address), gateway)
     http = transport.get_protocol()
     try:

@@ -28,7 +28,8 @@ def _checked(given: ops.Connection, call: Call) -> ops.Connection:
 
 
 def _endpoint(url: str) -> str:
-    origin, parts = origin_of(url), urlsplit(url)
+    origin = origin_of(url)
+    parts = urlsplit(url)
     if "@" in parts.netloc or parts.path.strip("/") or parts.query:
         raise ValueError(
             "give the source's S3 endpoint as http[s]://HOST[:PORT], without a bucket or a key"

@@ -193,7 +193,8 @@ def _difference(subject: Subject, before: list[_Attached], after: list[_Attached
             for right in rights_in(policy, subject.principal.context)
         )
 
-    old, new = rights(before, after), rights(after, before)
+    old = rights(before, after)
+    new = rights(after, before)
     granted = _distinct(row[2] for row in new if row not in old)
     removed = _distinct(row[2] for row in old if row not in new)
     rewritten = frozenset(row[1] for row in new if row not in old)

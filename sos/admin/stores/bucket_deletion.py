@@ -117,7 +117,9 @@ class BucketDeletion:
 
     def _history_step(self, view: View, bucket: BucketRecord) -> Command | None:
         """Return the next command that discards the past, which would retain deleted objects."""
-        signer, name, epoch = signer_for(view, bucket.owner), bucket.name, bucket.access_epoch
+        signer = signer_for(view, bucket.owner)
+        name = bucket.name
+        epoch = bucket.access_epoch
         now_ms = self._clock.wall_ms()
         if leases_of(view, bucket).leases:  # Otherwise the deletions would empty its mirrors.
             return EndMirrorLeases(bucket=name, now_ms=now_ms, revokes=True)

@@ -321,7 +321,8 @@ def _feed_row(view: View, bucket: BucketRecord) -> FeedRow:
     """Return why the bucket records its changes, and which events it keeps."""
     if not is_recording(bucket):
         return FeedRow()
-    setting, times_ms = feed_setting(view, bucket), event_times_ms(view, bucket)
+    setting = feed_setting(view, bucket)
+    times_ms = event_times_ms(view, bucket)
     oldest, newest = (None, None) if times_ms is None else map(format_iso_ms, times_ms)
     return FeedRow(
         is_enabled=setting.keep_s > 0,

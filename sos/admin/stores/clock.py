@@ -16,7 +16,8 @@ _RETRY_S: Final = 0.25
 
 async def accept_clock(member: LocalMember) -> int:
     """Accept every waiting jump, and return the sum in ms. Raises: Unavailable, OutcomeUnknown."""
-    catalog, trusted_clock = OperatorCatalog(member), member.consensus.trusted_clock
+    catalog = OperatorCatalog(member)
+    trusted_clock = member.consensus.trusted_clock
     moved_ms = 0
     for _ in range(_ATTEMPTS_MAX):
         (await catalog.view()).close()  # The barrier brings the newest record.

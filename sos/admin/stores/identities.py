@@ -172,7 +172,8 @@ class Identities:
                 client=client,
             )
         ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]
-        store, now_ms = self._member.store, self._clock.wall_ms()
+        store = self._member.store
+        now_ms = self._clock.wall_ms()
         rights = await rights_of(
             store,
             await self._indexer.current(store),

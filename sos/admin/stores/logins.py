@@ -138,7 +138,8 @@ class ConsoleLogins:
                     expires_ms=key.expires_ms,
                 )
             caller = self._caller(view, access_key, session_token)
-            name, issuer = caller.user.name if caller.user else "", ""
+            name = caller.user.name if caller.user else ""
+            issuer = ""
             if caller.session is not None:
                 name = caller.session.name
                 issuer = _display_name(*_provider(view, caller.session.provider_id))
@@ -179,7 +180,8 @@ class ConsoleLogins:
         context = context_of_connection(
             address, scheme, region=self._region, now_ms=self._clock.wall_ms()
         )
-        rules, reasons = RulesCache(), []
+        rules = RulesCache()
+        reasons = []
         for question in asked.questions:
             operation = question.operation
             if operation not in (("GetObject",) if asked.is_anonymous else OPERATIONS):

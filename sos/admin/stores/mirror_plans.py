@@ -76,7 +76,8 @@ def plan_for(
 
 def merge_former_denies(view: View, mirror: MirrorRecord) -> PutBucketSetting | None:
     """Return the command that adds the set-aside Denies to a newer policy. Raises: Conflict."""
-    name, setting = mirror.bucket, BucketSetting.POLICY
+    name = mirror.bucket
+    setting = BucketSetting.POLICY
     if not mirror.former_access or (bucket := view.bucket(name)) is None:
         return None
     sides = MirrorProtection(view, bucket, mirror)
@@ -99,7 +100,8 @@ def merge_former_denies(view: View, mirror: MirrorRecord) -> PutBucketSetting | 
 
 def promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:
     """Yield what needs no plan, for the rows that are polled and for the commands of 0.6.0."""
-    name, policy = mirror.bucket, mirror.settings.get(BucketSetting.POLICY)
+    name = mirror.bucket
+    policy = mirror.settings.get(BucketSetting.POLICY)
     if mirror.base is None or (bucket := view.bucket(name)) is None:
         return
     if keeps_own_grants(bucket, mirror):

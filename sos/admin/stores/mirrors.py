@@ -215,7 +215,8 @@ class Mirrors:
         self, asked: Preview, fetched: dict[int, Fetched], *, has_level: bool
     ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Handover | None]]:
         """Return the row of each mirror with its report, and the handovers by bucket."""
-        rows, handovers = {}, {}
+        rows = {}
+        handovers = {}
         with await self._catalog.view() as view:
             names = [one.bucket for one in _select(view, asked.bucket)]
         for name in names:

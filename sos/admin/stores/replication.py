@@ -59,7 +59,8 @@ class ReplicationSettings:
         with await self._catalog.view() as view:
             policy, members = placement_policy(view), view.members()
             staying = [member for member in members if not member.leaving]
-            before, after = policy.replicas or len(staying), replicas or len(staying)
+            before = policy.replicas or len(staying)
+            after = replicas or len(staying)
             if replicas != policy.replicas and after > len(staying):
                 raise _too_few_members(after, len(staying))
             if after > before:
@@ -97,7 +98,8 @@ class ReplicationSettings:
         before = self._describe(policy, members, encoded.schemes)
         changed = replace(policy, erasure=scheme)
         after = self._describe(changed, members)
-        storage, staying = self._storage(), {one.node for one in members if not one.leaving}
+        storage = self._storage()
+        staying = {one.node for one in members if not one.leaving}
         conversion = encoded.conversion(
             encodable_bytes=blob_bytes if encodable is None else encodable.size_bytes,
             copies=after.survives_when_replicated + 1,
@@ -268,9 +270,11 @@ class ReplicationSettings:
         voter_losses = (voters.total() - 1) // 2
         zone_sizes = Counter(zones[one] or one.node for one in staying).values()
         spans_zones = any(zones.values()) and len(zone_sizes) > 1 and copies > 1
-        overhead, settled_losses = float(copies), copies - 1
+        overhead = float(copies)
+        settled_losses = copies - 1
         if (scheme := policy.erasure) is not None:
-            overhead, settled_losses = scheme.total / scheme.data, scheme.parity
+            overhead = scheme.total / scheme.data
+            settled_losses = scheme.parity
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
         losses = min([settled_losses, *(one.parity for one in stored)])
         level = level or self._member.consensus.feature_gate.applied_level()

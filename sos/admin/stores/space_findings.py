@@ -72,8 +72,10 @@ def _is_short(row: MemberStatus) -> bool:
 
 
 def _uses(view: View, bucket: BucketRecord) -> Iterator[_Use]:
-    usage, name = view.usage(bucket), bucket.name
-    what, do = f"the objects of the bucket {name}", "delete those that you no longer need"
+    usage = view.usage(bucket)
+    name = bucket.name
+    what = f"the objects of the bucket {name}"
+    do = "delete those that you no longer need"
     if usage.version_count:
         what += f", with {usage.version_count:,} old versions and delete markers"
         do = "delete versions by their id, or add a lifecycle rule with NoncurrentVersionExpiration"
@@ -109,7 +111,8 @@ def _catalog(row: MemberStatus) -> _Use:
 
 
 def _other_files(row: MemberStatus) -> _Use:
-    storage, size_bytes = row.storage, 0
+    storage = row.storage
+    size_bytes = 0
     if storage is not None and row.replica_bytes is not None:
         metadata_bytes = storage.catalog_bytes + storage.journal_bytes + storage.preallocated_bytes
         size_bytes = _used_bytes(row) - row.replica_bytes - metadata_bytes

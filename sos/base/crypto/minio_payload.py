@@ -56,7 +56,8 @@ def decrypt_stream(cipher: AESGCM | ChaCha20Poly1305, nonce: bytes, data: bytes)
 
 
 def _cipher(header: bytes, secret: str) -> AESGCM | ChaCha20Poly1305:
-    salt, algorithm = header[:_SALT_BYTES], header[_SALT_BYTES]
+    salt = header[:_SALT_BYTES]
+    algorithm = header[_SALT_BYTES]
     if algorithm == _PBKDF2_AES:
         return AESGCM(hashlib.pbkdf2_hmac("sha256", secret.encode(), salt, 8192))
     derivation = Argon2id(salt=salt, length=32, iterations=1, lanes=4, memory_cost=64 * 1024)

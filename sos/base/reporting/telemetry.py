@@ -133,7 +133,8 @@ class Log:
         self._emit(earlier + with_priority(line, level, self._stream or sys.stderr))
 
     def _take_buffered(self) -> str:
-        pending, self._soon = self._soon, []
+        pending = self._soon
+        self._soon = []
         encode = self._encode_scalars
         return "".join(
             [self._line(now, "info", event, fields, encode) for now, event, fields in pending]

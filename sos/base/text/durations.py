@@ -41,7 +41,8 @@ def parse_duration_s(text: str) -> float:
     """Parse a duration such as ``90s``, ``1h 30m`` or ``7 days``. Raises: ValueError."""
     if _MONTHS.search(text):
         raise ValueError("expected a duration without months: write days as 180d, minutes as 6min")
-    parts, rest = _PART.findall(text.lower()), _PART.sub("", text.lower())
+    parts = _PART.findall(text.lower())
+    rest = _PART.sub("", text.lower())
     if rest or not parts or any(name not in _SECONDS_BY_NAME for _, name in parts):
         raise ValueError("expected a duration such as 90s, 15m, 1h30m, 30d, 2w or 1y")
     return sum(float(count) * _SECONDS_BY_NAME[name] for count, name in parts)
@@ -65,7 +66,8 @@ def approximate_duration(seconds: float) -> str:
 
 
 def _split(seconds: float) -> list[tuple[int, _Unit]]:
-    parts, rest_s = [], max(0, round(seconds))
+    parts = []
+    rest_s = max(0, round(seconds))
     for unit in _SHOWN:
         count, rest_s = divmod(rest_s, int(unit.seconds))
         if count:

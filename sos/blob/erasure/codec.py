@@ -48,7 +48,8 @@ class Coder:
     def __init__(
         self, sources: Sequence[int], targets: Sequence[int], matrix: _Matrix | None = None
     ) -> None:
-        self._source_count, self._target_count = len(sources), len(targets)
+        self._source_count = len(sources)
+        self._target_count = len(targets)
         self._tables = _tables(tuple(sources), tuple(targets), matrix or _row)
 
     async def run(self, pieces: Sequence[Buffer], count: int) -> list[memoryview]:
@@ -114,7 +115,8 @@ def load_library() -> ctypes.CDLL:
 @lru_cache(maxsize=256)
 def _tables(sources: tuple[int, ...], targets: tuple[int, ...], row_of: _Matrix) -> bytes:
     """Return ISA-L's tables for the targets' rows times the inverse of the sources' rows."""
-    library, width = load_library(), len(sources)
+    library = load_library()
+    width = len(sources)
     matrix = ctypes.create_string_buffer(b"".join(row_of(number, width) for number in sources))
     inverse = (ctypes.c_ubyte * (width * width))()
     if library.gf_invert_matrix(matrix, inverse, width):

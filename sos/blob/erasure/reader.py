@@ -81,7 +81,8 @@ class FragmentReader:
 
     async def _read_in_one_pass(self, wanted: BlobRead, stripe: Stripe) -> Blocks:
         """Yield a whole blob. All slices are read together, and the later ones wait in memory."""
-        targets, left_bytes = range(stripe.data_count), wanted.size_bytes
+        targets = range(stripe.data_count)
+        left_bytes = wanted.size_bytes
         sources = self._sources(stripe, targets, stripe.slice_bytes, is_resync=wanted.is_resync)
         slices = [deque[memoryview]() for _ in targets]
         rows = self._rows(stripe, targets, sources, 0, stripe.slice_bytes)
@@ -131,7 +132,8 @@ class FragmentReader:
             wanted = BlobRead(
                 blob_id, size_bytes, crc64, holders if is_listed else (), is_resync=is_resync
             )
-            wanted.allow_quarantined, wanted.may_move = not is_listed, False
+            wanted.allow_quarantined = not is_listed
+            wanted.may_move = False
             return Source(blocks, number, wanted, stop)
 
         numbers = sorted(range(len(stripe.fragments)), key=cost)

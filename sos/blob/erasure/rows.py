@@ -55,11 +55,13 @@ class Source:
         except (Unavailable, Corruption) as error:
             self._stream, self.is_unreachable = None, isinstance(error, Unavailable)
             return None
-        self._position, self.is_unreachable = stop, False
+        self._position = stop
+        self.is_unreachable = False
         return piece
 
     async def close(self) -> None:
-        stream, self._stream = self._stream, None
+        stream = self._stream
+        self._stream = None
         if stream is not None:
             await stream.aclose()
 
@@ -111,7 +113,8 @@ class RowReader:
 
         The checksums of a fragment's blocks are lost with its file.
         """
-        parity, data_count = known[-1], self._stripe.data_count
+        parity = known[-1]
+        data_count = self._stripe.data_count
         assert max(decoded) < data_count <= parity
         others = (decoded + known)[:data_count]
         coder = Coder(others, [parity])
@@ -134,7 +137,8 @@ class RowReader:
     async def _collect(self, start: int, stop: int) -> dict[int, memoryview]:
         """Return the pieces of all targets, or else of K fragments. A failed source moves last."""
         pieces: dict[int, memoryview] = {}
-        untried, missing = self._sources.copy(), set(self._targets)
+        untried = self._sources.copy()
+        missing = set(self._targets)
         while missing and len(pieces) < self._stripe.data_count:
             best: dict[int, Source] = {}
             for source in untried:

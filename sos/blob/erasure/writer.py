@@ -71,7 +71,8 @@ class FragmentWriter:
     async def write(self, rows: AsyncIterator[Sequence[memoryview]]) -> tuple[Fragment, ...]:
         """Return the fragments once all are durable. Raises: Unavailable, Corruption, DiskFull."""
         streams = self._streams
-        sizes, crcs = [0] * len(streams), [0] * len(streams)
+        sizes = [0] * len(streams)
+        crcs = [0] * len(streams)
         async for row in rows:
             for at, block in enumerate(row):
                 if block:

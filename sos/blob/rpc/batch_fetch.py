@@ -115,7 +115,8 @@ def _by_piece(found: Sequence[SmallBlob]) -> Iterator[list[SmallBlob]]:
     for blob in found:
         if size_bytes + len(blob.data) > _PIECE_BYTES:
             yield blobs
-            blobs, size_bytes = [], 0
+            blobs = []
+            size_bytes = 0
         blobs.append(blob)
         size_bytes += len(blob.data)
     if blobs:
@@ -124,7 +125,8 @@ def _by_piece(found: Sequence[SmallBlob]) -> Iterator[list[SmallBlob]]:
 
 def _joined(parts: Sequence[Buffer]) -> memoryview:
     """Concatenate ``parts`` into a pooled buffer."""
-    joined, position = aligned_buffer(sum(map(len, parts))), 0
+    joined = aligned_buffer(sum(map(len, parts)))
+    position = 0
     for part in parts:
         joined[position : position + len(part)] = part
         position += len(part)
@@ -252,11 +254,13 @@ def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[S
     if not piece:  # A peer could send empty pieces forever.
         raise Corruption("invalid batch: empty piece")
     while piece:
-        blob_id, piece = BlobId(bytes(piece[:BLOB_ID_BYTES])), piece[BLOB_ID_BYTES:]
+        blob_id = BlobId(bytes(piece[:BLOB_ID_BYTES]))
+        piece = piece[BLOB_ID_BYTES:]
         one = wanted.pop(blob_id, None)
         if one is None:
             raise Corruption(f"blob {blob_id.hex()} was not requested")
-        data, piece = piece[: one.size_bytes], piece[one.size_bytes :]
+        data = piece[: one.size_bytes]
+        piece = piece[one.size_bytes :]
         crc = crc64nvme(data)
         if (len(data), crc.to_bytes(8, "big")) != (one.size_bytes, one.crc64):
             raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")

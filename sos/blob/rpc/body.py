@@ -33,7 +33,8 @@ class IncomingBody:
 
         Raises: FrameError, PeerUnreachable (silent or disconnected), Damaged (the sender aborted).
         """
-        size_bytes, crc64 = 0, 0
+        size_bytes = 0
+        crc64 = 0
         while not self.is_complete:
             kind, payload = await self._connection.read_while_moving()
             match kind:

@@ -524,7 +524,8 @@ class PeerClient:
         return None
 
     def _keep(self, node: NodeId, connection: BlobConnection) -> None:
-        idle, now = self._idle.setdefault(node, []), asyncio.get_running_loop().time()
+        idle = self._idle.setdefault(node, [])
+        now = asyncio.get_running_loop().time()
         if connection.is_usable and len(idle) < IDLE_CONNECTIONS_MAX:
             idle.append((now, connection))
         else:

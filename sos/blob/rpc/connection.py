@@ -236,7 +236,8 @@ class BlobConnection(asyncio.BufferedProtocol):
             await self._wait_for_input()
         kind, payload, hold = self._received.popleft()
         hold.release()
-        before, self._received_bytes = self._received_bytes, self._received_bytes - len(payload)
+        before = self._received_bytes
+        self._received_bytes = self._received_bytes - len(payload)
         if before >= _RECEIVED_BYTES_MAX > self._received_bytes:
             self.stream.resume_reading()
         return Frame(kind), payload
@@ -283,11 +284,13 @@ class BlobConnection(asyncio.BufferedProtocol):
     def queue_message(self, kind: Frame, head: bytes, pieces: Sequence[Buffer]) -> None:
         """Queue a head, its whole body and the END together. The caller must drain."""
         frames: list[Buffer] = [self.control_frame(kind, head)]
-        size_bytes, crc64 = 0, 0
+        size_bytes = 0
+        crc64 = 0
         for data in pieces:
             crc = crc64nvme(data)
             frames += _data_frame(data, crc)
-            size_bytes, crc64 = size_bytes + len(data), combine_crc64nvme(crc64, crc, len(data))
+            size_bytes = size_bytes + len(data)
+            crc64 = combine_crc64nvme(crc64, crc, len(data))
         frames.append(self.control_frame(Frame.END, encode_end(size_bytes, crc64)))
         self.stream.writelines(frames)
 
@@ -369,14 +372,16 @@ async def _while_moving(
 
     On a slow link, one block can take longer than the idle timeout. Raises: PeerUnreachable.
     """
-    mark, idle_s = position(), 0.0
+    mark = position()
+    idle_s = 0.0
     while idle_s < PEER_BODY_IDLE_S_MAX:
         with suppress(TimeoutError):
             async with asyncio.timeout(_POLL_S):
                 return await wait()
         idle_s += _POLL_S
         if abs(position() - mark) >= _MOVING_BYTES_MIN:
-            mark, idle_s = position(), 0.0
+            mark = position()
+            idle_s = 0.0
     raise PeerUnreachable("no answer in time")
 
 

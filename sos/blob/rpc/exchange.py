@@ -100,7 +100,8 @@ class PeerExchange:
                 status=Status.OK, text=text, size_bytes=size_bytes, crc64=crc64, has_body=True
             )
         )
-        sent_bytes, sent_crc = 0, 0
+        sent_bytes = 0
+        sent_crc = 0
         try:
             async for data, crc in pieces:
                 self._connection.queue_data(data, crc)

@@ -49,7 +49,8 @@ class CachedReader:
 
     def read(self, blob_id: BlobId, start: int, stop: int) -> CachedRange | None:
         """Return ``[start, stop)``, or None after any failure. A normal read finds the cause."""
-        path, pieces = blob_path(self._directory, blob_id), []
+        path = blob_path(self._directory, blob_id)
+        pieces = []
         try:
             with closing(OpenedFile(self._disk, path, blob_id)) as file:
                 if stop > file.layout.size_bytes:

@@ -503,7 +503,8 @@ class BlobDirectory:
 
     def _is_writing(self, *, seals: bool) -> bool:
         self._remove_leftovers()
-        root, is_writing = f"{self._directory}/{TEMPORARY}", False
+        root = f"{self._directory}/{TEMPORARY}"
+        is_writing = False
         for path in (f"{root}/{token}" for token in self._disk.listing(root)):
             try:
                 if seals:
@@ -585,7 +586,8 @@ class BlobDirectory:
         """Raise DiskFull unless a file may grow from ``start`` to ``stop`` bytes."""
         if not self._reserve_bytes:
             return
-        room_bytes, rest_bytes = self.free_bytes(), max(claim.size_bytes, stop) - start
+        room_bytes = self.free_bytes()
+        rest_bytes = max(claim.size_bytes, stop) - start
         if claim.purpose is Purpose.UPLOAD:
             kept_bytes = self.encoding_room.kept_bytes(self._reserve_bytes, stop)
             fits = room_bytes > max(kept_bytes + rest_bytes - self._reserve_bytes, 0)

@@ -192,7 +192,8 @@ def decode_small(content: Buffer, blob_id: BlobId) -> tuple[memoryview, int]:
     view = memoryview(content)
     footer = view[-FOOTER_BYTES:]
     size_bytes = decode_footer(footer, blob_id, len(view)).size_bytes
-    body, table = view[:size_bytes], decode_table(view[size_bytes:-FOOTER_BYTES], footer, blob_id)
+    body = view[:size_bytes]
+    table = decode_table(view[size_bytes:-FOOTER_BYTES], footer, blob_id)
     if len(table) != 1:
         raise Corruption(f"blob {blob_id.hex()}: {len(table)} blocks instead of one")
     check_block(body, table, 0, blob_id)

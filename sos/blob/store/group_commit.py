@@ -100,7 +100,8 @@ class GroupCommit:
         """Return the oldest blobs that fit in one group, and whether they fill it."""
         sync_s = max(min(self._syncs_s.copy()), _SYNCS_S_MAX / _BLOBS_MAX)
         count = min(max(_SYNCS_S_MAX // sync_s, len(self._queue) / self._threads), _BLOBS_MAX)
-        group, size_bytes = [], 0
+        group = []
+        size_bytes = 0
         for result, queued in self._queue.items():
             group.append(result)
             size_bytes += len(queued.blob.data)

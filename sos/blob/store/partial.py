@@ -61,7 +61,8 @@ class PartialDownloads:
         """
         if self._size(self._path(blob_id.hex())) >= size_bytes:
             return True
-        root, ending = f"{self._directory}/{TEMPORARY}", download_name("", blob_id)
+        root = f"{self._directory}/{TEMPORARY}"
+        ending = download_name("", blob_id)
         for token in self._disk.listing(root):
             # The entry is a lock file, or its process has exited.
             with suppress(FileNotFoundError, NotADirectoryError):

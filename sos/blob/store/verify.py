@@ -70,7 +70,8 @@ def check_slices(
         actual = (layout.size_bytes, layout.crc64.to_bytes(8, "big"))
         if actual != (expected.size_bytes, expected.crc64):
             raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")
-        whole, done = 0, 0
+        whole = 0
+        done = 0
         for index in range(layout.block_count):
             count = len(opened.read_block(index))
             whole = combine_crc64nvme(whole, opened.table[index], count)
@@ -158,11 +159,13 @@ def groups(records: Sequence[Expected]) -> Iterator[list[Expected]]:
     for record in records:
         if group and record.size_bytes > SLICE_BYTES:
             yield group
-            group, size_bytes = [], 0
+            group = []
+            size_bytes = 0
         group.append(record)
         size_bytes += file_bytes(record.size_bytes)
         if size_bytes >= SLICE_BYTES or len(group) >= _GROUP_MAX:
             yield group
-            group, size_bytes = [], 0
+            group = []
+            size_bytes = 0
     if group:
         yield group

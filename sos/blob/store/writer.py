@@ -297,14 +297,16 @@ class BlobSink:
 
     def _reap(self) -> None:
         assert self._job is not None
-        error, self._job = self._job.exception(), None
+        error = self._job.exception()
+        self._job = None
         if isinstance(error, DiskFull | Unavailable):
             forget_frames(error)
         self._error = self._error or error
 
     # --- in a thread ------------------------------------------------------------------------------
     def _take_partial(self) -> None:
-        spool, temporary = self._spool, self._new_temporary()
+        spool = self._spool
+        temporary = self._new_temporary()
         if not spool.begun.take(self._blob_id, temporary):
             return
         self._temporary = temporary
@@ -328,7 +330,8 @@ class BlobSink:
         self._offset += count
 
     def _new_temporary(self) -> str:
-        spool, name = self._spool, self._spool.new_name()
+        spool = self._spool
+        name = self._spool.new_name()
         if self._is_copy:
             name = download_name(name, self._blob_id)
         return f"{spool.temporary_directory}/{name}"
@@ -382,7 +385,8 @@ class BlobSink:
                 file.close()
 
     def _write_and_seal(self, pieces: list[Buffer]) -> None:
-        disk, directory = self._spool.disk, self._spool.directory
+        disk = self._spool.disk
+        directory = self._spool.directory
         try:
             self._append(pieces, is_whole=True)
             assert self._file is not None

@@ -343,7 +343,8 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
         if found != kept
     ]
     for row_key in sorted(totals.part_bytes.keys() | totals.part_counters.keys()):
-        found, kept = totals.part_bytes[row_key], totals.part_counters[row_key]
+        found = totals.part_bytes[row_key]
+        kept = totals.part_counters[row_key]
         if found != kept:
             problems.append(
                 f"{keys.describe(row_key)}: the parts give {found}, but the counter gives {kept}"

@@ -35,7 +35,8 @@ def record_crashes(catalog: Path) -> None:
 
 def requests(catalog: Path) -> list[Path]:
     """Return the files that request a full check."""
-    mark, crash = catalog / MARK_NAME, catalog / _CRASH_NAME
+    mark = catalog / MARK_NAME
+    crash = catalog / _CRASH_NAME
     found = [mark] if mark.exists() else []
     with suppress(OSError):
         if crash.stat().st_size:

@@ -44,7 +44,8 @@ class ErasureAudit:
 
     def compare(self) -> list[str]:
         """Return the differences between the blob rows and the index."""
-        found, kept = (self._blobs, self._bytes), (self._state.blob_count, self._state.size_bytes)
+        found = (self._blobs, self._bytes)
+        kept = (self._state.blob_count, self._state.size_bytes)
         if found == kept and self.index_rows == self._blobs:
             return []
         index = f"the index has {self.index_rows} rows and counts {kept}"

@@ -141,10 +141,12 @@ def probe_outcome(
     try:
         code, text = 0, " ".join(probe(directory, will_serve=will_serve, on_progress=on_progress))
     except NewerFormat as error:
-        code, text = error.exit_code, str(error)
+        code = error.exit_code
+        text = str(error)
     # This includes a lack of address space or reader slots.
     except (MemoryError, Unavailable) as error:
-        code, text = EXIT_SHORT, str(error) or "there is too little memory"
+        code = EXIT_SHORT
+        text = str(error) or "there is too little memory"
     except (Corruption, OSError, LmdbError) as error:
         code = EXIT_DAMAGE
         if isinstance(error, OSError) and not isinstance(error, FileNotFoundError):

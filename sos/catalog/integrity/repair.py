@@ -97,7 +97,9 @@ def _copy_intact(source: Transaction, target: Environment) -> tuple[int, int]:
 
     Raises: Corruption.
     """
-    rows, copied, left_out = enumerate(rows_of(source, b"", b"\x00")), 0, 0
+    rows = enumerate(rows_of(source, b"", b"\x00"))
+    copied = 0
+    left_out = 0
     while page := list(islice(rows, _ROWS)):
         transaction = begin(target, write=True)
         for number, (row_key, value) in page:

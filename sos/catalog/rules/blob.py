@@ -72,7 +72,8 @@ def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection
         return refusal
     if body.scheme is not None:
         return _decide_encoded(view, body, bucket)
-    members, replicas = view.members(), placement_policy(view).replicas
+    members = view.members()
+    replicas = placement_policy(view).replicas
     held = set(body.holders)
     counted = sum(member.node in held for member in members if not member.leaving)
     if counted < write_quorum(members, replicas):

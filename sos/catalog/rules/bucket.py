@@ -211,7 +211,8 @@ def decide_put_bucket_setting(
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    setting, document = command.setting, command.document
+    setting = command.setting
+    document = command.document
     keeps_all = bucket.versioning is Versioning.ENABLED
     if setting is BucketSetting.OBJECT_LOCK and (document is None or not keeps_all):
         return Decision(Rejection.BUCKET_STATE)

@@ -86,7 +86,8 @@ def decide_drop_replicas(view: CatalogView, command: DropReplicas, position: Pos
 @rule_for(ClearDropped)
 def decide_clear_dropped(view: CatalogView, command: ClearDropped, position: Position) -> Decision:
     """Delete the dropped rows that a member has finished with. A late command changes nothing."""
-    node, progress = command.node, drop_progress(view, command.node)
+    node = command.node
+    progress = drop_progress(view, command.node)
     if command.round != progress.round or all(member.node != node for member in view.members()):
         return Decision(Done(existed=False))
     writes: list[Write] = []

@@ -58,7 +58,8 @@ def encoding_room(view: CatalogView) -> EncodingRoom:
     With a scheme, the sum of their sizes covers the largest one. Without, their mean covers the
     smallest one, so that encoding can begin and then use the space that it frees.
     """
-    backlog, scheme = view.get(ENCODABLE, None) or Encodable(), placement_policy(view).erasure
+    backlog = view.get(ENCODABLE, None) or Encodable()
+    scheme = placement_policy(view).erasure
     if scheme is not None:
         # Room for blobs without any replica would keep `sos restore` from returning them.
         missing = view.get(HOLDER_SETS, ())
@@ -144,7 +145,8 @@ def _is_quorum(view: CatalogView, holders: Sequence[NodeId]) -> bool:
 
 def _change_form(before: BlobRecord, after: BlobRecord) -> list[Write]:
     """Return the writes that store ``after``, and add and forget the rows of its fragments."""
-    old, new = before.fragment_records(), after.fragment_records()
+    old = before.fragment_records()
+    new = after.fragment_records()
     return [
         ReplaceBlob(after),
         *(AddBlob(one) for one in new if one not in old),

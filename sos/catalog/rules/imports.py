@@ -227,13 +227,15 @@ def decide_revise_imported(
     bucket, record, origin = found
     if record.is_marker:
         return Decision(Rejection.VERSION_IS_MARKER)
-    changed, refusal = record, None
+    changed = record
+    refusal = None
     if command.tags is not None and command.tags != record.tags:
         if origin.has_client_tags:
             refusal = Rejection.WRITTEN_BY_CLIENT
         else:
             changed = replace(changed, tags=command.tags)
-    old, new = record.lock or ObjectLock(), command.lock
+    old = record.lock or ObjectLock()
+    new = command.lock
     now_ms = expiry_time_ms(view, command.now_ms)
     if new is not None and new != old:
         if not has_lock(bucket):

@@ -420,7 +420,8 @@ def _checksum(upload: UploadRecord, parts: list[PartRecord]) -> Checksum:
         digests = b"".join([part.sent.digest for part in parts if part.sent is not None])
         return Checksum(algorithm=upload.algorithm, digest=_HASHES[upload.algorithm](digests))
     combine = _COMBINERS[algorithm]
-    value, digest_bytes = 0, 0
+    value = 0
+    digest_bytes = 0
     for part in parts:
         assert part.whole is not None, "the part lacks a required checksum"
         digest_bytes = len(part.whole.digest)

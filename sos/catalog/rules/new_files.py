@@ -31,7 +31,8 @@ def due_scheme(view: CatalogView) -> Scheme | None:
 
 def is_complete(record: BlobRecord) -> bool:
     """Return whether an encoded blob has all fragments, and the data fragments add up to it."""
-    scheme, fragments = record.scheme, record.fragments
+    scheme = record.scheme
+    fragments = record.fragments
     assert scheme is not None
     data_bytes = sum(one.size_bytes for one in fragments[: scheme.data])
     return len(fragments) == scheme.total and data_bytes == record.size_bytes

@@ -23,7 +23,8 @@ def decide_advance_key_rotation(
     view: CatalogView, command: AdvanceKeyRotation, position: Position
 ) -> Decision:
     """Enter the next phase. A new rotation may replace one whose key no member uses yet."""
-    old, new = view.get(NODE_TLS, None), command.to
+    old = view.get(NODE_TLS, None)
+    new = command.to
     if old is None:
         is_next = False
     elif new.phase is RotationPhase.TRUST:

@@ -268,7 +268,8 @@ def decide_put_object_lock(
         if command.mode is not None and command.until_ms <= command.now_ms:
             return Rejection.RETENTION_IN_THE_PAST
         retention = (command.mode, command.until_ms)
-        held, now_ms = enforced_lock(view, record) or lock, expiry_time_ms(view, command.now_ms)
+        held = enforced_lock(view, record) or lock
+        now_ms = expiry_time_ms(view, command.now_ms)
         if not may_retain(held, *retention, now_ms, bypasses=command.bypasses):
             return Rejection.OBJECT_LOCKED
         return replace(record, lock=ObjectLock(*retention, lock.legal_hold))

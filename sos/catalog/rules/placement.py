@@ -40,7 +40,8 @@ def placement_policy(view: CatalogView) -> PlacementPolicy:
 @rule_for(SetReplicas)
 def decide_set_replicas(view: CatalogView, command: SetReplicas, position: Position) -> Decision:
     """Set the number of replicas, unless it exceeds the number of non-leaving members."""
-    policy, replicas = placement_policy(view), command.replicas
+    policy = placement_policy(view)
+    replicas = command.replicas
     if replicas == policy.replicas:
         return Decision(Done(existed=False))
     if replicas is not None and replicas > sum(not member.leaving for member in view.members()):
@@ -53,7 +54,8 @@ def decide_set_replicas(view: CatalogView, command: SetReplicas, position: Posit
 @rule_for(SetErasure)
 def decide_set_erasure(view: CatalogView, command: SetErasure, position: Position) -> Decision:
     """Set the scheme, unless it has more fragments than there are non-leaving members."""
-    policy, scheme = placement_policy(view), command.scheme
+    policy = placement_policy(view)
+    scheme = command.scheme
     size = LowerEncodableSize(command.min_bytes)
     if scheme == policy.erasure:
         return Decision(Done(existed=False), [size])

@@ -31,7 +31,8 @@ def decide_set_bucket_quota(
         return Decision(Rejection.NO_SUCH_BUCKET)
     if command.quota.size_bytes is not None and view.usage(bucket).is_counting:
         return Decision(Rejection.USAGE_BEING_COUNTED)
-    old, new = bucket.quota or Quota(), command.quota
+    old = bucket.quota or Quota()
+    new = command.quota
     merged = Quota(
         size_bytes=(old if command.keeps_size_bytes else new).size_bytes,
         object_count=(old if command.keeps_object_count else new).object_count,
@@ -49,10 +50,12 @@ def quota_refusal(
     if quota is None:
         return None
     usage = view.usage(bucket)
-    used_bytes, used_objects = usage.charged_bytes, usage.charged_objects
+    used_bytes = usage.charged_bytes
+    used_objects = usage.charged_objects
     task = None if bucket.switch is None else view.get(RUNNING_TASKS, bucket.name)
     if task is not None and task.phase is TaskPhase.APPLYING:  # It can no longer be refused.
-        used_bytes, used_objects = used_bytes + task.net_bytes, used_objects + task.net_objects
+        used_bytes = used_bytes + task.net_bytes
+        used_objects = used_objects + task.net_objects
     for used, added, limit in (
         (used_bytes, added_bytes, quota.size_bytes),
         (used_objects, added_objects, quota.object_count),

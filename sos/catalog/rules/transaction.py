@@ -80,7 +80,8 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
         if isinstance(record, Rejection):
             return _refused(command, record, operation=index)
         records.append(record)
-    copied_etags, marker_count = [], 0
+    copied_etags = []
+    marker_count = 0
     for operation, record in zip(command.operations, records, strict=True):
         if record is None:
             marker_count += _delete(change, operation.key, command.modified_ms)
@@ -198,7 +199,8 @@ class _Planner:
         assert_never(operation)
 
     def _put(self, put: PutKey) -> ObjectRecord | Rejection:
-        view, body = self._view, put.body
+        view = self._view
+        body = put.body
         if put.encryption is not None or self._requires_encryption:
             refusal = master_key_refusal(view, put.encryption)
             refusal = refusal or encryption_refusal(view, self._bucket, put.encryption)

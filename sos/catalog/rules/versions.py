@@ -232,9 +232,11 @@ class BucketChange:
             is_null = versioning is Versioning.SUSPENDED
             if record.origin is not None:
                 is_null = record.is_null
-            older, null_order = 0, 0
+            older = 0
+            null_order = 0
             if current is not None:
-                older, null_order = current.older, current.null_order
+                older = current.older
+                null_order = current.null_order
                 if is_null and current.is_null:
                     self._drop(current)
                 else:
@@ -244,7 +246,8 @@ class BucketChange:
                         null_order = current.order
             if is_null and null_order:  # A key has at most one null version.
                 self._remove_older(key, null_order)
-                older, null_order = older - 1, 0
+                older = older - 1
+                null_order = 0
             record = replace(
                 record,
                 number=self._position.number,

@@ -77,7 +77,8 @@ def codec_of(annotation: Any) -> Codec:  # noqa: ANN401 - any type expression
     """Return the codec for a field's annotation. Raises: TypeError if the type has none."""
     if annotation in CODECS:
         return CODECS[annotation]
-    origin, arguments = get_origin(annotation), get_args(annotation)
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
     if origin is Annotated:
         codec: Codec = arguments[1]
         return codec
@@ -333,7 +334,8 @@ class Registry(Generic[_Value]):
 def _decoder(
     cls: type, layout: Layout, version: Version, finish: Callable[[dict[str, Any]], None] | None
 ) -> Callable[[list[Any]], Any]:
-    implies, check = version.implies, version.check
+    implies = version.implies
+    check = version.check
 
     def decode(array: list[Any]) -> object:
         fields = layout.decode(array)

@@ -433,7 +433,8 @@ def with_holders(
     This is faster than decoding and encoding a record. Raises: Corruption.
     """
     fields = unseal_fields(row_key, value, 35, 4, 8)
-    size_bytes, listed = fields[2], fields[5]
+    size_bytes = fields[2]
+    listed = fields[5]
     holders = tuple(listed)
     listed[:] = change(holders)
     return pack(fields), size_bytes, holders

@@ -121,7 +121,8 @@ def uploads_around(joined: bytes, upload: bytes) -> tuple[bytes, bytes]:
 
 
 def encode_part(record: PartRecord) -> bytes:
-    sent, whole = checksum_fields(record.sent), checksum_fields(record.whole)
+    sent = checksum_fields(record.sent)
+    whole = checksum_fields(record.whole)
     more = (record.salt,) if record.salt else ()
     return pack(
         (

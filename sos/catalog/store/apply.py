@@ -103,7 +103,8 @@ class Batch:
 
     def take_changed_feeds(self) -> set[int]:
         """Return the ids of the buckets with new events or a new feed state since the last call."""
-        changed, self._rows.changed_feeds = self._rows.changed_feeds, set()
+        changed = self._rows.changed_feeds
+        self._rows.changed_feeds = set()
         return changed
 
     def commit(self) -> None:
@@ -120,7 +121,8 @@ class Batch:
         state = self.state
         index = entry.index
         assert index == state.index + 1, f"entry {index} does not follow {state.index}"
-        state.index, state.term = index, entry.term
+        state.index = index
+        state.term = entry.term
         self._rows.trail.clear()
         self._forget_requests(index - self._dedupe_entries - 1)
         self._blobs.continue_deferred_work()
@@ -198,7 +200,8 @@ class Batch:
         would make this replica diverge from the nodes that apply it.
         """
         check_level(f"log entry {index}", level)
-        before, self._rows.feature_level = self._rows.feature_level, level
+        before = self._rows.feature_level
+        self._rows.feature_level = level
         self._rows.replace(keys.LEVEL_KEY, records.encode_level(level))
         if before < LEVEL_QUOTAS <= level:
             self._part_counter.start_backfill()
@@ -235,7 +238,8 @@ class Batch:
     def form(self, record: FormationRecord) -> None:
         """Write the initial state at index 1 and term 0, which matches PySyncObj's first no-op."""
         state = self.state
-        state.index, state.term = 1, 0
+        state.index = 1
+        state.term = 0
         self._rows.add(keys.FORMAT_KEY, records.encode_number_and_bytes(FORMAT_VERSION, b""))
         self._rows.add(keys.FORMATION_KEY, encode_formation(record))
         root = AccessKeyRecord(

@@ -121,13 +121,15 @@ class BlobRowWriter:
         wait while a report is applied. With an index, removed members are deleted from these rows.
         Otherwise each removal would multiply the number of holder sets.
         """
-        rows, node = self._rows, write.node
+        rows = self._rows
+        node = write.node
         removed = set() if self._index.state is None else {one.node for one in rows.removals()}
         added = cache(lambda holders: tuple(sorted({*holders, node})))
         pruned = cache(lambda holders: tuple(sorted({*holders, node} - removed)))
         # The digests of older levels depend on a separate write that deletes the removed members.
         is_older = rows.feature_level < LEVEL_HOLDER_INDEX
-        change, has_rows = added if is_older else pruned, is_older or self._keeps_rows
+        change = added if is_older else pruned
+        has_rows = is_older or self._keeps_rows
         missing = keys.missing_replica_prefix(node)
         settled: list[int] = []
         before: list[Indexed] = []
@@ -153,7 +155,8 @@ class BlobRowWriter:
         self._index.update(removed=before, added=after)
 
     def _forget_blob(self, write: writes.ForgetBlob) -> None:
-        record, state = write.record, self._rows.state
+        record = write.record
+        state = self._rows.state
         blob = record.blob
         self._rows.take(keys.blob_key(blob))
         if record.parent is None:

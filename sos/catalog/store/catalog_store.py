@@ -582,7 +582,8 @@ class CatalogStore:
         point = check_snapshot(file)
         self.commit()  # An open transaction would outlive its environment.
         self._idle.release()
-        old, generation = self._environment, self._generation + 1
+        old = self._environment
+        generation = self._generation + 1
         try:
             path = make_generation(self._directory, generation)
             with raising_disk_full(path):

@@ -111,7 +111,8 @@ def read_events(
             "events after the cursor are past their retention, or recording was interrupted"
         )
     entries: list[FeedEntry] = []
-    position, has_more = after, False
+    position = after
+    has_more = False
     for scanned, entry in enumerate(events_after(view, bucket, after)):
         event = entry.event
         is_full = len(entries) >= limit or scanned >= SCAN_ROWS_MAX
@@ -126,7 +127,8 @@ def read_events(
 
 def events_after(view: View, bucket: BucketRecord, after: EventPosition) -> Iterator[FeedEntry]:
     """Yield the stored events after a position, without checking for a gap."""
-    start, end = EVENTS.row_key((bucket.bucket_id, after)) + b"\0", _visible_end(bucket)
+    start = EVENTS.row_key((bucket.bucket_id, after)) + b"\0"
+    end = _visible_end(bucket)
     for row_key, stored in view.scan_rows(events_prefix(bucket.bucket_id), start):
         event = EVENTS.decode(row_key, stored)
         if row_key >= end:

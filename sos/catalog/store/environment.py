@@ -536,7 +536,8 @@ class MapResizer:
         This leaves a long transaction, such as a snapshot copy, time to end before the map is full.
         Raises: MapLost.
         """
-        used, old_bytes = used_bytes(environment), map_bytes(environment)
+        used = used_bytes(environment)
+        old_bytes = map_bytes(environment)
         size_bytes = (used + max(used, HEADROOM_BYTES)) // MIB * MIB
         if 2 * (old_bytes - used) >= size_bytes - used:
             return

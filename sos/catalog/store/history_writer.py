@@ -30,7 +30,9 @@ class HistoryWriter:
         return {AddImage: self._add, RemoveImage: self._remove}
 
     def _add(self, write: AddImage) -> None:
-        rows, span, key = self._rows, write.span, write.span.key.encode()
+        rows = self._rows
+        span = write.span
+        key = write.span.key.encode()
         image = (write.bucket_id, key_digest(key), span.until)
         rows.add(IMAGES.row_key(image), IMAGES.encode(write.record))
         rows.add(IMAGE_LOG.row_key(image), IMAGE_LOG.encode(span))
@@ -50,8 +52,11 @@ class HistoryWriter:
             rows.replace(LAST_TAGS.row_key((older, record.etag)), LAST_TAGS.encode(tags))
 
     def _remove(self, write: RemoveImage) -> None:
-        rows, span, key = self._rows, write.span, write.span.key.encode()
-        bucket_id, digest = write.bucket_id, key_digest(key)
+        rows = self._rows
+        span = write.span
+        key = write.span.key.encode()
+        bucket_id = write.bucket_id
+        digest = key_digest(key)
         image = (bucket_id, digest, span.until)
         tags_prefix = LAST_TAGS.prefix + packed(bucket_id) + digest
         if rows.has_rows(tags_prefix):

@@ -79,7 +79,8 @@ class HolderIndex:
 
     def set_mode(self, *, is_partial: bool) -> None:
         """Record a change between full and partial replication. The first starts the backfill."""
-        is_new, self.counts_missing = self.state is None, False
+        is_new = self.state is None
+        self.counts_missing = False
         position = b"" if self.state is None else self.state.position
         index = self._rows.state.index
         self._save(HolderIndexState(is_partial=is_partial, since_index=index, position=position))

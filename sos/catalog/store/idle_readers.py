@@ -53,8 +53,10 @@ class IdleReaders:
     def release(self) -> None:
         """End the kept transactions. Those in use end with their views."""
         with self._lock:
-            kept, self._kept = self._kept, None
-            self._version, self._quiet_checks = None, 0
+            kept = self._kept
+            self._kept = None
+            self._version = None
+            self._quiet_checks = 0
             while kept:
                 kept.pop().abort()
 
@@ -70,11 +72,13 @@ class _Borrowed:
     """A read transaction whose ``abort`` returns it to its owner."""
 
     def __init__(self, transaction: Transaction, give_back: Callable[[], None]) -> None:
-        self.get, self.cursor = transaction.get, transaction.cursor
+        self.get = transaction.get
+        self.cursor = transaction.cursor
         self._give_back: Callable[[], None] | None = give_back
 
     def abort(self) -> None:
-        give_back, self._give_back = self._give_back, None
+        give_back = self._give_back
+        self._give_back = None
         if give_back is not None:
             del self.get, self.cursor  # A closed view must not read.
             give_back()

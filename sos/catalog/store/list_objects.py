@@ -115,7 +115,8 @@ def list_keys(
     common_prefixes: list[str] = []
     if limit <= 0:
         return KeyPage(objects=[], common_prefixes=[], last=None, truncated=False)
-    start, cut = prefix.encode(), delimiter.encode()
+    start = prefix.encode()
+    cut = delimiter.encode()
     target = first_target(start, b"" if is_inside else cut, after.encode())
     last: bytes | None = None
     truncated = ends_early = False

@@ -43,14 +43,16 @@ def list_past(
     the key ``prefix``, newest first.
     """
     found: list[PastObject] = []
-    start, examined = prefix.encode(), 0
+    start = prefix.encode()
+    examined = 0
     target: bytes | None = max(start, cursor[1].encode())
     while target is not None:
         rows = rows_under(view.transaction, bucket.bucket_id, start, target, tables.IMAGE_KEYS)
         if (row := next(rows, None)) is None or (scope == "key" and row[0] != start):
             break
         newest = tables.decode_newest_image(*row[1:])
-        key, target = row[0].decode(), row[0] + b"\0"
+        key = row[0].decode()
+        target = row[0] + b"\0"
         if key == cursor[1]:
             newest = min(newest, cursor[0])
         current = view.visible_object(bucket, key)

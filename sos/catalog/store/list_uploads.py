@@ -23,7 +23,9 @@ def list_uploads(
 ) -> UploadPage:
     """Return the first ``limit`` uploads and common prefixes after a position."""
     page = _Page(limit)
-    start, cut, after = prefix.encode(), delimiter.encode(), after_key.encode()
+    start = prefix.encode()
+    cut = delimiter.encode()
+    after = after_key.encode()
     target: bytes | None = max(start, after)
     while target is not None and not page.truncated:
         rows = rows_under(transaction, bucket_id, start, target, UPLOADS)

@@ -39,7 +39,8 @@ def list_versions(
     A running ``switch`` only adds a version to a key, so the key's before-image counts the others.
     """
     page = _Page(limit)
-    start, cut = prefix.encode(), delimiter.encode()
+    start = prefix.encode()
+    cut = delimiter.encode()
     if limit > 0 and after is not None and after.version is not None:
         key = after.key.encode()
         grouped = cut and key.startswith(start) and key.find(cut, len(start)) >= 0

@@ -31,7 +31,8 @@ def merge_past(
     An absent key yields a row too, so that callers can bound their work: a delete marker, or its
     row of ``IMAGE_KEYS``. ``is_marker_row`` is true for both.
     """
-    prefix, number = switch.prefix.encode(), switch.number
+    prefix = switch.prefix.encode()
+    number = switch.number
     ahead = next(live, None)
     for row in changed:
         key, row_key, value = shown = row
@@ -42,7 +43,8 @@ def merge_past(
         if ahead is not None:
             unseal(ahead[1], ahead[2])  # A damaged key must neither hide nor pass for this one.
             if ahead[0] == key:
-                shown, ahead = ahead, next(live, None)
+                shown = ahead
+                ahead = next(live, None)
         if has_changed and key.startswith(prefix):
             shown = (key, *image_row(cursor, bucket_id, key, number))
         yield shown

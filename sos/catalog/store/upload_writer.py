@@ -125,7 +125,8 @@ class UploadWriter:
             self._rows.count_pointers(bucket_id, key, -1, UPLOADS)
 
     def _finish_upload(self, write: writes.FinishUpload) -> None:
-        record, finished = write.record, write.finished
+        record = write.record
+        finished = write.finished
         self._remove_upload(record.bucket_id, record.key.encode(), record.upload)
         row = upload_records.encode_finished_upload(finished)
         self._rows.add(keys.finished_upload_key(record.upload), row)

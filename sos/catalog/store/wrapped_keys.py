@@ -36,7 +36,8 @@ SECRET_OF_WRITE: Final[dict[type, Secret]] = {
 def next_batch(reader: RowReader, state: MasterKeyState, wrapper: KeyWrapper) -> RewrapKeys:
     """Compute the next batch of the pass in ``state``. Raises: MasterKeyUnavailable, Corruption."""
     rows: list[RewrappedRow] = []
-    scanned, position = 0, None
+    scanned = 0
+    position = None
     for row_key, value in _remaining_rows(reader, state):
         if scanned == _SCANNED_ROWS_MAX or len(rows) == _REWRAPPED_ROWS_MAX:
             position = row_key

@@ -319,7 +319,8 @@ class RowWriter(RowReader):
         before = self.member_replicas(node)
         assert before is not None, "only members have missing replicas"
         if not is_total:
-            blobs, size_bytes = before.blobs_missing + blobs, before.bytes_missing + size_bytes
+            blobs = before.blobs_missing + blobs
+            size_bytes = before.bytes_missing + size_bytes
         self.set_copies(node, (before.since_index, before.report_sequence, blobs, size_bytes))
 
     def drop_copies(self, node: NodeId) -> None:

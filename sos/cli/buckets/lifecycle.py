@@ -96,7 +96,8 @@ def _resume_question(admin: Address, data: str | None, bucket: str | None) -> st
     since = format_iso_time(decode(pause, PauseRow).since)
     buckets = decode(list_all(admin, data, LIST_BUCKETS, by="name"), list[BucketRow])
     usage = [row for row in buckets if bucket in (None, row.name)]
-    objects, size_bytes = sum(row.objects for row in usage), sum(row.bytes for row in usage)
+    objects = sum(row.objects for row in usage)
+    size_bytes = sum(row.bytes for row in usage)
     return (
         f"{bucket or 'The cluster'} holds {objects:,} object(s) of {format_bytes(size_bytes)}, and "
         f"has been paused since {since}. Resume, and permanently delete whatever is due?"

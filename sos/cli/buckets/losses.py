@@ -40,7 +40,8 @@ def shorter_schedule(
     """A shorter interval also loses snapshots, because the new ones replace them sooner."""
     existing = "may have scheduled snapshots"
     if listing is not None:
-        rows, old = listing["snapshots"], listing["schedule"]
+        rows = listing["snapshots"]
+        old = listing["schedule"]
         count = sum(row["name"].startswith("auto-") and not row["creator"] for row in rows)
         reaches_as_far = old and every_s * keep >= old["every_s"] * old["keep"]
         if not count or (reaches_as_far and count <= keep):

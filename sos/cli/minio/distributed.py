@@ -102,7 +102,8 @@ class HostList:
             data = os.path.join(data, STORE_NAME)  # The loader would advise a conversion.
         first = self._first_node_address()
         nodes = _nodes(self.hosts, first.port)
-        own, voters = nodes[self.hosts.index(self._own)], nodes[:_VOTERS_MAX]
+        own = nodes[self.hosts.index(self._own)]
+        voters = nodes[:_VOTERS_MAX]
         settings["SOS_NAME"] = own.name
         settings["SOS_LISTEN"] = str(replace(own.address, host=self._bound_host(first.host)))
         if len(drives) > 1:

@@ -80,7 +80,8 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
     }
     buckets = resources.default_buckets(variables)
     webhooks = resources.webhooks(variables)
-    issuers, applies_issuers = resources.issuers(variables), variables.switch("APPLY_OPENID")
+    issuers = resources.issuers(variables)
+    applies_issuers = variables.switch("APPLY_OPENID")
     encrypts = variables.switch("KMS_AUTO_ENCRYPTION")
     redirect = _redirect_url(variables)
     redirects = variables.switch("BROWSER_REDIRECT", is_strict=False) is not False and bool(console)

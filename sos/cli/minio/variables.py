@@ -86,7 +86,8 @@ class Variables:
 
     def secret(self, name: str) -> str:
         """Return a secret. Its ``_FILE`` form wins, and may be the name of a Docker secret."""
-        text, path = self.take(name), self.take(f"{name}_FILE")
+        text = self.take(name)
+        path = self.take(f"{name}_FILE")
         if not path:
             return text
         mounted = os.path.join(_SECRETS_DIRECTORY, path)

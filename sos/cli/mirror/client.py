@@ -78,7 +78,8 @@ class MirrorClient:
 
     def await_settings(self, ids: set[str]) -> None:
         """Wait a short time for new mirrors to receive their source's settings."""
-        deadline_s, backoff = time.monotonic() + _SETTINGS_S_MAX, Backoff(_POLL_S_MIN, _POLL_S_MAX)
+        deadline_s = time.monotonic() + _SETTINGS_S_MAX
+        backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
         while time.monotonic() < deadline_s:
             rows = _retrying(self.rows, deadline_s, AdminUnavailable, AdminUnreachable)
             new = (row for row in rows if row["id"] in ids)

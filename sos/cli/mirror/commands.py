@@ -496,7 +496,8 @@ def _possible_loss(row: MirrorRow) -> str:
         return "has no complete copy"
     if row["caught_up"]:
         return "has every write that the source acknowledged before this command"
-    since, lag = format_time(row["reached_ms"]), approximate_duration(row["lag_s"] or 0)
+    since = format_time(row["reached_ms"])
+    lag = approximate_duration(row["lag_s"] or 0)
     cause = row["error"] or ("paused" if row["state"] == "paused" else "not caught up in time")
     return f"may lack the source's writes of the last {lag}, after {since} ({cause})"
 

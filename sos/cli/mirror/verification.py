@@ -81,7 +81,8 @@ class _Verification:
                 self._recheck(suspects[start : start + _SUSPECTS_MAX])
 
     def _recheck(self, suspects: list[Mismatch]) -> None:
-        report, samples = self.report, {one.key: [one] for one in suspects}
+        report = self.report
+        samples = {one.key: [one] for one in suspects}
         for _ in range(_RECHECKS):
             if not samples or not self._catch_up():
                 break

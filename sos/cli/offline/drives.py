@@ -33,7 +33,8 @@ def data_paths(arguments: Sequence[str]) -> list[str]:
 
 def stored_nodes(paths: Sequence[str]) -> dict[str, StoredNode]:
     """Read the store's drives, and warn about the other paths. Raises: StartRefused."""
-    inspector, own = Inspector(), []
+    inspector = Inspector()
+    own = []
     findings = inspector.inspect(absolute_paths(paths))
     if (layout := recorded_layout(findings)) is None:
         raise click.UsageError("several paths must be drives of one store, and none of these is")
@@ -50,7 +51,8 @@ def stored_nodes(paths: Sequence[str]) -> dict[str, StoredNode]:
 
 def survey_drives(paths: Sequence[str]) -> dict[str, Survey]:
     """Survey each drive from which something can be recovered. Raises: StartRefused."""
-    disk, surveys = OwnerPreservingDisk(), {}
+    disk = OwnerPreservingDisk()
+    surveys = {}
     for path, stored in stored_nodes(paths).items():
         if stored.is_copy:
             raise StartRefused(f"{path} is a copy: first run `sos rejoin --moved` on these paths")

@@ -95,11 +95,14 @@ def recover(
     For a store on several drives, give the paths of `sos serve`. The command then finds the
     surviving drives, and recovers all of them.
     """
-    paths, names, waiting = data_paths(directories), split_list(only), split_list(never_admitted)
+    paths = data_paths(directories)
+    names = split_list(only)
+    waiting = split_list(never_admitted)
     if are_drives := len(paths) > 1:
         surveys = survey_drives(paths)
         kept = choose_survivors(surveys, names)
-        paths, names = list(kept), [one.node for one in kept.values()]
+        paths = list(kept)
+        names = [one.node for one in kept.values()]
         waiting += (name_of(one.node) for one in surveys.values() if one.node not in names)
         if len(epochs := {one.epoch for one in kept.values()}) > 1:  # Finish an interrupted run.
             epoch = epoch or count_of(max(epochs))
@@ -217,7 +220,8 @@ def describe_plan(survey: Survey, plan: RecoveryPlan) -> list[str]:
         f"go on:   {', '.join(member.node for member in plan.survivors.members)}",
         f"left out for good: {', '.join(plan.lost) or 'nobody more'}",
     ]
-    salvage, last = survey.salvage, survey.last_index
+    salvage = survey.salvage
+    last = survey.last_index
     if salvage is not None:
         lines += [f"found damaged: {salvage.damage}", f"what is left: {salvage.use.value}"]
     if plan.is_apart:

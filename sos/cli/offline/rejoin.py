@@ -159,8 +159,10 @@ def is_served_by(members: MemberList, name: str) -> bool:
 
 def _serves(member: Member) -> bool:
     """Probe a member with HeadBucket. A 404 or 403 needs a quorum; without one the reply is 503."""
-    node, s3 = parse_address(member.address), parse_address(member.s3_address)
-    host, timeout_s = reachable_address(s3, node.host).host, READ_BARRIER_S_MAX + 2.0
+    node = parse_address(member.address)
+    s3 = parse_address(member.s3_address)
+    host = reachable_address(s3, node.host).host
+    timeout_s = READ_BARRIER_S_MAX + 2.0
     # The certificate is not verified: the probe sends no secret and reads only the status.
     unverified = ssl.create_default_context()
     unverified.check_hostname = False

@@ -46,7 +46,9 @@ def verify(directories: tuple[str, ...], as_json: bool) -> None:
             console.print(text, soft_wrap=True, markup=False, highlight=False)
 
     reports: dict[str, VerifyReport] = {}
-    documents, errors, unavailable = [], [], None
+    documents = []
+    errors = []
+    unavailable = None
     for path in paths:
         report, document = _verify_one(path, console, say, prefix=f"{path}: " if paths[1:] else "")
         documents.append(document)
@@ -92,7 +94,8 @@ def _verify_one(
             )
     except NotVerifiable as error:
         return None, document | {"error": str(error)}
-    facts, damage = report.facts, sum(finding.is_damage for finding in report.findings)
+    facts = report.facts
+    damage = sum(finding.is_damage for finding in report.findings)
     read = (
         f"journal {facts.get('journal_first', '?')} to {facts.get('journal_last', '?')}, "
         f"{facts.get('records', '?')} catalog records, {facts.get('replicas', '?')} replicas"
@@ -116,6 +119,7 @@ def _describe_supply(unavailable: int | None, count: int) -> str:
 
 def _describe(progress: Progress) -> str:
     if progress.unit == "bytes":
-        done, total = progress.done // _MIB, progress.total // _MIB
+        done = progress.done // _MIB
+        total = progress.total // _MIB
         return f"{progress.part}: {done} of {total} MiB"
     return f"{progress.part}: {progress.done} of {progress.total} {progress.unit}"

@@ -136,7 +136,8 @@ def _follow(
     admin: AdminEndpoint, data: str | None, body: NewClusterKey, timeout_s: float
 ) -> object:
     """Repeat the request until the rotation is done. Once it has begun, errors are retried."""
-    deadline_s, phase = time.monotonic() + timeout_s, None
+    deadline_s = time.monotonic() + timeout_s
+    phase = None
     while True:
         try:
             progress, document = ask(admin, data, ROTATE_CLUSTER_KEY, body)

@@ -245,10 +245,8 @@ def _comparison(change: ErasureChange) -> list[str]:
         answers = ("yes" if side.survives_zone else "no" for side in sides)
         lines.append(row("All data survives a lost zone", answers))
     if change.size_bytes and change.before.erasure != after.erasure:
-        bound, saved_bytes = (
-            "up to " if change.is_upper_bound else "",
-            raw_bytes[0] - raw_bytes[1],
-        )
+        bound = "up to " if change.is_upper_bound else ""
+        saved_bytes = raw_bytes[0] - raw_bytes[1]
         effect = "saves" if saved_bytes >= 0 else "takes another"
         lines.append(
             f"Converting {bound}{format_bytes(change.size_bytes)} of existing blobs {effect} "
@@ -264,7 +262,8 @@ def _comparison(change: ErasureChange) -> list[str]:
 
 
 def _erasure_outcome(change: ErasureChange) -> str:
-    before, after = change.before, change.after
+    before = change.before
+    after = change.after
     if before.erasure == after.erasure:
         return _UNCHANGED
     lines = [f"Changed from {before.erasure}. `sos status` shows the progress."]

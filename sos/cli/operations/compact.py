@@ -77,7 +77,8 @@ def _fetch(admin: Address, data: str | None) -> dict[str, CompactionRow]:
 def _compact_member(admin: Address, data: str | None, name: str, line: LiveLine) -> _Result:
     """Request a compaction and wait for its end. A member that restarts gets the request again."""
     request = secrets.token_hex(8)
-    sent_at_s, heard_at_s = -inf, time.monotonic()
+    sent_at_s = -inf
+    heard_at_s = time.monotonic()
     problem = "it does not answer"
     while time.monotonic() - heard_at_s < _SILENT_S_MAX:
         try:
@@ -87,7 +88,8 @@ def _compact_member(admin: Address, data: str | None, name: str, line: LiveLine)
             if row.obstacle and sent_at_s == -inf:
                 return _Result(name=name, error=row.obstacle)
             if request in row.requests and row.phase == "idle":
-                before, after = row.before_bytes, row.after_bytes
+                before = row.before_bytes
+                after = row.after_bytes
                 return _Result(name=name, error=row.error, before_bytes=before, after_bytes=after)
             problem = row.obstacle or "it does not answer"
             line.show(for_terminal(_describe_progress(row)))
@@ -113,7 +115,8 @@ def _describe_progress(row: CompactionRow) -> str:
 
 
 def _describe_result(result: _Result) -> str:
-    before, after = result.before_bytes or 0, result.after_bytes or 0
+    before = result.before_bytes or 0
+    after = result.after_bytes or 0
     if result.error:
         return f"{result.name}: not compacted: {result.error}"
     if after >= before:

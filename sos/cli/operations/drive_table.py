@@ -47,7 +47,8 @@ def last_check(disk: DriveStatus | BlobDisk) -> str:
 def disk_row(drive: DriveStatus) -> JsonObject:
     """Return a drive with the fields, types and states that scripts know from a blob disk."""
     states: dict[str, str] = {DriveState.RETIRING: "draining", DriveState.RETIRED: "removed"}
-    total_bytes, free_bytes = drive.total_bytes or 0, drive.free_bytes or 0
+    total_bytes = drive.total_bytes or 0
+    free_bytes = drive.free_bytes or 0
     return msgspec.structs.asdict(drive) | {
         "path": f"{drive.inner_store or drive.path}/blobs",
         "drive_path": drive.path,

@@ -366,7 +366,8 @@ def _request(admin: Address, secret: str, data: str | None, change: JsonObject) 
     response = attempt(admin, secret, CHANGE_MEMBERS, change)
     # If the root key is revoked, the node accepts its data directory as the credential.
     if response.status == 403 and (data := data or default_directory()):
-        payload, source = json.dumps(change).encode(), partial(placed_secret, data)
+        payload = json.dumps(change).encode()
+        source = partial(placed_secret, data)
         with suppress(OSError):  # the first refusal is the more useful error
             retry = send_signed(admin, "POST", CHANGE_MEMBERS.path, payload, source)
             response = response if retry.status == 403 else retry

@@ -93,7 +93,8 @@ def retire(
 def _find(drives: list[DriveStatus], which: str) -> DriveStatus:
     if not drives:
         fail("this node reports no drives: see `sos disk drain` and `sos member remove`")
-    path, named = os.path.abspath(os.path.expanduser(which)), [one for one in drives if one.name]
+    path = os.path.abspath(os.path.expanduser(which))
+    named = [one for one in drives if one.name]
     found = [
         one for one in named if which and (one.name == which or path in (one.path, one.inner_store))
     ]
@@ -193,7 +194,8 @@ def _counting(status: ClusterStatus) -> str:
 
 def _converting(status: ClusterStatus, lost: int) -> str:
     assert status.replication is not None
-    left, progress = status.replication.blobs_to_convert, status.replication.progress
+    left = status.replication.blobs_to_convert
+    progress = status.replication.progress
     given_up = min(lost, status.unreachable_blobs or 0)
     if not status.replication.may_have_fragments or (left is not None and left <= given_up):
         return ""

@@ -166,7 +166,8 @@ def follow_scrub(console: Console, admin: Address, request: str, secret: str) ->
                 status = _fetch(admin, timeout_s)
                 cause = f"the node at {admin} has not come back to its cluster"
             except AdminUnreachable as error:
-                status, cause = {"nodes": []}, str(error)
+                status = {"nodes": []}
+                cause = str(error)
                 timeout_s = RESPONSE_S_MAX  # the node may only be busy
             tracker.update(status["nodes"])
             if tracker.is_node_lost():
@@ -237,7 +238,8 @@ class _Tracker:
 
     def _is_settled(self, row: ScrubRow) -> bool:
         """Whether the member has finished this scrub, or no further report can be expected."""
-        knows, silent_s = _has_request(row, self._request), row["age_s"]
+        knows = _has_request(row, self._request)
+        silent_s = row["age_s"]
         if knows and row.get("is_done"):
             return True
         if time.monotonic() - self._grace_started_at < SILENT_S_MAX:
@@ -291,7 +293,8 @@ def _has_request(row: ScrubRow, request: str) -> bool:
 
 def describe_progress(row: ScrubRow) -> str:
     """Describe one member's progress for the progress line."""
-    done, total = row.get("bytes_done", 0), row.get("bytes_total", 0)
+    done = row.get("bytes_done", 0)
+    total = row.get("bytes_total", 0)
     if _is_quiet(row):
         return f"{row['name']} does not answer"
     if row.get("running") != "now":
@@ -361,7 +364,9 @@ def _show(console: Console, rows: list[ScrubRow]) -> None:
         if row["age_s"] is None or "running" not in row:
             table.add_row(member, "no report yet")
             continue
-        rate, eta, last = row["bytes_s"] or row["last_bytes_s"], row["eta_s"], row["last_pass_ms"]
+        rate = row["bytes_s"] or row["last_bytes_s"]
+        eta = row["eta_s"]
+        last = row["last_pass_ms"]
         table.add_row(
             member,
             row["running"] if row["age_s"] < SILENT_S_MAX else "not reachable",

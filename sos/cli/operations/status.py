@@ -138,7 +138,8 @@ def _poll(admin: Address, console: Console, is_verbose: bool) -> RenderableType:
 
 def render(body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = False) -> Group:
     """Format the JSON of /status for a terminal. ``is_narrow`` leaves out some columns."""
-    state, findings = parse_status(body), diagnose(body)
+    state = parse_status(body)
+    findings = diagnose(body)
     problems = [one for one in findings if _is_problem(one)]
     if isinstance(state, UnformedStatus):
         return Group(_health_word("unavailable"), *_unformed_parts(state, problems, is_verbose))

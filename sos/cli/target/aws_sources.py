@@ -101,7 +101,8 @@ def _unverified(found: Cluster | Finding) -> Cluster | Finding:
 
 
 def _recognize(response: Response) -> Cluster | Finding:
-    headers, body = response.headers, response.body_start
+    headers = response.headers
+    body = response.body_start
     # A proxy may remove the header, but the error document repeats its value.
     in_body = _HOST_ID.search(body.decode(errors="replace"))
     if name := name_in_host_id(headers) or name_in_host_id(

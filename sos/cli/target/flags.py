@@ -48,7 +48,8 @@ def _with_target(
     function: Function, parameter: str | None, more_help: str, *, uses_sos_data: bool = True
 ) -> Function:
     """Build the ``Target``, and pass its admin endpoints as ``parameter``."""
-    name, is_repeatable = parameter or "admin", parameter == "admins"
+    name = parameter or "admin"
+    is_repeatable = parameter == "admins"
 
     @click.option(
         "--admin",

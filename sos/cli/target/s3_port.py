@@ -100,7 +100,8 @@ def _at_source(
 def _through_directory(target: Target) -> tuple[S3Settings, str | None]:
     assert target.directory is not None
     target.compare(target.directory_source())
-    settings, own = _local_settings(target), cluster_of(target.directory)
+    settings = _local_settings(target)
+    own = cluster_of(target.directory)
     # A node that does not name its cluster to the root key refuses that key's other requests too.
     if own is not None and name_at(settings, RETRY) not in (None, _public(own)):
         raise wrong_cluster(target.directory, describe_cluster(None, settings.endpoint))
@@ -108,7 +109,8 @@ def _through_directory(target: Target) -> tuple[S3Settings, str | None]:
 
 
 def _local_settings(target: Target, endpoint: str | None = None) -> S3Settings:
-    data, node = target.directory, target.node
+    data = target.directory
+    node = target.node
     if data is None or node is None:
         fail(f"no node's address can be read from {data!r}: start its node, or give --admin", 2)
     keys = None if target.profile_flag else root_pair(data) or _keys_for_admin(target)
@@ -134,7 +136,8 @@ def _through_admin(target: Target) -> tuple[S3Settings, str | None]:
     own = [row["s3"] for row in status["members"] if row["node"] == status["node"]]
     if not cluster_id or not any(own):
         fail(f"the node at {admin} is not a member of a cluster: give --admin of another node")
-    listen, keys = parse_address(own[0]), _keys_for_admin(target)
+    listen = parse_address(own[0])
+    keys = _keys_for_admin(target)
     hosts = dict.fromkeys([admin.host, admin.host if listen.host in ANY_HOSTS else listen.host])
     needs_https = admin.tls is not None and not is_loopback(admin.authority)
     tls = None if os.environ.get("AWS_CA_BUNDLE") else admin.tls

@@ -68,7 +68,8 @@ class Poller:
 
     def _poll_once(self) -> None:
         """Queue one page, however long the nodes are unreachable."""
-        backoff, is_reconnecting = Backoff(_FIRST_PAUSE_S, _PAUSE_S_MAX), False
+        backoff = Backoff(_FIRST_PAUSE_S, _PAUSE_S_MAX)
+        is_reconnecting = False
         while not self._closed.is_set():
             try:
                 page = self._ask_any()

@@ -25,7 +25,8 @@ def _totals(kind: type[_Counts], buckets: Mapping[str, _Counts]) -> _Counts:
 
 def _notes(report: Report, options: Options) -> list[str]:
     """Return the information that is no failure."""
-    totals, notes = _totals(Counts, report.buckets), list(report.notes)
+    totals = _totals(Counts, report.buckets)
+    notes = list(report.notes)
     if report.has_saved_map:
         notes.append(f"The old and new version ids are in {options.version_map}.")
     if totals.copied:

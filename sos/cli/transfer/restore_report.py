@@ -51,7 +51,8 @@ class RestoreReport:
         self._spool.write(f"{json.dumps(asdict(omission))}\n")
 
     def show(self) -> None:
-        manifest, result = self.manifest, self.result
+        manifest = self.manifest
+        result = self.result
         assert manifest is not None
         self._spool.seek(0)
         if self._as_json:

@@ -76,7 +76,8 @@ class _Restarter:
         self._deaths: dict[NodeProcesses, list[float]] = {}
 
     def __call__(self, node: NodeProcesses) -> None:
-        name, console = node.config.node.name, self._control.console
+        name = node.config.node.name
+        console = self._control.console
         if self._control.is_held(node):
             return
         if node.exit_code == EXIT_FULL:

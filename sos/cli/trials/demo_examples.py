@@ -34,7 +34,8 @@ def show_endpoints(
     """
     config = configs[0]
     console_node = console_node or config
-    region, first = config.s3.region, config.s3.listen
+    region = config.s3.region
+    first = config.s3.listen
     url = f"http://{first}"
 
     def say(*lines: str) -> None:
@@ -111,7 +112,8 @@ def presign(
 ) -> str:
     """A SigV4 presigned URL, valid for ``expires_s`` seconds. ``path`` is percent-encoded."""
     now = time.gmtime(time.time())  # Without an argument, it reads a clock that lags by a tick.
-    stamp, date = time.strftime("%Y%m%dT%H%M%SZ", now), time.strftime("%Y%m%d", now)
+    stamp = time.strftime("%Y%m%dT%H%M%SZ", now)
+    date = time.strftime("%Y%m%d", now)
     scope = f"{date}/{region}/s3/aws4_request"
     parameters = {
         "X-Amz-Algorithm": "AWS4-HMAC-SHA256",

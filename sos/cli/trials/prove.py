@@ -153,7 +153,8 @@ def prove(
         require_linux("`sos prove --local`")
         _truncate(files)
         cluster = LocalCluster()
-        parsed, credentials = cluster.endpoints(), cluster.credentials
+        parsed = cluster.endpoints()
+        credentials = cluster.credentials
     else:
         secret_key = (secret_key or "").strip("\r\n\t")  # The key may come from a CRLF file.
         if not access_key or not secret_key:
@@ -193,12 +194,15 @@ def prove(
         for status in _write(report, json_file, html_file):
             console.print(status, markup=False, highlight=False, soft_wrap=True)
     except (BucketInUse, NodeNotReady) as error:
-        why, code = str(error), 2
+        why = str(error)
+        code = 2
     except KeyboardInterrupt:
-        why, code = "; ".join(["ended before the verdict", *run.notes]), _EXIT_INTERRUPTED
+        why = "; ".join(["ended before the verdict", *run.notes])
+        code = _EXIT_INTERRUPTED
     except Exception as error:  # noqa: BLE001 - or Python exits with 1, which accuses the store
         trouble = f"no verdict, because `sos prove` itself failed: {type(error).__name__}: {error}"
-        why, code = "; ".join([" ".join(trouble.split()), *run.notes]), 2
+        why = "; ".join([" ".join(trouble.split()), *run.notes])
+        code = 2
     else:
         code = _EXIT[report.verdict]
         raise SystemExit(_EXIT_INTERRUPTED if is_interrupted and code != 1 else code)

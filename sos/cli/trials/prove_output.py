@@ -81,7 +81,8 @@ async def show_progress(run: Run, console: Console) -> None:
     while True:
         broken = run.judge.broken()
         if run.elapsed_s - shown_at >= _LINE_S or broken - known:
-            shown_at, known = run.elapsed_s, broken
+            shown_at = run.elapsed_s
+            known = broken
             console.print(_line(run), soft_wrap=True, markup=False, highlight=False)
         await asyncio.sleep(_LIVE_S)
 

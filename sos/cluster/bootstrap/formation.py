@@ -202,7 +202,8 @@ class FormationDriver:
     # --- the two phases ---------------------------------------------------------------------------
     def _advance(self) -> None:
         """Take the next step that the rules allow."""
-        founder, own = self._founder, self._state()
+        founder = self._founder
+        own = self._state()
         if own.phase is Phase.FORMED:
             return
         was_member = self._was_member()
@@ -284,7 +285,8 @@ class FormationDriver:
 
     def _follow(self, notice: FormedNotice) -> bool:
         """Adopt a formed peer's cluster, as a founding member or a new node, if the rules allow."""
-        record, own = self._decoded(notice.record), self._state()
+        record = self._decoded(notice.record)
+        own = self._state()
         formed = Promise(round_number=0, cluster_id=record.cluster_id, nodes=member_nodes(record))
         if may_adopt(own, formed):
             self._become_formed(record, epoch=notice.epoch)
@@ -496,7 +498,8 @@ class FormationDriver:
         conflicts = [link for link in links if link.refusal in _CONFLICTS]
         advice = ""
         if self._founder.only_joins and all(link.refusal in _WRONG_JOIN_ADDRESS for link in links):
-            conflicts, advice = list(links), "; --join takes the node ports of other members"
+            conflicts = list(links)
+            advice = "; --join takes the node ports of other members"
         if not conflicts:
             self._conflict_since = None
             return

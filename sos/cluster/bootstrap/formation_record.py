@@ -107,7 +107,8 @@ def make_record(
                 s3_address=report.s3_address,
             )
         )
-    access_key, secret_key = founder.root_access_key, founder.root_secret_key
+    access_key = founder.root_access_key
+    secret_key = founder.root_secret_key
     if not access_key or not secret_key:
         access_key = "SOS" + random(8).hex().upper()
         secret_key = base64.urlsafe_b64encode(random(30)).decode()
@@ -141,7 +142,9 @@ def _first_root_secret(record: FormationRecord, master_keys: KeyWrapper | None) 
 
 def master_key_mismatch(founder: FormationConfig, record: FormationRecord) -> str | None:
     """Return the reason why this node's master key does not fit a proposed record, or None."""
-    sealed, key_ids, creator = record.sealed_root_secret, founder.master_key_ids, founder.names[0]
+    sealed = record.sealed_root_secret
+    key_ids = founder.master_key_ids
+    creator = founder.names[0]
     if (sealed is None and not key_ids) or (sealed is not None and sealed.key_id in key_ids):
         return None
     theirs = "no master key" if sealed is None else f"master key {sealed.key_id}"
@@ -184,7 +187,8 @@ def is_root_pair_of(
 
 def config_mismatch(founder: FormationConfig, record: FormationRecord) -> str | None:
     """Return the reason why this node's configuration prevents it from joining, or None."""
-    access_key, secret_key = founder.root_access_key, founder.root_secret_key
+    access_key = founder.root_access_key
+    secret_key = founder.root_secret_key
     for path, cluster_id in founder.marked_disks:
         if cluster_id != record.cluster_id:
             return (

@@ -236,7 +236,9 @@ class DataDirectory:
         Raises: StartRefused (no space), FatalStop.
         """
         assert self._pending is not None
-        old, returned, latest = self._pending.old, self._pending.returned, self._identity
+        old = self._pending.old
+        returned = self._pending.returned
+        latest = self._identity
         name = quarantine.quarantine_name(wall_ms, returned.incarnation)
         cluster_id = b"" if old is None else _cluster_of(old.formation)
         returned = replace(returned, quarantine=name, cluster_id=cluster_id)
@@ -278,7 +280,8 @@ class DataDirectory:
 
     def corrupt_marks(self) -> list[str]:
         """Return the paths of corrupt marks: malformed, or one digit away from this incarnation."""
-        own, found = self._mark(), []
+        own = self._mark()
+        found = []
         for name in self.wiped_parts():
             mark = self._read_mark(name)
             if _is_corrupt(mark, own):
@@ -460,7 +463,8 @@ class DataDirectory:
             )
 
     def _empty_part(self, name: str) -> None:
-        disk, part = self._disk, self.part(name)
+        disk = self._disk
+        part = self.part(name)
         if disk.exists(part):
             remove_content(disk, part)
         else:

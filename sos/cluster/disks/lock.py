@@ -31,7 +31,8 @@ class DiskLock:
 
         This blocks while the disk hangs. Raises: OSError.
         """
-        held, found = self._held, os.stat(path)
+        held = self._held
+        found = os.stat(path)
         if held is not None and os.path.samestat(held[1], found):
             return True
         descriptor = _open_locked(path)
@@ -45,7 +46,8 @@ class DiskLock:
 
     def _replace(self, held: tuple[int, os.stat_result] | None) -> None:
         with self._mutex:
-            before, self._held = self._held, held
+            before = self._held
+            self._held = held
         if before is None:
             return
         with suppress(OSError):

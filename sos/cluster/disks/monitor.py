@@ -104,7 +104,8 @@ class DiskMonitor:
 
         Raises: StartRefused, OSError, FatalStop, Shortage.
         """
-        node, found = self._config.node, load_record(self.data)
+        node = self._config.node
+        found = load_record(self.data)
         if found is None and not node.blob_dirs:
             return
         owner = load_owner(
@@ -173,7 +174,8 @@ class DiskMonitor:
         async def store() -> None:
             await asyncio.to_thread(write_record, self.data, record)
             self.changes += _in_service(record) != _in_service(self.record)
-            before, self.record = self.record, record
+            before = self.record
+            self.record = record
             for disk_id, _ in _in_service(before):
                 self._release_if_unused(disk_id)
 
@@ -206,7 +208,8 @@ class DiskMonitor:
             return works
 
     async def _check(self, disk_id: str, *, tests_write: bool) -> bool:
-        disk, watch = self.find(disk_id), self._watches[disk_id]
+        disk = self.find(disk_id)
+        watch = self._watches[disk_id]
         if disk is None:
             return False
         try:
@@ -222,7 +225,8 @@ class DiskMonitor:
         return not usage.state.is_lost and judged is not None and judged.fault is None
 
     async def _probe(self, disk: KnownDisk, watch: _Watch, *, tests_write: bool) -> DiskUsage:
-        now, hung_s = asyncio.get_running_loop().time(), self._config.test.disk_hung_s
+        now = asyncio.get_running_loop().time()
+        hung_s = self._config.test.disk_hung_s
         may_sleep = self._config.node.let_disks_sleep
         may_wake = False
         is_new = watch.running is None or watch.running.done()

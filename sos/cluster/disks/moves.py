@@ -113,7 +113,8 @@ class DiskMoves:
         """Visit every blob of the disk, and return whether the work is complete."""
         path, _, drains = due
         after: str | None = ""
-        found, obstacle = 0, ""
+        found = 0
+        obstacle = ""
         while after is not None:
             step = await self._step("" if path == self._monitor.home else path, after)
             if self._due() != due:

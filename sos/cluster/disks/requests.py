@@ -86,7 +86,8 @@ class NodeDisks:
         return [self._row(usage) for usage in self.monitor.usage() or [self.monitor.home_usage()]]
 
     def _row(self, usage: DiskUsage) -> DiskRow:
-        drain, progress = None, self._moves.progress
+        drain = None
+        progress = self._moves.progress
         if usage.state is DiskState.DRAINING and progress and progress.path == usage.path:
             bytes_s = progress.bytes_done / (
                 asyncio.get_running_loop().time() - progress.started + 1
@@ -184,7 +185,8 @@ class NodeDisks:
 
     def _check_owner(self, path: str, *, takes_back: bool) -> None:
         """Refuse a disk that another data directory uses or has taken over."""
-        monitor, marker = self.monitor, marker_if_readable(path)
+        monitor = self.monitor
+        marker = marker_if_readable(path)
         is_known = marker is not None and monitor.find(marker.disk_id) is not None
         ownership = None if marker is None else monitor.owner.ownership_of(marker)
         is_held = marker is not None and monitor.holds(marker.disk_id)
@@ -277,7 +279,8 @@ class NodeDisks:
         async with self._turn:
             path = await self._existing(path)
             async with self._changing():
-                disk, progress = self._at(path), self._moves.progress
+                disk = self._at(path)
+                progress = self._moves.progress
                 if disk is None:
                     raise Conflict("the data directory cannot be removed, but it can be drained")
                 is_emptied = (

@@ -27,7 +27,8 @@ async def check_flagged_disks(config: Config, directory: DataDirectory) -> dict[
     For a new data directory, return the cluster id of each marked disk by path. Raises:
     StartRefused.
     """
-    node, formation = config.node, directory.identity.formation
+    node = config.node
+    formation = directory.identity.formation
     cluster = formation.cluster_id.hex() if isinstance(formation, Formed) else None
     timeout_s = config.test.disk_hung_s if directory.is_new else _ANSWER_S
     markers = await read_markers(node.blob_dirs, timeout_s)

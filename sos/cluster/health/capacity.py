@@ -87,7 +87,8 @@ def fitting_bytes(zones: Sequence[Sequence[int]], replicas: int) -> int:
             total += min(room, rounds * size_bytes)
         return total >= replicas * size_bytes
 
-    low, high = 0, sum(map(sum, zones))
+    low = 0
+    high = sum(map(sum, zones))
     while low < high:
         middle = (low + high + 1) // 2
         low, high = (middle, high) if fits(middle) else (low, middle - 1)

@@ -58,7 +58,8 @@ class DiskSpaceMonitor:
         has_room = not disks or any(
             disk.room_bytes > disk.reserve_bytes * (factor - 1) for disk in disks
         )
-        was_low, self.is_low = self.is_low, self._is_data_low or not has_room
+        was_low = self.is_low
+        self.is_low = self._is_data_low or not has_room
         return was_low != self.is_low
 
     def disks(self) -> Sequence[DiskUsage]:

@@ -43,7 +43,9 @@ def growth_note(status: ClusterStatus) -> str:
 
 def _unused(staying: Sequence[MemberStatus], replication: ReplicationStatus) -> str:
     """Advise the commands that give these drives the protection and the space of a new store."""
-    count, scheme, best = len(staying), replication.scheme, default_scheme(len(staying))
+    count = len(staying)
+    scheme = replication.scheme
+    best = default_scheme(len(staying))
     commands = [f"sos member promote {name}" for name in promotions(staying, voter_count(count))]
     if scheme and scheme != best and scheme.data <= best.data and scheme.parity <= best.parity:
         commands.append(f"sos cluster set erasure {best}")

@@ -87,7 +87,9 @@ def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> 
     own = next((one for one in row.disks if f"{one.path}/".startswith(f"{drive.path}/")), None)
     state, reason, percent = _activity(row, status)
     if own and own.is_broken:
-        state, reason, percent = DriveState.IO_ERRORS, f"cannot store blobs ({own.error})", None
+        state = DriveState.IO_ERRORS
+        reason = f"cannot store blobs ({own.error})"
+        percent = None
     return replace(
         drive,
         state=state,
@@ -111,9 +113,11 @@ def _activity(row: MemberStatus, status: ClusterStatus) -> tuple[DriveState, str
     # Only a leader knows what a member lacks.
     if status.leader is None or (row.in_sync and not (is_repairing and row.rebuild_bytes)):
         return DriveState.OK, "", None
-    done, left = row.replica_bytes or 0, row.rebuild_bytes + (row.bytes_missing or 0)
+    done = row.replica_bytes or 0
+    left = row.rebuild_bytes + (row.bytes_missing or 0)
     if not left and row.resync is not None:
-        done, left = row.resync.bytes_done, row.resync.bytes_total - row.resync.bytes_done
+        done = row.resync.bytes_done
+        left = row.resync.bytes_total - row.resync.bytes_done
     if left <= 0 and row.has_slow_disk:
         return DriveState.STARTING, "is slow, and has not caught up", None
     if left <= 0:

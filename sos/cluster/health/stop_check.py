@@ -47,7 +47,8 @@ def _shortfalls(
 ) -> list[str]:
     if not (isinstance(status, ClusterStatus) and status.ready):
         return [NOT_SERVING]
-    tolerance, replication = status.tolerance, status.replication
+    tolerance = status.tolerance
+    replication = status.replication
     if tolerance is None or tolerance.catalog is None or replication is None:
         return ["the node that was asked has no replica counts from a leader"]
     if is_down(status.members, name):

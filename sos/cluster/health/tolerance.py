@@ -75,7 +75,8 @@ def _is_unreplicated(members: Sequence[MemberStatus], replication: ReplicationSt
 
 def describe_disk_loss(status: ClusterStatus) -> str:
     """Return a sentence if the loss of one disk can or may lose data, or else an empty string."""
-    members, replication = status.members, status.replication
+    members = status.members
+    replication = status.replication
     if replication is None or survives_disk_loss(members, replication) is not False:
         return _describe_unknown_disks(status)
     if _is_unreplicated(members, replication):

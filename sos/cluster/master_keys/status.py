@@ -14,9 +14,11 @@ def member_keys(member: LocalMember) -> list[MemberKeys]:
     rows = []
     for row in member.raft.members.members:
         if row.node == member.node:
-            keys, needed = member.master_keys.wrapper.key_ids(), member.master_keys.needed()
+            keys = member.master_keys.wrapper.key_ids()
+            needed = member.master_keys.needed()
         elif (report := member.peers.report(NodeId(row.node))) is not None:
-            keys, needed = report.master_keys, report.master_keys_needed
+            keys = report.master_keys
+            needed = report.master_keys_needed
         else:
             rows.append(MemberKeys(name=row.name))
             continue
@@ -26,7 +28,8 @@ def member_keys(member: LocalMember) -> list[MemberKeys]:
 
 def master_key_status(member: LocalMember) -> MasterKeyStatus | None:
     """Return the status, or None if neither the cluster nor any member has a master key."""
-    state, rows = member.master_keys.state(), member_keys(member)
+    state = member.master_keys.state()
+    rows = member_keys(member)
     if state is None:
         return MasterKeyStatus(members=rows) if any(row.keys for row in rows) else None
     return MasterKeyStatus(

@@ -74,7 +74,8 @@ def after_rebalancing(added: Verdict, situation: LeaderView) -> Verdict:
     is_done = added.answer.state is ChangeState.DONE
     if not is_done or not situation.is_rebalancing:
         return added
-    joined, moving = added.answer.reason, situation.progress
+    joined = added.answer.reason
+    moving = situation.progress
     if moving is None:
         return working(f"{joined}; rebalancing starts")
     if moving.last_error and moving.stalled_s >= _BLOCKED_S:
@@ -100,7 +101,8 @@ def _judge_absent(name: str, address: str, situation: LeaderView) -> Verdict:
 
 def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdict:
     """Evaluate the addition of a node that is already in the member list."""
-    name, node = member.name, NodeId(member.node)
+    name = member.name
+    node = NodeId(member.node)
     if member.address != address:
         return refused(
             f"{name} is a member with the address {member.address}, not {address}: "
@@ -141,7 +143,8 @@ def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdic
 
 def _judge_fragments(member: Member, situation: LeaderView) -> Verdict:
     """Wait for the fragments of a member that has its replicas, unless repair is blocked."""
-    joined, moving = f"{member.name} at {member.address} is a member", situation.progress
+    joined = f"{member.name} at {member.address} is a member"
+    moving = situation.progress
     if moving and moving.last_error and moving.stalled_s >= _BLOCKED_S:
         return done(f"{joined}, but still lacks fragments: {moving.last_error}")
     return working(f"{joined} and gets its fragments", eta_s=moving.eta_s if moving else None)

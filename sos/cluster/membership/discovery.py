@@ -180,7 +180,8 @@ class PeerDiscovery:
 
     def _log_role(self) -> None:
         """Log each new role of this node. The member list decides it, whatever --role says."""
-        members, given = self._raft.members.members, Role(self._config.node.role)
+        members = self._raft.members.members
+        given = Role(self._config.node.role)
         role = next((member.role for member in members if member.node == self._node), self._role)
         if role is not self._role and role is not given:
             log.info(
@@ -203,7 +204,9 @@ class PeerDiscovery:
 
         Only the members in ``names`` count, because another node may remember an outdated cluster.
         """
-        raft, peers, connected = self._raft, self._peers, self._transport.connected()
+        raft = self._raft
+        peers = self._peers
+        connected = self._transport.connected()
         accusers = self._accusers()
         disks = {name_of(peer): peers.disk(NodeId(peer)) for peer in connected}
         sound = {name for name, disk in disks.items() if disk is None or not disk.is_rolled_back}
@@ -237,7 +240,8 @@ class PeerDiscovery:
 
         Its outdated member list would otherwise create a second cluster. Raises: FatalStop.
         """
-        superseded_by, self._transport.superseded_by = self._transport.superseded_by, {}
+        superseded_by = self._transport.superseded_by
+        self._transport.superseded_by = {}
         if not (superseded_by and self.is_listed):
             return
         with self._store.view() as view:
@@ -358,7 +362,8 @@ class PeerDiscovery:
 
         Their seed list may name no survivor, so they would form a second cluster unless dialed.
         """
-        members, config = self._raft.members, self._config.node
+        members = self._raft.members
+        config = self._config.node
         if not (members.epoch and self.is_listed):
             return set()
         with self._store.view() as view:
@@ -424,7 +429,8 @@ class PeerDiscovery:
 
         A member also records its own announcement, because it may be the leader.
         """
-        config, members = self._config, self._known_members()
+        config = self._config
+        members = self._known_members()
         listed = next((m for m in members if m.name == config.node.name), None)
         is_member = listed is not None and listed.node == self._node
         if listed is not None:

@@ -38,7 +38,8 @@ class OwnAddress:
         """
         follows = self._is_agreed or (self._is_anywhere and not is_alone)
         if listed in self._names or (is_member and follows):
-            self.node, self._is_agreed = listed, True
+            self.node = listed
+            self._is_agreed = True
 
     def started_at(self, listed: str) -> str:
         """Return ``listed``, or the configured address if that is certainly a different one."""

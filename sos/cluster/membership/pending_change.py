@@ -40,7 +40,9 @@ class PendingChange:
             return ChangeResponse(state=ChangeState.REFUSED, reason=busy)
         answer = evaluate_change(change, situation).answer
         if answer.state is ChangeState.WORKING:
-            self._change, self._ended, self._requested_at = change, None, now
+            self._change = change
+            self._ended = None
+            self._requested_at = now
         elif change == self._change:
             self._change = None
         elif change == self._ended and now - self._requested_at <= _EXPIRY_S:

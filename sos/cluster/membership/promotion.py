@@ -298,7 +298,8 @@ def remove_old_incarnation(old: Member, candidate: JoinCandidate, situation: Lea
     have the listed address and the old incarnation must have been unreachable for a while, so that
     a second machine with the same name cannot evict a live member.
     """
-    name, node = candidate.name, NodeId(old.node)
+    name = candidate.name
+    node = NodeId(old.node)
     if candidate.level < situation.level:
         return _too_old(candidate)
     away_s = situation.unreachable_s.get(node, 0.0)
@@ -340,7 +341,8 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
 
     A wiped member keeps its role. Any other node gets ``role``, or else the one that it announces.
     """
-    name, node = candidate.name, candidate.node
+    name = candidate.name
+    node = candidate.node
     members = situation.members
     if candidate.level < situation.level:
         return _too_old(candidate)
@@ -387,7 +389,8 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
     match = situation.match_index.get(node, 0)
     behind = situation.commit_index - match
     if node not in situation.learners or match <= 0 or behind > CLOSE_ENTRIES:
-        copy, is_full = situation.snapshot_transfers.get(node), node in situation.disk_full
+        copy = situation.snapshot_transfers.get(node)
+        is_full = node in situation.disk_full
         entries = f"{max(match, 0)} of {situation.commit_index} log entries"
         but = f", but the disk of {name} is full" if is_full else ""
         verb = "joins" if role is Role.STORAGE else "votes"
@@ -429,7 +432,8 @@ def _mixes_loopback(candidate: JoinCandidate, members: MemberList) -> str | None
     That the leader can reach the candidate does not prove that the other members can, or that the
     candidate can reach them. A list that is already mixed is accepted, so that it can be repaired.
     """
-    name, address = candidate.name, candidate.address
+    name = candidate.name
+    address = candidate.address
     if any(is_loopback(member.address) == is_loopback(address) for member in members.members):
         return None
     if is_loopback(address):

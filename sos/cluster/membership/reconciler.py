@@ -223,7 +223,8 @@ class MembershipReconciler:
             self._advance(self.situation())
 
     def _advance(self, situation: LeaderView) -> None:
-        step, wanted = promotion.next_step(situation), self._changes.next_step(situation)
+        step = promotion.next_step(situation)
+        wanted = self._changes.next_step(situation)
         is_near = any(isinstance(one, Wait) and one.is_near for one in (step, wanted))
         step = promotion.first_of(step, wanted)
         # Correct the only member's address first, because a candidate must be able to dial it.

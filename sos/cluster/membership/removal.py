@@ -114,7 +114,8 @@ def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
 
 def _capacity_verdict(member: Member, rest: MemberList, situation: LeaderView) -> Verdict | None:
     """Return a verdict unless ``rest`` can hold all replicas and fragments."""
-    replicas, name = situation.replicas, member.name
+    replicas = situation.replicas
+    name = member.name
     if not situation.is_placed:
         return None
     instead = "add a node first, or lower the count with `sos cluster set replicas`"
@@ -141,7 +142,8 @@ def _capacity_verdict(member: Member, rest: MemberList, situation: LeaderView) -
 
 
 def _too_few_for_fragments(members: int, situation: LeaderView) -> str | None:
-    scheme, encoded = situation.erasure, situation.census.encoded
+    scheme = situation.erasure
+    encoded = situation.census.encoded
     if scheme is not None and members < scheme.total:
         return (
             f"erasure {scheme} needs {scheme.total}: add a node first, or choose a smaller scheme "
@@ -188,7 +190,8 @@ def _check_verdict(member: Member, rest: MemberList, situation: LeaderView) -> V
 
     ``member`` may hold replicas that the others have lost without noticing.
     """
-    look, staying = situation.look, [NodeId(one.node) for one in rest.members]
+    look = situation.look
+    staying = [NodeId(one.node) for one in rest.members]
     names = names_of(staying)
     if look.is_due:
         text = f"the replicas of {names} are verified before {member.name} leaves"
@@ -223,7 +226,9 @@ def _may_miss_blobs(node: NodeId, situation: LeaderView) -> bool:
 
 def _loss_verdict(member: Member, lost: int, situation: LeaderView) -> Verdict | None:
     """Return a verdict if the removal would give up more than ``lost`` blobs."""
-    node, name, census = NodeId(member.node), member.name, situation.census
+    node = NodeId(member.node)
+    name = member.name
+    census = situation.census
     if node in situation.disk_broken and census.lost is None:
         text = f"the blobs that only a missing or failed disk of {name} holds are being counted"
         return working(text, Wait(reason=text))
@@ -258,7 +263,8 @@ def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Ve
     Return None if it may be removed. Before those blobs are counted, only a member that became
     unreachable recently is kept.
     """
-    node, name = NodeId(member.node), member.name
+    node = NodeId(member.node)
+    name = member.name
     if node in situation.connected:
         return None
     away_s = situation.unreachable_s.get(node, 0.0)
@@ -331,7 +337,8 @@ def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Lead
         return checking
     if (kept := _loss_verdict(member, lost, situation)) is not None:
         return kept
-    node, name = NodeId(member.node), member.name
+    node = NodeId(member.node)
+    name = member.name
     text = f"the other members get the replicas of {name}"
     wait = Wait(reason=f"{name} is leaving; its blobs need enough replicas elsewhere first")
     if node not in situation.census.departures:

@@ -34,7 +34,9 @@ class RemovalCheck:
 
     def reset(self) -> None:
         """Discard the check, because leadership or the removal has changed."""
-        self._subject, self._is_alone, self._attempts = None, False, 0
+        self._subject = None
+        self._is_alone = False
+        self._attempts = 0
 
     def begin(self, staying: Set[NodeId]) -> None:
         """Start a new inventory comparison of the ``staying`` members.

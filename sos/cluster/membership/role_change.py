@@ -66,7 +66,8 @@ def demote_temporary_voter(situation: LeaderView) -> Step | None:
 
 
 def _promote(member: Member, proposed: MemberList, situation: LeaderView) -> Step | Refusal:
-    name, node = member.name, NodeId(member.node)
+    name = member.name
+    node = NodeId(member.node)
     if node not in situation.connected:
         return Wait(reason=f"{name} cannot be reached, so it could not vote", needs_person=True)
     if node in situation.disk_full:

@@ -97,7 +97,8 @@ def _judge_role(name: str, role: Role, situation: LeaderView) -> Verdict:
 
 
 def _judge_move(change: Change, situation: LeaderView) -> Verdict:
-    name, address = change.name, change.address
+    name = change.name
+    address = change.address
     owner = owner_of(address, situation, other_than=name)
     if owner is not None:
         return refused(
@@ -176,7 +177,8 @@ def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
         is_new_in = member_of(situation, change.new) or was_wiped(change.new, situation)
         if removal.answer.state is ChangeState.REFUSED or not is_new_in:
             return _unlisted(change.name, situation)
-    old, new = member_of(situation, change.name), member_of(situation, change.new)
+    old = member_of(situation, change.name)
+    new = member_of(situation, change.new)
     if old is not None and new is not None and not _joined_to_replace(old, new, situation):
         return refused(
             f"{new.name} is not a new member, so this would only remove {old.name}: start a new "
@@ -234,7 +236,8 @@ def _joined_to_replace(old: Member, new: Member, situation: LeaderView) -> bool:
     of the other members qualifies, if it made the number of members even.
     """
     since = situation.since_index
-    new_since, old_since = since.get(NodeId(new.node)), since.get(NodeId(old.node), 0)
+    new_since = since.get(NodeId(new.node))
+    old_since = since.get(NodeId(old.node), 0)
     members = situation.members
     if was_wiped(old.name, situation) and len(members.members) % 2 == 0:
         others = members.nodes - {old.node, new.node}

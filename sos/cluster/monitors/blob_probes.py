@@ -85,7 +85,9 @@ class BlobProbes:
     def _send_probe(self, job: ProbeBlobPort, probe: _Probe) -> None:
         def ended(failure: str | JobFailed | None) -> None:
             if failure is None:
-                probe.error, probe.failures, probe.has_answered = None, 0, True
+                probe.error = None
+                probe.failures = 0
+                probe.has_answered = True
                 probe.due_at = self._clock.monotonic() + _PROBE_PERIOD_S
             else:
                 probe.error = str(failure)

@@ -39,7 +39,8 @@ class DigestMonitor:
         voters = members.voters
         fresh = [one for node, one in reports.items() if one is not None and node in voters]
         check_digests(own, fresh, majority=members.majority)
-        before, self.diverged = self.diverged, diverged_members(own, reports, self.diverged)
+        before = self.diverged
+        self.diverged = diverged_members(own, reports, self.diverged)
         for node, index in self.diverged.items():
             if node not in before:
                 log.error("core.digests.differ", member=node, index=index)

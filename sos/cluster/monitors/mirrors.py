@@ -40,7 +40,8 @@ class MirrorMonitor:
 
     def refresh(self) -> list[MirrorStatus]:
         """Return all mirrors, sorted by bucket."""
-        now_s, now_ms = self._clock.monotonic(), self._clock.wall_ms()
+        now_s = self._clock.monotonic()
+        now_ms = self._clock.wall_ms()
         if len(self._statuses) <= _ALWAYS_READ_MAX or now_s - self._read_s >= _REUSE_S:
             with self._open_view() as view:
                 self._statuses = [mirror_status(view, each, now_ms) for each in mirrors(view)]

@@ -33,7 +33,9 @@ class PartitionDetector:
 
     def reset(self) -> None:
         """Discard all state when this node gains or loses leadership."""
-        self._partitioned_since, self.warnings, self.untried = {}, [], {}
+        self._partitioned_since = {}
+        self.warnings = []
+        self.untried = {}
 
     def update(
         self, running: Sequence[Member], reports: Mapping[NodeId, ConnectivityReport]

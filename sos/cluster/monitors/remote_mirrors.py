@@ -60,10 +60,12 @@ def _describe(
 ) -> RemoteMirror:
     has_progress = view.level() >= LEVEL_PROTECTION
     if has_progress:
-        reached_ms, has_newest = lease.reached_ms, is_confirmed(view, bucket, lease)
+        reached_ms = lease.reached_ms
+        has_newest = is_confirmed(view, bucket, lease)
     else:  # The oldest snapshot is the mirror's base, except during the first copy.
         held = leased(view, bucket, [lease])
-        reached_ms, has_newest = held[0].time_ms if held else bucket.created_ms, len(held) == 1
+        reached_ms = held[0].time_ms if held else bucket.created_ms
+        has_newest = len(held) == 1
     is_current = has_newest and not any(spans_after(view, bucket.bucket_id, lease.snapshots[0]))
     lag_s = 0 if is_current else max(0, now_ms - reached_ms) // 1000 + 1
     contact_s = max(0, now_ms - lease.renewed_ms) // 1000

@@ -87,7 +87,8 @@ class UnderReplicationMonitor:
     def refresh(self, views: Sequence[MemberView]) -> Census:
         """Discard the census if the members or the policy have changed, and return what is left."""
         with self._store.view() as catalog:
-            policy, index = placement_policy(catalog), catalog.applied_index
+            policy = placement_policy(catalog)
+            index = catalog.applied_index
             leaving = {one.node for one in catalog.members() if one.leaving}
             blobs = catalog.counters().blob_count
         members = tuple(
@@ -117,7 +118,9 @@ class UnderReplicationMonitor:
     def update(self, views: Sequence[MemberView], to_remove: str | None) -> None:
         """Start a job if one is due. ``to_remove`` names the member whose removal is requested."""
         self.refresh(views)
-        now, index, scope = self._clock.monotonic(), self._store.applied()[0], self._scope
+        now = self._clock.monotonic()
+        index = self._store.applied()[0]
+        scope = self._scope
         self._index_samples.append((now, index))
         job = TakeCensus(scope)
         staying = {name_of(one.node): one.node for one in scope.members if not one.leaving}
@@ -148,7 +151,8 @@ class UnderReplicationMonitor:
         now = self._current_at = self._clock.monotonic()
         if self._counted_index < self._store.loss_index:
             self._short_since = -inf  # A lost replica is not a late one.
-        self._latest, self._counted_index = counted.census, counted.applied_index
+        self._latest = counted.census
+        self._counted_index = counted.applied_index
         # Under steady writes some blob is always short, but the oldest of them keeps changing.
         before = [at for at, index in self._index_samples if index < counted.short_from_index]
         since = max([min(self._short_since, now), *before])

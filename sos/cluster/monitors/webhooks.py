@@ -81,7 +81,9 @@ class WebhookMonitor:
         return self._statuses
 
     def _sample_next_buckets(self, view: View, now_ms: int) -> None:
-        start, fresh, examined = self._after, {}, 0
+        start = self._after
+        fresh = {}
+        examined = 0
         while examined < DELIVERIES_EXAMINED_MAX:
             rows = list_deliveries(view, after=self._after, limit=_PAGE_ROWS)
             if not rows:

@@ -75,7 +75,8 @@ class TlsCoordinator:
 
     def report(self) -> None:
         """Follow the catalog, report to the peers, and pass on the key of a running rotation."""
-        record, stored = self.follow_catalog(), self.local.stored
+        record = self.follow_catalog()
+        stored = self.local.stored
         report = TlsReport(
             is_enabled=self.local.credentials.is_tls_enabled,
             trusted_rotation=stored.newest.rotation,
@@ -96,7 +97,8 @@ class TlsCoordinator:
 
     def take_key(self, sender: NodeId, key: ClusterKey) -> None:
         """Trust the key of the running rotation. The sender repeats a key that comes too early."""
-        record, state = self.follow_catalog(), self.local.state
+        record = self.follow_catalog()
+        state = self.local.state
         if record is None or record.phase is RotationPhase.DONE:
             return
         is_missing = key.rotation == record.rotation != state.newest.rotation
@@ -137,17 +139,22 @@ class TlsCoordinator:
 
     def status(self) -> NodeTlsStatus:
         """Return the cluster's state as this node sees it."""
-        record, reports = self._record(), self._reports()
+        record = self._record()
+        reports = self._reports()
         opted_out = _names(node for node, one in reports.items() if one and not one.is_enabled)
         if self.local.is_required:
-            state, waiting_for = "required", []
+            state = "required"
+            waiting_for = []
         elif opted_out:
-            state, waiting_for = "off", opted_out
+            state = "off"
+            waiting_for = opted_out
         else:
-            state, waiting_for = "optional", _names(n for n in reports if reports[n] is None)
+            state = "optional"
+            waiting_for = _names(n for n in reports if reports[n] is None)
         key_rotation = None
         if record is not None and record.phase is not RotationPhase.DONE:
-            key_rotation, waiting_for = record.phase.name.lower(), self._awaited(record)
+            key_rotation = record.phase.name.lower()
+            waiting_for = self._awaited(record)
         files = self.local.certificates
         return NodeTlsStatus(
             state=state,
@@ -192,7 +199,8 @@ class TlsCoordinator:
 
     def _can_require_tls(self) -> bool:
         """Connected non-members count too, because a rebuilding member is briefly one of them."""
-        gate, members = self._feature_gate, self._raft.members.nodes
+        gate = self._feature_gate
+        members = self._raft.members.nodes
         if len(members) == 1 and gate.applied_level() < LEVEL_QUOTAS:
             return False  # This would rule out a downgrade, and protect no connection.
         reports = [self._peers.tls(NodeId(node)) for node in {*members, *self._connected()}]

@@ -162,7 +162,8 @@ class KeyDelivery:
                 await listener.stop()
 
     async def _accept(self, context: ssl.SSLContext, sock: socket.socket) -> None:
-        task, senders = asyncio.current_task(), self._senders
+        task = asyncio.current_task()
+        senders = self._senders
         assert task is not None
         with sock, suppress(OSError, ValueError, msgspec.DecodeError):
             senders[task] = sock.getpeername()[0]

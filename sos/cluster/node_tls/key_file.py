@@ -45,7 +45,8 @@ class KeyFile:
                 log.warning("node_tls.file.damaged", path=self._path)
             return KeyState(current=self._given)
         check_version(self._path, document["version"], _VERSION)
-        rows, former = document["keys"], tuple(document["former"])
+        rows = document["keys"]
+        former = tuple(document["former"])
         keys = {"current": self._given}
         if self._given.digest in (*former, *(row["digest"] for row in rows.values())):
             keys |= {role: key for role, row in rows.items() if (key := self._decode(row))}

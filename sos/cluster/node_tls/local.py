@@ -47,7 +47,8 @@ class CertificateFiles:
         """Use the files if they have changed and are valid."""
         if self._clock.monotonic() - self._checked_s < _POLL_S:
             return
-        self._checked_s, problem = self._clock.monotonic(), ""
+        self._checked_s = self._clock.monotonic()
+        problem = ""
         try:
             if (found := read_certificates(*self._paths)) != self.current:
                 self._use(found)
@@ -96,7 +97,8 @@ class LocalTls:
         local_ports: LocalPorts | None = None,
     ) -> None:
         """Raises: StartRefused, NewerFormat, OSError."""
-        node, secrets = config.node, config.secrets
+        node = config.node
+        secrets = config.secrets
         self._is_enabled = node.tls == "on"
         self._given = ClusterKey(secrets.cluster_key)
         # A single node may have no cluster key. A random key then admits no peer.
@@ -126,7 +128,8 @@ class LocalTls:
     def adopt_first_key(self, text: str, cluster_id: str) -> None:
         """Store a key for a node whose settings have none, as if a rotation had replaced that."""
         assert not self.cluster_key()
-        key, former = ClusterKey(text), (self._given.digest,)
+        key = ClusterKey(text)
+        former = (self._given.digest,)
         state = KeyState(current=key, former=former, is_required=True, cluster_id=cluster_id)
         with self._storing(state):  # Raft does not run yet, so the loop may wait.
             self._file.store(state)
@@ -139,7 +142,8 @@ class LocalTls:
 
         Raises: StartRefused.
         """
-        old, self.state = self.state, state
+        old = self.state
+        self.state = state
         self._check_opt_out()
         self.saving.request(self._save)
         if self.certificates is not None:

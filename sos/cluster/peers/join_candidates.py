@@ -62,7 +62,8 @@ class JoinCandidates:
 
     def known(self) -> dict[NodeId, JoinCandidate]:
         """Return the connected candidates that announced themselves within 3 s, sorted by id."""
-        now, fresh_s = self._clock.monotonic(), self._stretch(_FRESH_S)
+        now = self._clock.monotonic()
+        fresh_s = self._stretch(_FRESH_S)
         for node in [node for node, (at, _) in self._announcements.items() if now - at > fresh_s]:
             del self._announcements[node]
         return {node: self._announcements[node][1] for node in sorted(self._announcements)}

@@ -284,7 +284,8 @@ class SnapshotDownload(Message, frozen=True, tag=23):
         return self._encode_through("steps" if self.steps else "last_error")
 
     def progress(self) -> SnapshotProgress:
-        source, error = self.source[:_ADDRESS_CHARS_MAX], self.last_error[:_ERROR_CHARS_MAX]
+        source = self.source[:_ADDRESS_CHARS_MAX]
+        error = self.last_error[:_ERROR_CHARS_MAX]
         return SnapshotProgress(
             source, self.bytes_done, self.bytes_total, self.bytes_s, error, self.steps
         )

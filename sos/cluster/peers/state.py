@@ -74,7 +74,8 @@ class ApplyBacklog:
             if self._since is None:
                 self._since = self._clock.monotonic()
             return False
-        since, self._since = self._since, None
+        since = self._since
+        self._since = None
         return since is not None and self._clock.monotonic() - since > REPORT_S
 
 
@@ -153,7 +154,8 @@ class PeerState:
 
     def _commits_from_due(self, peer: NodeId, now: float) -> tuple[tuple[float, int], ...]:
         """Return the earlier commit indexes, from the one that the peer must have applied."""
-        before, disk = self._fresh(peer, _UP_TO_DATE_S), self.disk(peer)
+        before = self._fresh(peer, _UP_TO_DATE_S)
+        disk = self.disk(peer)
         if before is None:
             return ()
         due_at = now - apply_lag_s_max(None if disk is None else disk.sync_s)

@@ -89,7 +89,8 @@ def probe_catalog(
         raise StartRefused(why, exit_code=EXIT_SHORT) from error
     text = answer.decode(errors="replace")
     if is_killed(code):  # Corruption crashes LMDB with other signals.
-        code, text = EXIT_SHORT, "its reader was killed, perhaps for lack of memory (see `dmesg`)"
+        code = EXIT_SHORT
+        text = "its reader was killed, perhaps for lack of memory (see `dmesg`)"
     if code in (EXIT_DISK, EXIT_SHORT):
         raise StartRefused(f"{path} cannot be read: {text}", exit_code=code)
     if code == EXIT_USAGE:

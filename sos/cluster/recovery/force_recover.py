@@ -195,7 +195,8 @@ def _execute(
     clock: Clock,
 ) -> None:
     """Execute the plan. The damage note keeps a node from starting on a half-repaired directory."""
-    salvage, survivors = survey.salvage, made.survivors
+    salvage = survey.salvage
+    survivors = made.survivors
     # An existing note must also expire with this epoch, or a repeated command would start another.
     is_noted = quarantine.read_note(disk, path) is not None
     if salvage is not None and (is_noted or salvage.use is not SalvageMode.ALL):
@@ -260,7 +261,8 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
         )
     survivors = _all_voting(chosen.values())
     if is_done:
-        epoch, lost = survey.epoch, ()
+        epoch = survey.epoch
+        lost = ()
     else:
         epoch = epoch_of(begun, kept) if follows else next_epoch(survey.epoch, kept)
     others = (member for member in members.members if member.node != survey.node)
@@ -298,7 +300,8 @@ def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Me
     ``may_be_new`` also accepts a member that only another survivor knows.
     """
     node, _, address = text.partition("=")
-    name, incarnation = name_of(node), incarnation_of(node)
+    name = name_of(node)
+    incarnation = incarnation_of(node)
     listed = next((m for m in members.members if m.name == name), None)
     if listed is not None and incarnation in ("", incarnation_of(listed.node)):
         return replace(listed, leaving=False)
@@ -431,7 +434,8 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
     use = SalvageMode.ALL if salvage is None else salvage.use
     if use is SalvageMode.LOG:
         assert isinstance(identity.formation, Formed)
-        applied, listed = 1, MemberList.of(decode_formation(identity.formation.record).members)
+        applied = 1
+        listed = MemberList.of(decode_formation(identity.formation.record).members)
         removed = frozenset[str]()
     else:
         applied, listed, removed = _catalog_state(directory, is_read=use is SalvageMode.REPAIRED)

@@ -66,14 +66,16 @@ def load_or_rebuild(
     If the identity is damaged or a note reports damage, return a successor incarnation instead. The
     caller must ``replace_damaged`` before using it. Raises: StartRefused, FatalStop.
     """
-    path, name = config.node.data, config.node.name
+    path = config.node.data
+    name = config.node.name
     try:
         directory = DataDirectory.load(disk, path, name=name)
         why = None if directory is None else _noted_damage(disk, path, directory.identity)
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE or not _may_have_peers(config, disk):
             raise
-        directory, why = None, str(error)
+        directory = None
+        why = str(error)
     if why is None:
         quarantine.remove_note(disk, path)
         return directory
@@ -286,7 +288,8 @@ def rejoin_empty(
 def _check_owner(name: str, incarnation: str, listed: Set[NodeId], path: str) -> None:
     """Check ``name`` against the incarnation markers and the member list. Raises: StartRefused."""
     for node in listed:
-        owner, its = name_of(node), incarnation_of(node)
+        owner = name_of(node)
+        its = incarnation_of(node)
         if its == incarnation and owner != name:
             raise StartRefused(f"{path} belongs to node {owner!r}, not to {name!r}")
 

@@ -83,7 +83,8 @@ class RollbackDetector:
             self._needed = standing.acknowledged_index
         if self._needed is not None and standing.applied_index >= self._needed:
             self.has_all = True
-        is_accused, follows = bool(standing.accusers), standing.follows_majority
+        is_accused = bool(standing.accusers)
+        follows = standing.follows_majority
         spared_s = self._spared.seconds(holds=follows and can_spare(self._name, standing.rows))
         # For this long, enough other members have been running to elect a leader.
         leaderless_s = self._leaderless.seconds(

@@ -221,7 +221,8 @@ def _check_marks_are_there(directory: DataDirectory) -> None:
 
     No peer could replace a part that is discarded.
     """
-    journal, blobs = Path(directory.part("journal")), Path(directory.part("blobs"))
+    journal = Path(directory.part("journal"))
+    blobs = Path(directory.part("blobs"))
     if not blobs.exists():
         raise StartRefused(
             f"{blobs} is missing: put it back. To go on without it, and with an error for each "

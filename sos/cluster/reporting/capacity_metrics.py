@@ -177,7 +177,8 @@ class CapacityMetrics:
 
     def refresh(self) -> None:
         """Compute the samples. Call this before each scrape."""
-        member, self._samples = self._member, {}
+        member = self._member
+        self._samples = {}
         if (rows := leader_rows(member)) is not None:
             summary = capacity_summary(member, rows)
             for name, _, _, of_cluster in _CLUSTER:

@@ -81,7 +81,8 @@ def member_views(member: LocalMember) -> list[MemberView]:
 
 def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
     """Build the table that this node, as the leader, sends to its peers."""
-    rows, census = member_rows(member, views), member.replication.under_replication.census
+    rows = member_rows(member, views)
+    census = member.replication.under_replication.census
     warnings = leader_warnings(member)
     return LeaderTable(
         members=rows,
@@ -116,10 +117,8 @@ def _with_replicas(row: MemberStatus, member: LocalMember, totals: Counters | No
     if totals is None and stored is not None:
         count, size_bytes = stored
     elif totals is not None and row.blobs_missing is not None and row.bytes_missing is not None:
-        count, size_bytes = (
-            totals.blob_count - row.blobs_missing,
-            totals.blob_bytes - row.bytes_missing,
-        )
+        count = totals.blob_count - row.blobs_missing
+        size_bytes = totals.blob_bytes - row.bytes_missing
     else:
         return row
     return replace(row, replica_count=count, replica_bytes=size_bytes)

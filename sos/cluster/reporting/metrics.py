@@ -59,7 +59,8 @@ class CoreMetrics:
         self._count = 0
         self._scraping = asyncio.Lock()
         # The last rendered page, and the number of its scrape.
-        self._page, self._page_scrape = b"", 0
+        self._page = b""
+        self._page_scrape = 0
         self._next_s = 0.0
         self._waiting: dict[tuple[int, GatewayConnection], asyncio.Future[list[Any]]] = {}
 
@@ -102,7 +103,8 @@ class CoreMetrics:
         )
 
     def _observe_tls(self, member: LocalMember) -> None:
-        tls, gauge = member.consensus.node_tls, self._metrics.gauge
+        tls = member.consensus.node_tls
+        gauge = self._metrics.gauge
         gauge(
             "sos_node_tls_required",
             "1 once the cluster refuses plain connections between nodes",
@@ -120,7 +122,8 @@ class CoreMetrics:
         )
 
     def _observe_raft(self, member: LocalMember) -> None:
-        raft, proposer = member.raft, member.consensus.proposer
+        raft = member.raft
+        proposer = member.consensus.proposer
         gauge = self._metrics.gauge
         gauge("sos_raft_term", "Raft term; each election raises it", lambda: raft.term)
         gauge("sos_raft_is_leader", "1 on the leader", lambda: float(raft.is_leader))
@@ -207,7 +210,8 @@ class CoreMetrics:
         )
 
     def _observe_storage(self, member: LocalMember) -> None:
-        gauge, disk = self._metrics.gauge, member.storage.disk
+        gauge = self._metrics.gauge
+        disk = member.storage.disk
 
         def counter_of(field: str) -> Callable[[], float]:
             def read() -> float:
@@ -263,7 +267,8 @@ class CoreMetrics:
         Concurrent callers share one page. ``gateways`` is iterated only when the scrape starts, so
         pass a live collection.
         """
-        loop, asked_after = asyncio.get_running_loop(), self._count
+        loop = asyncio.get_running_loop()
+        asked_after = self._count
         async with self._scraping:
             if self._page_scrape <= asked_after:
                 await asyncio.sleep(self._next_s - loop.time())

@@ -88,7 +88,8 @@ class FeatureGate:
         """
         if not self._is_new_cluster:
             return None
-        applied, supported = self.applied_level(), self.supported_level()
+        applied = self.applied_level()
+        supported = self.supported_level()
         level = next((level for level in _ADOPTED_LEVELS if supported >= level), None)
         if level is not None and level <= applied:
             self._is_new_cluster = self.awaits_reports()

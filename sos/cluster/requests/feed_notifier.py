@@ -110,7 +110,8 @@ class FeedNotifier:
         """Notify the gateways of the events that have become visible. Called after every tick."""
         if not self._uncommitted or self._raft.applied_index < self._uncommitted_index:
             return
-        changed, self._uncommitted = self._uncommitted, set()
+        changed = self._uncommitted
+        self._uncommitted = set()
         for gateway, watched in self._gateways.items():
             if bucket_ids := watched & changed:
                 gateway.notify_feeds(list(bucket_ids))

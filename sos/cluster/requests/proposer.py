@@ -123,7 +123,8 @@ class Proposer:
         return self._clock.monotonic() - self._failed_at_s < COMMIT_S_MAX
 
     def _record_progress(self) -> None:
-        self._progress_at_s, self._failed_at_s = self._clock.monotonic(), -inf
+        self._progress_at_s = self._clock.monotonic()
+        self._failed_at_s = -inf
 
     def submit(self, rows: Sequence[Row], origin: Origin) -> None:
         """Queue the operations on the leader, or forward them. Each one is answered exactly
@@ -292,7 +293,8 @@ class Proposer:
     def reject_queued(self) -> None:
         """Answer NO_LEADER for queued operations, which certainly never reached the log."""
         self._record_progress()
-        queue, self._queue = self._queue, deque()
+        queue = self._queue
+        self._queue = deque()
         for row, origin, _ in queue:
             origin.answer(row[0], Answer.NO_LEADER)
 
@@ -346,7 +348,8 @@ class RemoteOrigin:
 
     def flush(self) -> None:
         """Send the pending answers."""
-        answers, self._answers = self._answers, []
+        answers = self._answers
+        self._answers = []
         for rows in answers_by_frame(answers):
             # If the message is lost, the peer sees an unknown outcome and resends the request id.
             self._raft.send_app(self._peer, Answers(rows).encode())

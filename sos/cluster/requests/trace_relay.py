@@ -58,7 +58,9 @@ class TraceRelay:
             raise Conflict(f"{TRACES_MAX} traces are running already: stop one of them")
         obstacles = self._send_to_members(poll)
         await asyncio.sleep(_GATHER_S)
-        batches, mailbox.batches, mailbox.size_bytes = mailbox.batches, [], 0
+        batches = mailbox.batches
+        mailbox.batches = []
+        mailbox.size_bytes = 0
         return obstacles, batches
 
     def poll_gateways(self, origin: NodeId, poll: Poll) -> None:

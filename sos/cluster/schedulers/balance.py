@@ -96,10 +96,13 @@ class _Meter:
         self._blobs.note(tally.blobs_done - self._first.blobs_done, now)
 
     def progress(self, now: float) -> MoveProgress:
-        tally, bytes_s = self.latest, self._bytes.bytes_s(now)
-        left, rate = tally.bytes_total - tally.bytes_done, bytes_s
+        tally = self.latest
+        bytes_s = self._bytes.bytes_s(now)
+        left = tally.bytes_total - tally.bytes_done
+        rate = bytes_s
         if left <= 0:  # Scanning and dropping replicas move no bytes.
-            left, rate = tally.blobs_total - tally.blobs_done, self._blobs.bytes_s(now)
+            left = tally.blobs_total - tally.blobs_done
+            rate = self._blobs.bytes_s(now)
         return MoveProgress(
             **asdict(tally),
             bytes_s=round(bytes_s),
@@ -163,7 +166,8 @@ class BalanceScheduler:
                 may_exchange=_with_room(of_full, Purpose.EXCHANGE),
                 is_space_short=bool(policy.erasure) and is_short,
             )
-        before, self.plan = self.plan, Plan(conditions, policy, listed)
+        before = self.plan
+        self.plan = Plan(conditions, policy, listed)
         if self._job.is_running and self.plan != before:
             self._cancel()
         elif not self._job.is_running and self._clock.monotonic() >= self._retry_at:
@@ -178,7 +182,8 @@ class BalanceScheduler:
         would be cancelled at the same point of every attempt. Encoding gets longer, because it
         fills and frees the members all the time, and each cancellation can leave orphans.
         """
-        progress, before = self.progress(), self._blobs_done
+        progress = self.progress()
+        before = self._blobs_done
         self._blobs_done = progress.blobs_done if progress else 0
         if progress is None or progress.stalled_s >= _MOVING_S:
             return True
@@ -188,7 +193,9 @@ class BalanceScheduler:
     def reset(self) -> None:
         """Cancel the job and discard its results, because leadership has changed."""
         self._cancel()
-        self._backlogs, self._rebuilds, self._meter = {}, {}, None
+        self._backlogs = {}
+        self._rebuilds = {}
+        self._meter = None
         self._compared_index = {}
 
     def _cancel(self) -> None:

@@ -118,7 +118,8 @@ class Compaction:
         if self.is_running or not self._disk.is_tight:
             return False
         space = self._store.space()
-        before, self._live_bytes = self._live_bytes, space.live_bytes
+        before = self._live_bytes
+        self._live_bytes = space.live_bytes
         return (
             before <= space.live_bytes <= self._disk.free_bytes - self._disk.floor_bytes
             and self._disk.is_relieved_by(space.free_bytes)
@@ -154,8 +155,11 @@ class Compaction:
         store = self._store
         self._release_store()
         store.commit()
-        file, generation, space = store.compacted_file, store.generation, store.space()
-        transaction, began_s = store.last_transaction(), self._clock.monotonic()
+        file = store.compacted_file
+        generation = store.generation
+        space = store.space()
+        transaction = store.last_transaction()
+        began_s = self._clock.monotonic()
         why = await self._copy(file)
         if why is None and self._has_disk_filled():
             await asyncio.sleep(_UPLOAD_CLEANUP_S)

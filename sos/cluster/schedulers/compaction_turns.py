@@ -59,7 +59,8 @@ class IdleSpace:
         is_mostly_free = space.free_bytes >= max(free_bytes_min, space.live_bytes)
         has_changed = abs(space.live_bytes - self._live_bytes) > space.free_bytes * _SMALL_SHARE
         if has_changed or not is_mostly_free:
-            self._live_bytes, self._since_s = space.live_bytes, now_s
+            self._live_bytes = space.live_bytes
+            self._since_s = now_s
             return False
         return now_s - self._since_s >= self._settle_s
 

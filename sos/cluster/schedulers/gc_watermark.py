@@ -35,7 +35,8 @@ class WatermarkSamples:
         """
         own_entries = int(watermark > self._watermark)
         has_other_entries = applied_index - self._applied_index > own_entries
-        self._applied_index, self._watermark = applied_index, watermark
+        self._applied_index = applied_index
+        self._watermark = watermark
         if has_other_entries or not self._samples or watermark >= self._samples[-1][1]:
             self._samples.append((self._clock.monotonic(), applied_index))
 

@@ -55,7 +55,8 @@ class HistorySteps:
         owners = list(islice(histories(view, self._next_history), BUCKETS_EXAMINED_MAX))
         self._last_schedule = schedules[-1].bucket if len(schedules) == BUCKETS_EXAMINED_MAX else ""
         self._next_history = owners[-1].bucket_id + 1 if len(owners) == BUCKETS_EXAMINED_MAX else 0
-        date_ms, expiry_ms = time.later_ms, time.earlier_ms
+        date_ms = time.later_ms
+        expiry_ms = time.earlier_ms
         due = (schedule.bucket for schedule in schedules if is_due(view, schedule, date_ms))
         expired = (
             owner.bucket for owner in owners if expired_snapshots(view, owner.bucket, expiry_ms)
@@ -92,7 +93,8 @@ def _following(view: View, time: ClusterTime | None, step: Command, result: Resu
 
 def _pending(view: View) -> Iterator[Pending]:
     for task in running_tasks(view):
-        kind, state = task.kind.name.lower(), task.phase.name.lower()
+        kind = task.kind.name.lower()
+        state = task.phase.name.lower()
         done = task.restored + task.deleted
         yield Pending(str(task.task_id), kind, task.bucket, state, task.target, done, task.total)
     if view.has_rows(TRIM_RANGES.prefix):

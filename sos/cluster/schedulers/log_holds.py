@@ -74,7 +74,8 @@ class LogHolds:
             is_installed = index is not None and index > hold.index
             if is_installed:
                 assert index is not None
-                hold.index, hold.until_s = index, now + _HELD_S
+                hold.index = index
+                hold.until_s = now + _HELD_S
             behind = self._raft.applied_index - hold.index
             if hold.until_s <= now or (is_installed and behind <= _CAUGHT_UP_ENTRIES):
                 del self._holds[peer]

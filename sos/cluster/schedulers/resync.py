@@ -233,7 +233,8 @@ class _ResyncState:
             self.missing_since = max([self.missing_since, *before])
 
     def record_lost(self, member: MemberView) -> None:
-        before, self.lost = self.lost, member.backlog.lost
+        before = self.lost
+        self.lost = member.backlog.lost
         is_new = self.lost != before and self.lost.blobs >= before.blobs
         if is_new:  # A scrub may be waiting for the repair.
             self.retry_soon()
@@ -337,7 +338,8 @@ class ResyncScheduler:
         if has_new_shares or connected.keys() != self._states.keys():
             for state in self._states.values():
                 state.retry_soon()
-        self._plan, self._stuck = plan, stuck
+        self._plan = plan
+        self._stuck = stuck
         for node in sorted(self._states.keys() - connected):
             self._states.pop(node).cancel()
         for node, member in connected.items():
@@ -477,10 +479,13 @@ class ResyncScheduler:
         log.info("core.resync.started", member=member.node, full=compares)
 
     def _note(self, series: _JobSeries, counts: Counts) -> None:
-        attempt, now = series.attempt, self._clock.monotonic()
+        attempt = series.attempt
+        now = self._clock.monotonic()
         if counts.bytes_done > attempt.counts.bytes_done:
-            self.copied_at, series.error = now, ""
-        attempt.counts, attempt.reported_at = counts, now
+            self.copied_at = now
+            series.error = ""
+        attempt.counts = counts
+        attempt.reported_at = now
         attempt.rate.note(counts.bytes_done, now)
 
     def _ended(self, state: _ResyncState, job: ResyncMember, outcome: Counts | JobFailed) -> None:
@@ -540,7 +545,8 @@ class ResyncScheduler:
     # --- Status -----------------------------------------------------------------------------------
     def warnings(self) -> list[str]:
         """Return a warning for each resync that is stalled or keeps failing."""
-        now, lines = self._clock.monotonic(), []
+        now = self._clock.monotonic()
+        lines = []
         for node, state in self._states.items():
             name = name_of(node)
             if state.silent_s(now) >= STALLED_S:

@@ -71,13 +71,15 @@ class ScrubScheduler:
         if not self._is_restoring:  # The job would log each blob that is still to come as damaged.
             self._background.start(ScrubForever(), lambda _: None, self._take_figures)
         if self._is_pending and self._manual.start(ScrubNow(), self._ended, self._take_figures):
-            self._is_pending, self._error = False, None
+            self._is_pending = False
+            self._error = None
             log.info("core.scrub.started", request=self._requests[-1])
         now = self._clock.monotonic()
         state = self.own()
         if state != self._sent_state or now - self._sent_at >= _BROADCAST_S:
             self._broadcast(messages.ScrubReport(state).encode())
-            self._sent_state, self._sent_at = state, now
+            self._sent_state = state
+            self._sent_at = now
             # A peer may have just connected.
             if self._repeated is not None and now < self._repeated[1]:
                 self._broadcast(messages.ScrubRequest(self._repeated[0]).encode())

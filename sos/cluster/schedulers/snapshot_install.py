@@ -135,7 +135,8 @@ class SnapshotFetch:
             bytes_done, bytes_total, _ = self._downloaded
             counts = (bytes_done, bytes_total, round(self._rate.bytes_s(self._loop.time())))
         elif (failure := self._recent_failure()) is not None:
-            source, counts = failure.source, (0, 0, 0)
+            source = failure.source
+            counts = (0, 0, 0)
         else:
             return None
         why = "" if self._failure is None else self._failure.why

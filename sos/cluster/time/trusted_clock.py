@@ -82,7 +82,8 @@ class TrustedClock:
 
         That is so until a majority has reported its clocks, and until a jump is in the catalog.
         """
-        monotonic_ms, wall_ms = self._monotonic_ms(), self._clock.wall_ms()
+        monotonic_ms = self._monotonic_ms()
+        wall_ms = self._clock.wall_ms()
         self._wall_offset_ms = wall_ms - monotonic_ms
         self._note_sleep()
         with self._open_view() as view:

@@ -18,9 +18,11 @@ def _quotas(groups: Path, own_groups: Path) -> Iterator[int]:
     for line in _read(own_groups).splitlines():
         _, controllers, path = line.split(":", 2)
         if not controllers:
-            root, names = groups, ["cpu.max"]
+            root = groups
+            names = ["cpu.max"]
         elif "cpu" in controllers.split(","):
-            root, names = groups / "cpu", ["cpu.cfs_quota_us", "cpu.cfs_period_us"]
+            root = groups / "cpu"
+            names = ["cpu.cfs_quota_us", "cpu.cfs_period_us"]
         else:
             continue
         group = Path(path.strip("/"))

@@ -68,7 +68,8 @@ def folder_events(path: str) -> Iterator[asyncio.Event]:
     if sys.platform != "linux":
         yield changed
         return
-    loop, libc = asyncio.get_running_loop(), ctypes.CDLL(None)
+    loop = asyncio.get_running_loop()
+    libc = ctypes.CDLL(None)
 
     def read() -> None:
         events = os.read(inotify, 4096)

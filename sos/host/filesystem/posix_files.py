@@ -136,7 +136,8 @@ def path_problem(path: str, inner_length: int) -> str:
 
 def access_advice(path: str) -> str:
     """Name the user ids, because a container's user is unknown on the host that owns the mount."""
-    user, owner = current_user(), owner_of(path)
+    user = current_user()
+    owner = owner_of(path)
     if user == owner:
         return f"change the mode of {path}"
     return (

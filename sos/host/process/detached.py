@@ -18,7 +18,8 @@ def start_detached(
     directory: str | None = None,
 ) -> subprocess.Popen[bytes]:
     """Run ``command``, which starts with this interpreter. Its output is UTF-8."""
-    program, flags = command[0], 0
+    program = command[0]
+    flags = 0
     # The user's working directory must not shadow a module.
     variables = {**variables, "PYTHONSAFEPATH": "1", "PYTHONIOENCODING": "utf-8"}
     if sys.platform == "win32":

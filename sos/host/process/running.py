@@ -126,7 +126,8 @@ def is_alive(pid: int) -> bool:
     except OSError:
         return False
     fields = stat.rpartition(")")[2].split()  # proc_pid_stat(5), starting at the third field
-    state, threads = fields[0], int(fields[17])
+    state = fields[0]
+    threads = int(fields[17])
     return state != "Z" or threads > 1
 
 

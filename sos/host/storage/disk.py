@@ -175,7 +175,8 @@ class SystemFile:
 
     def close(self) -> None:
         if self._fd >= 0:
-            fd, self._fd = self._fd, -1
+            fd = self._fd
+            self._fd = -1
             try:
                 os.close(fd)
             except OSError as error:
@@ -194,7 +195,8 @@ class SystemLock:
 
     def close(self) -> None:
         if self._fd >= 0:
-            fd, self._fd = self._fd, -1
+            fd = self._fd
+            self._fd = -1
             os.close(fd)
 
 

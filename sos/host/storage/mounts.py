@@ -7,8 +7,10 @@ import os
 import sys
 from pathlib import Path
 
-_CLONE_NEWNS, _CLONE_NEWUSER = 0x0002_0000, 0x1000_0000
-_MS_REC, _MS_PRIVATE = 0x4000, 0x4_0000
+_CLONE_NEWNS = 0x0002_0000
+_CLONE_NEWUSER = 0x1000_0000
+_MS_REC = 0x4000
+_MS_PRIVATE = 0x4_0000
 _MNT_DETACH = 2
 
 
@@ -20,7 +22,8 @@ def enter_private_mounts() -> None:
     """
     if sys.platform != "linux":
         raise OSError("only Linux has mount namespaces")
-    user, group = os.getuid(), os.getgid()
+    user = os.getuid()
+    group = os.getgid()
     if _libc().unshare(_CLONE_NEWNS) != 0:
         _check(_libc().unshare(_CLONE_NEWNS | _CLONE_NEWUSER))
         Path("/proc/self/setgroups").write_text("deny")

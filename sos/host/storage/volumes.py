@@ -63,7 +63,8 @@ def volume_of(path: str) -> Volume:
         disks = (f"ZFS pool {name}",)
     else:
         major, minor = map(int, number.split(":"))
-        pool, disks = os.makedev(major, minor), _disks(kind, device, number)
+        pool = os.makedev(major, minor)
+        disks = _disks(kind, device, number)
     # The records of drives hold both paths as the table spells them, with its escapes.
     point, root = (os.fsencode(text).decode(errors="replace") for text in (point, root))
     return Volume(
@@ -151,7 +152,8 @@ def mount_id(path: str) -> str:
 
 def unmounted_parent(path: str, fstab: str = "/etc/fstab") -> str | None:
     """Return a mount point at or above ``path`` that fstab(5) lists and that is not mounted."""
-    own, mounted = Path(os.path.realpath(path)), _mount_points()
+    own = Path(os.path.realpath(path))
+    mounted = _mount_points()
     listed = {os.path.normpath(_unescape(row[1])) for row in _rows(Path(fstab))}
     # Mounted entries are not resolved, because another drive may hang.
     points = {os.path.realpath(one) for one in listed - mounted if one.startswith("/")}

@@ -69,12 +69,14 @@ def private_attributes() -> bytes:
 def protect_directory(path: str | os.PathLike[str]) -> None:
     """Replace the access that a directory and its content inherit, as they do after a copy."""
     path = os.path.realpath(path)
-    root, features = ctypes.create_unicode_buffer(len(path) + 2), DWORD()
+    root = ctypes.create_unicode_buffer(len(path) + 2)
+    features = DWORD()
     check(_volume_root(path, root, len(root)), path)
     check(_volume(root, None, 0, None, None, byref(features), None, 0), path)
     if not features.value & _FILE_PERSISTENT_ACLS:
         raise OSError(errno.ENOTSUP, "its file system cannot keep files private: use NTFS", path)
-    control, dacl = WORD(), LPVOID()
+    control = WORD()
+    dacl = LPVOID()
     with _security_of(path) as (_, descriptor):
         check(_get_control(descriptor, byref(control), byref(DWORD())), path)
     if control.value & _SE_DACL_PROTECTED or os.path.ismount(path):
@@ -87,14 +89,16 @@ def protect_directory(path: str | os.PathLike[str]) -> None:
 @cache
 def _private_descriptor() -> LPVOID:
     # P refuses the parent's entries, OICI passes an entry on to children, and FA is full access.
-    user, descriptor = current_user(), LPVOID()
+    user = current_user()
+    descriptor = LPVOID()
     check(_parse(f"O:{user}D:P(A;OICI;FA;;;{user})(A;OICI;FA;;;SY)", 1, byref(descriptor), None))
     return descriptor
 
 
 @contextmanager
 def _security_of(target: str | os.PathLike[str] | int) -> Iterator[tuple[LPVOID, LPVOID]]:
-    owner, descriptor = LPVOID(), LPVOID()
+    owner = LPVOID()
+    descriptor = LPVOID()
     request = (_SE_FILE_OBJECT, _OWNER | _DACL, byref(owner), None, None, None, byref(descriptor))
     if isinstance(target, int):
         code = _get_by_handle(msvcrt.get_osfhandle(target), *request)

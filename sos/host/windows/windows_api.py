@@ -40,5 +40,6 @@ def check(succeeded: object, path: str | os.PathLike[str] | None = None, code: i
     if succeeded:
         return
     code = code or ctypes.get_last_error()
-    text, name = ctypes.FormatError(code).rstrip(". "), path and os.fspath(path)
+    text = ctypes.FormatError(code).rstrip(". ")
+    name = path and os.fspath(path)
     raise OSError(_ERRNOS[code], text, name) if code in _ERRNOS else OSError(0, text, name, code)

@@ -29,15 +29,27 @@ from sos.host.windows.windows_api import check, declare  # noqa: E402
 NO_FOLLOW: Final = 1 << 30  # The C library does not use this bit.
 NON_BLOCKING: Final = 0  # A directory cannot contain a pipe.
 
-_READ, _WRITE, _DELETE, _APPEND = 0x80000000, 0x40000000, 0x10000, 4
+_READ = 0x80000000
+_WRITE = 0x40000000
+_DELETE = 0x10000
+_APPEND = 4
 _ACCESS: Final = {os.O_RDONLY: _READ, os.O_WRONLY: _WRITE, os.O_RDWR: _READ | _WRITE}
-_SHARE_DATA, _SHARE_ALL = 3, 7
+_SHARE_DATA = 3
+_SHARE_ALL = 7
 _CREATE_NEW, _CREATE_ALWAYS, _OPEN_EXISTING, _OPEN_ALWAYS, _TRUNCATE_EXISTING = range(1, 6)
-_WRITE_THROUGH, _BACKUP_SEMANTICS, _OPEN_REPARSE_POINT = 0x80000000, 0x2000000, 0x200000
-_INVALID_FUNCTION, _ACCESS_DENIED, _SHARING_VIOLATION, _HANDLE_EOF = 1, 5, 32, 38
-_REPLACE_EXISTING, _RENAME_POSIX_SEMANTICS, _MOVE_WRITE_THROUGH = 1, 2, 8
+_WRITE_THROUGH = 0x80000000
+_BACKUP_SEMANTICS = 0x2000000
+_OPEN_REPARSE_POINT = 0x200000
+_INVALID_FUNCTION = 1
+_ACCESS_DENIED = 5
+_SHARING_VIOLATION = 32
+_HANDLE_EOF = 38
+_REPLACE_EXISTING = 1
+_RENAME_POSIX_SEMANTICS = 2
+_MOVE_WRITE_THROUGH = 8
 _FILE_RENAME_INFO_EX: Final = 22
-_LOCK_FAIL_IMMEDIATELY, _LOCK_EXCLUSIVE = 1, 2
+_LOCK_FAIL_IMMEDIATELY = 1
+_LOCK_EXCLUSIVE = 2
 _LOCKED_OFFSET: Final = 1 << 62  # A lock also blocks reads, so it lies beyond all content.
 _NAME_SURROGATE: Final = 0x20000000  # The reparse tags of symbolic links and junctions have it.
 _TRANSFER_BYTES_MAX: Final = 1 << 30
@@ -110,7 +122,8 @@ def pread(fd: int, count: int, offset: int) -> bytes:
 
 
 def pread_into(fd: int, buffer: memoryview, offset: int) -> int:
-    count, done = min(len(buffer), _TRANSFER_BYTES_MAX), DWORD()
+    count = min(len(buffer), _TRANSFER_BYTES_MAX)
+    done = DWORD()
     if count:
         start = byref(ctypes.c_char.from_buffer(buffer))
         is_read = _read(msvcrt.get_osfhandle(fd), start, count, byref(done), _at(offset))
@@ -119,7 +132,8 @@ def pread_into(fd: int, buffer: memoryview, offset: int) -> int:
 
 
 def pwrite(fd: int, data: bytes | bytearray | memoryview, offset: int) -> int:
-    piece, done = bytes(data[:_TRANSFER_BYTES_MAX]), DWORD()
+    piece = bytes(data[:_TRANSFER_BYTES_MAX])
+    done = DWORD()
     check(_write(msvcrt.get_osfhandle(fd), piece, len(piece), byref(done), _at(offset)))
     return done.value
 

@@ -106,7 +106,8 @@ def attach_policy(scope: Scope, kind: IdentityKind, *, name: Name, policy_arn: A
 @action("Detach{}Policy", On.IDENTITY, USER, GROUP, ROLE)
 def detach_policy(scope: Scope, kind: IdentityKind, *, name: Name, policy_arn: Arn) -> None:
     """Detach a managed policy from a {}."""
-    record, policy = scope.identity(kind, name), scope.policy(policy_arn)
+    record = scope.identity(kind, name)
+    policy = scope.policy(policy_arn)
     if policy.unique_id not in record.attached_policies:
         raise NoSuchEntity(
             message=f"The policy {policy.name} is not attached to the {noun(kind)} {record.name}."

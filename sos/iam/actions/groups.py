@@ -43,7 +43,8 @@ def get_group(scope: Scope, paging: Paging, *, name: Name) -> GroupPage:
 @action("AddUserToGroup", On.IDENTITY, GROUP)
 def add_member(scope: Scope, *, name: Name, user_name: Name) -> None:
     """Add a user to a group."""
-    added, user = scope.identity(GROUP, name), scope.identity(USER, user_name)
+    added = scope.identity(GROUP, name)
+    user = scope.identity(USER, user_name)
     groups = tuple(dict.fromkeys(group.unique_id for group in (*scope.groups_of(user), added)))
     if len(groups) > GROUPS_PER_USER_MAX:
         raise LimitExceeded(message=f"A user is in at most {GROUPS_PER_USER_MAX} groups.")
@@ -53,7 +54,8 @@ def add_member(scope: Scope, *, name: Name, user_name: Name) -> None:
 @action("RemoveUserFromGroup", On.IDENTITY, GROUP)
 def remove_member(scope: Scope, *, name: Name, user_name: Name) -> None:
     """Remove a user from a group."""
-    group, user = scope.identity(GROUP, name), scope.identity(USER, user_name)
+    group = scope.identity(GROUP, name)
+    user = scope.identity(USER, user_name)
     if group.unique_id not in user.groups:
         raise NoSuchEntity(message=f"The user {user.name} is not in the group {group.name}.")
     groups = tuple(other for other in user.groups if other != group.unique_id)

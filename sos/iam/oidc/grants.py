@@ -15,7 +15,8 @@ _CLAIM_VALUES_MAX: Final = 1000  # The core looks up each one.
 
 def claim_values(identity: WebIdentity, claim: str, *, reads_objects: bool) -> tuple[str, ...]:
     """Return the names in a claim, which is a list, one string with commas, or an object."""
-    value, names = identity.claim(claim), identity.values(claim)
+    value = identity.claim(claim)
+    names = identity.values(claim)
     if value is None and identity.claim(f"_claim_names.{claim}") is not None:
         # Entra does this above 200 groups. The policy of an unseen group could deny something.
         raise TokenRefused(

@@ -147,9 +147,11 @@ class Issuers:
         try:
             discovery = await fetch_discovery(issuer)
             entry.published = Published(discovery, await fetch_keys(issuer, discovery))
-            entry.fetched_s, entry.failure = self._clock.monotonic(), ""
+            entry.fetched_s = self._clock.monotonic()
+            entry.failure = ""
         except IssuerUnavailable as error:
-            entry.failed_s, entry.failure = self._clock.monotonic(), str(error)
+            entry.failed_s = self._clock.monotonic()
+            entry.failure = str(error)
             self._failures.add()
             log.warning("oidc.fetch.failed", issuer=issuer.url, reason=entry.failure)
         finally:

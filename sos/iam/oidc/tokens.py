@@ -144,7 +144,8 @@ def check_name(token: UnverifiedToken, issuer: Issuer) -> None:
 
 
 def check_lifetime(token: UnverifiedToken, clock: Clock) -> None:
-    claims, now_s = token.standard, clock.wall_ms() / 1000
+    claims = token.standard
+    now_s = clock.wall_ms() / 1000
     if now_s >= claims.exp:
         raise TokenExpired(f"The token expired {now_s - claims.exp:.0f} s ago.")
     if (early_s := max(claims.nbf, claims.iat) - now_s) > CLOCK_SKEW_S_MAX:
@@ -161,7 +162,8 @@ def check_client(token: UnverifiedToken, client_id: str) -> None:
 
 def identity_for(token: UnverifiedToken, issuer: Issuer, audiences: Collection[str]) -> WebIdentity:
     """Check the audience of a token that has passed the other checks. Raises: TokenRefused."""
-    named, azp = token.audiences, token.claims.get("azp")
+    named = token.audiences
+    azp = token.claims.get("azp")
     if issuer.accepts_azp and isinstance(azp, str):
         named.append(azp)
     matched = tuple(audience for audience in dict.fromkeys(named) if audience in audiences)

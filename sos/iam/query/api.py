@@ -103,7 +103,8 @@ class QueryApi:
                 message=f"The request body exceeds {BUFFERED_BYTES_MAX} bytes.", close=True
             )
         parameters = _parameters(head, form)
-        service, action = _service(parameters.pop("Version", "")), parameters.pop("Action", "")
+        service = _service(parameters.pop("Version", ""))
+        action = parameters.pop("Action", "")
         record.operation = f"{service}:{UNSUPPORTED}"
         handler = self._find_handler(service, action)
         record.operation = f"{service}:{action}"

@@ -166,7 +166,8 @@ class TokenService:
 
 def registered_provider(view: View, url: str) -> ProviderRecord:
     """Raises: TokenRefused."""
-    reader, bare = IdentityReader(view), url.removesuffix("/")
+    reader = IdentityReader(view)
+    bare = url.removesuffix("/")
     provider = reader.provider_named(bare) or reader.provider_named(f"{bare}/")
     if provider is None:
         raise TokenRefused(f"The issuer {url!r} is not registered. See `sos issuer create`.")

@@ -118,7 +118,8 @@ def require(scope: Scope, permission: str, *, is_own: bool = False) -> Scope:
     the caller. Raises: AccessDenied.
     """
     actor = signed(scope)
-    principal, key = actor.caller.principal, actor.caller.key
+    principal = actor.caller.principal
+    key = actor.caller.key
     if principal.policies is None and not (key.root or key.incarnation):
         raise AccessDenied(message="Access Denied: a key from `sos key` cannot make admin calls.")
     # With IAM's resource, a policy that allows "*" on every bucket makes nobody an administrator.

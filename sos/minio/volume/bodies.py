@@ -82,14 +82,17 @@ class _Body:
 
     def __init__(self, layout: Layout, parts: tuple[Part, ...], *, checks_hashes: bool) -> None:
         self.digests = b""  # The MD5 of each part that has been read.
-        self._layout, self._parts, self._checks_hashes = layout, parts, checks_hashes
+        self._layout = layout
+        self._parts = parts
+        self._checks_hashes = checks_hashes
         self._shards = list(layout.shards)  # In the order of preference.
         self._failure: VolumeError | None = None
 
     def blocks(self) -> Iterator[bytes]:
         block_bytes = self._layout.block_bytes
         for part in self._parts:
-            md5, offset = hashlib.md5(usedforsecurity=False), 0
+            md5 = hashlib.md5(usedforsecurity=False)
+            offset = 0
             for start in range(0, part.size_bytes, block_bytes):
                 size_bytes = min(block_bytes, part.size_bytes - start)
                 piece_bytes = -(-size_bytes // self._layout.data_count)

@@ -123,7 +123,8 @@ def sorted_union(listings: Iterable[Iterator[str]]) -> Iterator[str]:
         while run := sorted(map(os.fsencode, islice(names, _RUN_NAMES))):
             runs.append(_unpack(b"\0".join(run)))
         if runs:
-            merged, union = heapq.merge(_unpack(union), *runs), bytearray()
+            merged = heapq.merge(_unpack(union), *runs)
+            union = bytearray()
             for name, _ in groupby(merged):
                 union += name + b"\0"
     return map(os.fsdecode, _unpack(union))

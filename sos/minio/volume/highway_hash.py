@@ -42,13 +42,17 @@ def highway_hash(key: bytes, data: bytes) -> bytes:
 
 class _State:
     def __init__(self, key: int) -> None:
-        self.mul0, self.mul1 = _MUL0, _MUL1
-        self.v0, self.v1 = _MUL0 ^ key, _MUL1 ^ _permute(key, (1, 0, 3, 2, 5, 4, 7, 6))
+        self.mul0 = _MUL0
+        self.mul1 = _MUL1
+        self.v0 = _MUL0 ^ key
+        self.v1 = _MUL1 ^ _permute(key, (1, 0, 3, 2, 5, 4, 7, 6))
 
     def update(self, packet: int) -> None:
         v1 = self.v1 + self.mul0 + packet & _MASK
         v0 = self.v0 + self.mul1 & _MASK
-        old, new0, new1 = _split(self.v0), _split(v0), _split(v1)
+        old = _split(self.v0)
+        new0 = _split(v0)
+        new1 = _split(v1)
         self.mul0 ^= _multiply(new1, old)
         self.mul1 ^= _multiply(new0, new1)
         self.v0 = v0 + _zipper_merge(v1) & _MASK
@@ -58,7 +62,8 @@ class _State:
         size = len(rest)
         self.v0 = self.v0 + _join([size] * 8) & _MASK
         self.v1 = _join([(half << size | half >> 32 - size) % 2**32 for half in _split(self.v1)])
-        words, odd = rest[: size & ~3], rest[size & ~3 :]
+        words = rest[: size & ~3]
+        odd = rest[size & ~3 :]
         packet = bytearray(words.ljust(_PACKET.size, b"\0"))
         if size >= 16:
             packet[28:] = rest[-4:]

@@ -55,8 +55,12 @@ class Unreadable(VolumeError):
     """A version cannot be read, or a whole key if ``version_id`` is empty."""
 
     def __init__(self, fault: Fault, bucket: str, key: str, version_id: str = "") -> None:
-        self.bucket, self.key, self.version_id = bucket, key, version_id
-        self.problem, self.detail, self.remedy = fault.problem, str(fault), _REMEDIES[fault.problem]
+        self.bucket = bucket
+        self.key = key
+        self.version_id = version_id
+        self.problem = fault.problem
+        self.detail = str(fault)
+        self.remedy = _REMEDIES[fault.problem]
         name = repr(f"{bucket}/{key}")
         if version_id not in ("", "null"):
             name = f"version {version_id} of {name}"

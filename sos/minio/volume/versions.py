@@ -169,9 +169,11 @@ def _checksums(entry: Entry, etag: str) -> dict[str, str]:
     stored = (entry.internal or {}).get(f"{_INTERNAL}crc") or b""
     if len(stored) < 2:
         return {}
-    flags, digest = stored[0], stored[1:]
+    flags = stored[0]
+    digest = stored[1:]
     if flags & 0x80:
-        flags, digest = flags & 0x7F | stored[1] << 7, stored[2:]
+        flags = flags & 0x7F | stored[1] << 7
+        digest = stored[2:]
     suffix = ""
     if flags & _MULTIPART and not flags & _FULL_OBJECT:
         if "-" not in etag:

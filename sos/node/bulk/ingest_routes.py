@@ -90,7 +90,8 @@ class IngestRoutes:
 
     async def _put_setting(self, call: BulkCall, *, is_carried: bool) -> None:
         name, data, replaces = call.arguments
-        session, setting = self._session(bucket_name(name)), decode(Setting, data)
+        session = self._session(bucket_name(name))
+        setting = decode(Setting, data)
         storing = self._buckets.put_setting(
             session, name, setting, replaces=replaces is True, is_carried=is_carried
         )

@@ -165,7 +165,8 @@ class CoreAdminBackend:
         return await self._metrics.scrape(self._link.connections)
 
     async def scrape_drives(self) -> bytes:
-        member, paths = self._state.member, {one.name: one.path for one in self._drives()}
+        member = self._state.member
+        paths = {one.name: one.path for one in self._drives()}
         if member is None or not paths:
             return await self.scrape()
         peers: list[str] = [node for node in member.connected() if name_of(node) in paths]
@@ -231,7 +232,8 @@ class CoreAdminBackend:
         ]
 
     def _waiting_status(self) -> dict[str, Any]:
-        directory, waiting = self._directory, self._state.waiting_for
+        directory = self._directory
+        waiting = self._state.waiting_for
         if directory.damage is not None:
             waiting += tuple(one.text for one in self.connection_warnings())
         elif isinstance(directory.identity.formation, Empty) and not waiting:

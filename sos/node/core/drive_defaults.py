@@ -23,7 +23,8 @@ async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
 
     They take two commits, so every node waits for the second, and a new leader completes them.
     """
-    settings, scheme = ReplicationSettings(member), default_scheme(drive_count)
+    settings = ReplicationSettings(member)
+    scheme = default_scheme(drive_count)
     while drive_count >= REPLICAS:
         with suppress(Unavailable, OutcomeUnknown):
             with await OperatorCatalog(member).view() as view:

@@ -35,8 +35,10 @@ class GatewayState:
     def publish(self) -> None:
         """Send the current state, unless it equals the last one sent."""
         member = self._member
-        members, leader = member.raft.members, member.raft.leader
-        policy, admission = self._policy(), member.storage.disk_admission
+        members = member.raft.members
+        leader = member.raft.leader
+        policy = self._policy()
+        admission = member.storage.disk_admission
         reachable = {member.node, *member.connected()}
         state = NodeState(
             node=member.node,
@@ -98,7 +100,8 @@ class GatewayState:
         explicitly, because an outdated member list may not contain it.
         """
         member = self._member
-        members, leader = member.raft.members, member.raft.leader
+        members = member.raft.members
+        leader = member.raft.leader
         nodes = members.nodes if leader is None else members.nodes | {leader}
         domains = {
             node: report.settings.get(DOMAIN_FLAG, "")

@@ -33,22 +33,26 @@ class IdleRounds:
 
     def is_full_round_due(self, table: LeaderTable) -> bool:
         """Call this once in each round. ``table`` is the last one that this node built."""
-        now, job_messages = self._clock.monotonic(), self._member.jobs.message_count
+        now = self._clock.monotonic()
+        job_messages = self._member.jobs.message_count
         inputs = self._read_inputs() if self._is_settled(table) else None
         if inputs is None or inputs != self._inputs:
-            self._inputs, self._changed_at_s = inputs, now
+            self._inputs = inputs
+            self._changed_at_s = now
         is_due = (
             now - self._changed_at_s < _SETTLE_S
             or now - self._full_at_s >= _FULL_ROUND_S
             or job_messages != self._job_messages
         )
         if is_due:
-            self._full_at_s, self._job_messages = now, job_messages
+            self._full_at_s = now
+            self._job_messages = job_messages
         return is_due
 
     def _is_settled(self, table: LeaderTable) -> bool:
         """Whether exactly the members are connected, all keep up, and no change is requested."""
-        member, nodes = self._member, self._member.raft.members.nodes
+        member = self._member
+        nodes = self._member.raft.members.nodes
         rows = (table.members or ()) if member.raft.is_leader else ()
         return (
             member.leader is not None
@@ -60,7 +64,8 @@ class IdleRounds:
         )
 
     def _read_inputs(self) -> object:
-        member, raft = self._member, self._member.raft
+        member = self._member
+        raft = self._member.raft
         return (
             raft.term,
             raft.leader,
@@ -72,7 +77,9 @@ class IdleRounds:
 
     def _reports_of(self, node: NodeId) -> object:
         peers = self._member.peers
-        report, storage, clock_ms = peers.report(node), peers.storage(node), peers.clock_ms(node)
+        report = peers.report(node)
+        storage = peers.storage(node)
+        clock_ms = peers.clock_ms(node)
         disks = () if storage is None else storage.disks
         return (
             report and replace(report, free_bytes=_rounded(report.free_bytes or 0)),

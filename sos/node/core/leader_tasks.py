@@ -198,7 +198,8 @@ class LeaderTasks:
 
     def _due_capacities(self, view: View, time: ClusterTime | None) -> Iterator[RecordCapacities]:
         """If placement uses them, commit the zones and capacities that have changed."""
-        policy, storage = placement_policy(view), self._member.peers.storage
+        policy = placement_policy(view)
+        storage = self._member.peers.storage
         if policy.is_placed and (nodes := changed_capacities(policy, view.members(), storage)):
             yield RecordCapacities(nodes=nodes)
 
@@ -208,7 +209,8 @@ class LeaderTasks:
         This rules out a downgrade, so it waits until the upgrade has been complete for a while.
         Without unfinished uploads, all counters are exact at any level.
         """
-        member, now_s = self._member, self._clock.monotonic()
+        member = self._member
+        now_s = self._clock.monotonic()
         if not member.consensus.feature_gate.can_count_parts():
             self._upgraded_at_s = None
         elif self._upgraded_at_s is None:
@@ -253,7 +255,8 @@ class LeaderTasks:
 
     def _probe_suspect_disks(self, views: list[MemberView]) -> None:
         """Add an entry for a member that waits for its disk, unless it still has one to sync."""
-        raft, peers = self._member.raft, self._member.peers
+        raft = self._member.raft
+        peers = self._member.peers
         for node in (view.node for view in views if view.is_connected):
             synced_index = raft.log_end[0] if node == self._member.node else raft.match_index(node)
             if synced_index >= raft.commit_index and peers.needs_test_write(node):
@@ -287,7 +290,8 @@ class LeaderTasks:
         If every survivor supports it, the feature level that makes version ids unique across
         epochs is returned, to be committed first. See docs/internals/raft.md.
         """
-        raft, gate = self._member.raft, self._member.consensus.feature_gate
+        raft = self._member.raft
+        gate = self._member.consensus.feature_gate
         survivors = raft.list_to_record
         if survivors is None or gate.awaits_reports():
             return None

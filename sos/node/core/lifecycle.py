@@ -231,7 +231,8 @@ class CoreProcess:
             self._state.replica.epoch_fence.on_later_epoch(epoch, by)
 
     async def _become_member(self) -> None:
-        config, directory = self._config, self._directory
+        config = self._config
+        directory = self._directory
         was_formed = directory.is_formed
         marked_disks = await check_flagged_disks(config, directory)
         if config.hosts:
@@ -420,7 +421,8 @@ class CoreProcess:
 
     def stop_now(self, error: BaseException) -> NoReturn:
         """Exit the process at once, because nothing may be acknowledged after a fatal error."""
-        code, error = EXIT_BUG, misplaced_path_refusal(error) or error
+        code = EXIT_BUG
+        error = misplaced_path_refusal(error) or error
         if is_shortage(error):
             code = EXIT_SHORT
             log.error("core.fatal", why=str(error) or repr(error), exit_code=code)

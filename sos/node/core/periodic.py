@@ -83,7 +83,8 @@ class _LevelLog:
     def check(self) -> None:
         if self._level == features.LEVEL:
             return
-        previous, self._level = self._level, self._applied_level()
+        previous = self._level
+        self._level = self._applied_level()
         if release := last_release_lost(previous, self._level):
             log.warning(
                 "cluster.level.raised", previous=previous, to=self._level, rules_out=release
@@ -118,7 +119,8 @@ class Reporter:
     def report(self) -> None:
         """Send one round of reports. Runs twice a second, and when an apply backlog clears."""
         member = self.member
-        report, disk = self._node_report(), self._disk_report()
+        report = self._node_report()
+        disk = self._disk_report()
         storage = own_storage(member, self._config)
         self._record_locally(report, disk, storage)
         peers = member.connected()
@@ -134,11 +136,13 @@ class Reporter:
     def _run_full_round(
         self, peers: Sequence[str], disk: DiskReport, storage: StorageReport
     ) -> None:
-        member, raft = self.member, self.member.raft
+        member = self.member
+        raft = self.member.raft
         self._send(peers, messages.Disk.of(disk))
         trusted_clock = member.consensus.trusted_clock
         time = trusted_clock.update()
-        clock, running = self._clock, trusted_clock.running_time()
+        clock = self._clock
+        running = trusted_clock.running_time()
         self._send(peers, messages.WallClock(clock.wall_ms(), running, clock.is_synchronized()))
         self._send(peers, messages.LogEnd(*raft.log_end, *raft.last_applied))
         member.consensus.node_tls.report()
@@ -207,7 +211,8 @@ class Reporter:
 
     def _record_locally(self, report: NodeReport, disk: DiskReport, storage: StorageReport) -> None:
         """Record this node's reports as if a peer had sent them."""
-        member, raft = self.member, self.member.raft
+        member = self.member
+        raft = self.member.raft
         member.peers.take_report(member.node, report, commit_index=raft.commit_index)
         member.peers.take_disk(member.node, disk)
         member.peers.take_synced_index(member.node, raft.log_end[0])

@@ -156,7 +156,8 @@ class Replica:
         self.gateway_state.publish()
 
     def on_disconnected(self, peer: str) -> None:
-        member, node = self.member, NodeId(peer)
+        member = self.member
+        node = NodeId(peer)
         if member.consensus.ticker.is_stopped:
             return
         if member.membership.discovery.is_listed:

@@ -104,7 +104,8 @@ def _mark_root_keys_pending(disk: Disk, path: str) -> None:
 
 def record_addresses(config: Config) -> None:
     """Let commands find this node through its data directory."""
-    admin, s3 = config.admin, config.s3
+    admin = config.admin
+    s3 = config.s3
 
     def trusted(path: str) -> str:
         """A generated certificate may be renewed while a command runs, but its authority stays."""
@@ -175,7 +176,8 @@ def check_root_keys(given: Secrets, record: FormationRecord, data: str) -> None:
     """Reject a configured root key pair that never belonged to this cluster. Raises:
     StartRefused.
     """
-    access_key, secret_key = given.root_access_key, given.root_secret_key
+    access_key = given.root_access_key
+    secret_key = given.root_secret_key
     with suppress(OSError, ValueError):  # The record does not know a provisioned pair.
         if root_keys_file.read_file(data) == root_keys_file.RootPair(access_key, secret_key):
             return

@@ -62,7 +62,8 @@ class GatewayWatchdog:
             if states[pid] in (_RUNNING, _ASLEEP)
         }
         for pid, state in states.items():
-            stopped, silence = self._stopped_checks.get(pid, 0), self._silent_checks.get(pid, 0)
+            stopped = self._stopped_checks.get(pid, 0)
+            silence = self._silent_checks.get(pid, 0)
             if stopped >= self._checks_max or silence >= _RUNNING_LIMIT_FACTOR * self._checks_max:
                 seconds = max(stopped, silence)
                 log.error("core.stopped_reader.killed", pid=pid, state=state, seconds=seconds)

@@ -149,7 +149,8 @@ def _build_prefetcher(given: CoreResources) -> Prefetcher | None:
 
 
 def _build_member(given: CoreResources, events: _Events) -> LocalMember:
-    config, formation = given.config, given.directory.identity.formation
+    config = given.config
+    formation = given.directory.identity.formation
     assert isinstance(formation, Formed)
     jobs = Jobs(given.link)
     disk_space = DiskSpaceMonitor(
@@ -196,7 +197,10 @@ def _build_consensus(
     given: CoreResources, events: _Events, formation: Formed, floor_bytes: int
 ) -> Consensus:
     identity = given.directory.identity
-    node, store, transport, clock = identity.node, given.store, given.transport, given.clock
+    node = identity.node
+    store = given.store
+    transport = given.transport
+    clock = given.clock
     listed = store.members()
     raft = RaftNode(
         self_id=node,
@@ -317,12 +321,10 @@ def _first_row(
 
 
 def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -> Replication:
-    identity, node, store, clock = (
-        given.directory.identity,
-        consensus.node,
-        given.store,
-        given.clock,
-    )
+    identity = given.directory.identity
+    node = consensus.node
+    store = given.store
+    clock = given.clock
     inventory = InventoryState(identity.boot, given.kept_comparison)
 
     def send_result(member: NodeId, result: Compared) -> None:
@@ -378,7 +380,10 @@ def _build_membership(
     consensus: Consensus,
     replication: Replication,
 ) -> Membership:
-    node, raft, store, peers = consensus.node, consensus.raft, consensus.store, consensus.peers
+    node = consensus.node
+    raft = consensus.raft
+    store = consensus.store
+    peers = consensus.peers
     clock = given.clock
     discovery = PeerDiscovery(
         node=node,
@@ -441,7 +446,10 @@ def _build_storage(
     discovery: PeerDiscovery,
     disk_space: DiskSpaceMonitor,
 ) -> LocalStorage:
-    node, raft, store, peers = consensus.node, consensus.raft, consensus.store, consensus.peers
+    node = consensus.node
+    raft = consensus.raft
+    store = consensus.store
+    peers = consensus.peers
     clock = given.clock
     compaction = Compaction(
         store=store,
@@ -483,7 +491,8 @@ def _build_drivers(
     given: CoreResources, member: LocalMember, prefetcher: Prefetcher | None
 ) -> Replica:
     """Build the parts that drive the components of ``member``."""
-    config, clock = given.config, given.clock
+    config = given.config
+    clock = given.clock
     root_key = RootKeySync(member, config=config, clock=clock)
     gateway_state = GatewayState(member, domain=config.s3.domain)
     member_list = MemberListWatcher(

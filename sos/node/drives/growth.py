@@ -80,7 +80,8 @@ def check_blob_dirs(config: Config, others: Sequence[str]) -> None:
     remembered = [disk.path for disk in record.disks] if record else []
     for blob_dir in (*config.node.blob_dirs, *remembered):
         for path in others:
-            one, other = Path(blob_dir).resolve(), Path(path).resolve()
+            one = Path(blob_dir).resolve()
+            other = Path(path).resolve()
             if one.is_relative_to(other) or other.is_relative_to(one):
                 raise StartRefused(f"{path} overlaps --blob-dir {blob_dir}: give another path")
 
@@ -116,5 +117,6 @@ def lacking_bytes(blob_bytes: int, rooms: Sequence[int]) -> int:
     files, file_bytes = 1, blob_bytes  # What the new drives hold together, one file each at most.
     if len(rooms) + 1 >= REPLICAS:
         scheme = default_scheme(len(rooms) + 1)
-        files, file_bytes = scheme.total - 1, blob_bytes // scheme.data
+        files = scheme.total - 1
+        file_bytes = blob_bytes // scheme.data
     return max(files * file_bytes - sum(min(room, file_bytes) for room in rooms), -min(rooms), 0)

@@ -81,7 +81,8 @@ class DriveHealth:
         """Whether a running drive was healthy clearly later than ``healthy_at``."""
         if max(self.healthy_at) - healthy_at <= DRIVE_LAG_S_MAX:
             return False
-        recent, lag_s_max = time.monotonic() - _SILENT_S_MAX, self._lag_s_max()
+        recent = time.monotonic() - _SILENT_S_MAX
+        lag_s_max = self._lag_s_max()
         pairs = zip(self.alive_at, self.healthy_at, strict=True)
         return any(alive > recent and healthy - healthy_at > lag_s_max for alive, healthy in pairs)
 
@@ -111,7 +112,8 @@ class DriveHealth:
 
     def choose_admin(self, running: list[int]) -> None:
         """Move the admin address only from a failed drive, because that ends console sessions."""
-        current, now = int(self._admin[0]), time.monotonic()
+        current = int(self._admin[0])
+        now = time.monotonic()
         healthy_at = self.healthy_at[current]
         if not self.is_behind(healthy_at):
             self._admin_kept_up_at = now

@@ -95,7 +95,8 @@ class DriveReport:
         if path not in self._paths:
             reason = "is not among the paths that SOS was started with"
             return DriveStatus(path=path, state=DriveState.OMITTED, reason=reason)
-        drive, healthy_at = self._paths[path], self._health.healthy_at[index]
+        drive = self._paths[path]
+        healthy_at = self._health.healthy_at[index]
         if path not in self._started_at:
             # The device that was here may now be a working drive at another path.
             in_use = {self._paths[other].device for other in self._started_at}

@@ -125,7 +125,8 @@ def place(
     ``taken`` has the drives that run. A drive that is no member takes the name of the missing drive
     at whose path it is, so a drive and its replacement can both supply their blobs.
     """
-    stored, roster = nodes.get(path, StoredNode()), newest_roster(nodes.values())
+    stored = nodes.get(path, StoredNode())
+    roster = newest_roster(nodes.values())
     if index in taken:
         other = layout.drives[index].path
         if not stored.node or nodes.get(other, StoredNode()).node in ("", stored.node):
@@ -217,5 +218,6 @@ def renew(path: str, *, old: str, name: str) -> None:
         if found is None or found.identity.node != old:
             raise StartRefused("the drive was exchanged while it was starting")
         DataDirectory(disk, path, found.identity).finish_renewal()
-        wall_ms, why = SystemClock().wall_ms(), quarantine.SUPERSEDED
+        wall_ms = SystemClock().wall_ms()
+        why = quarantine.SUPERSEDED
         DataDirectory.renew(disk, path, name=name, ids=SystemIds(), wall_ms=wall_ms, why=why)

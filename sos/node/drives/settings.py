@@ -43,7 +43,8 @@ def _check_distinct(paths: Sequence[tuple[str, str]]) -> None:
 
 def with_recorded_listen(config: Config, layout: Layout | None) -> Config:
     """Replace the default --listen with the one that the drives were set up with."""
-    node, default = config.node, Address(host="127.0.0.1", port=NODE_PORT_DEFAULT)
+    node = config.node
+    default = Address(host="127.0.0.1", port=NODE_PORT_DEFAULT)
     if layout is None or (node.listen, node.blob_listen) != (default, _address(config, 0, 1)):
         return config
     listen = parse_address(layout.listen)
@@ -137,7 +138,8 @@ def drive_config(
     retired: Collection[str] = (),
 ) -> Config:
     """Return the configuration of one of ``count`` drives."""
-    path, address = layout.drives[index].path, _address(config, index)
+    path = layout.drives[index].path
+    address = _address(config, index)
     peers = [
         Seed(name=layout.name_of(i), address=_address(config, i)) for i in range(len(layout.drives))
     ]
@@ -158,8 +160,10 @@ def drive_config(
         gateways=-(-config.node.gateways // count),
         memory_bytes=config.node.memory_bytes // count,
     )
-    s3, admin = config.s3, config.admin
-    generated, own = HttpsFiles.of(config.node.data).server, HttpsFiles.of(path).server
+    s3 = config.s3
+    admin = config.admin
+    generated = HttpsFiles.of(config.node.data).server
+    own = HttpsFiles.of(path).server
     key = config.secrets.cluster_key or layout.cluster_key
     return replace(
         config,

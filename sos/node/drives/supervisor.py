@@ -224,7 +224,8 @@ class _Supervisor:
 
     def _needs_review(self, path: str, found: Finding) -> bool:
         """A decision may read every catalog, so it is repeated ever less often until a change."""
-        slot, now = self._slots[path], time.monotonic()
+        slot = self._slots[path]
+        now = time.monotonic()
         slot.due_at = now + _INSPECT_S
         situation = found, self._running(), self._is_serving(), self._layout
         if situation != slot.situation or not slot.problem:
@@ -241,14 +242,16 @@ class _Supervisor:
     def _reap(self, path: str, slot: _Slot, now: float) -> None:
         if slot.process is None or slot.index is None or (code := slot.process.poll()) is None:
             return
-        slot.process, slot.exit_code = None, code if code >= 0 else 128 - code
+        slot.process = None
+        slot.exit_code = code if code >= 0 else 128 - code
         for port in drive_ports(self._config, slot.index):
             self._ports.local.withdraw(port)
         if code == EXIT_REMOVED:
             self._ask_nodes([path])
         is_retired = code == EXIT_REMOVED and self._is_retired(path)
         if not is_retired:
-            name, given = self._layout.name_of(slot.index), self._layout.given(path)
+            name = self._layout.name_of(slot.index)
+            given = self._layout.given(path)
             log.error("drive.stopped", drive=name, path=given, exit_code=slot.exit_code)
         was_stable = now - slot.started_at > _RESTART_S_MAX
         slot.delay_s = _INSPECT_S if was_stable else min(2 * slot.delay_s, _RESTART_S_MAX)
@@ -282,7 +285,8 @@ class _Supervisor:
             return not found.record, found.node not in members, layout.index_of(path) is None
 
         for path in sorted(findings, key=precedence):
-            slot, found = self._slots[path], findings[path]
+            slot = self._slots[path]
+            found = findings[path]
             slot.due_at = time.monotonic() + _INSPECT_S
             if found.node and found.node == slot.retired:
                 continue
@@ -363,7 +367,8 @@ class _Supervisor:
         return self._has_served or 2 * len(self._running()) > count
 
     def _start(self, placed: Placement, path: str, found: Finding) -> None:
-        index, superseded = placed.index, found.node if placed.is_renewed else ""
+        index = placed.index
+        superseded = found.node if placed.is_renewed else ""
         log.info(
             "drive.starting",
             drive=self._layout.name_of(index),
@@ -371,7 +376,9 @@ class _Supervisor:
             is_empty=not found.content,
         )
         is_first = not (self._has_served or self._running())
-        count, layout, ports = len(self._slots), self._layout, self._ports
+        count = len(self._slots)
+        layout = self._layout
+        ports = self._ports
         config = drive_config(
             self._config,
             layout,
@@ -381,7 +388,8 @@ class _Supervisor:
             has_banner=is_first,
             retired=self._retired,
         )
-        slot, record = self._slots[path], Record(index=index, layout=layout)
+        slot = self._slots[path]
+        record = Record(index=index, layout=layout)
         slot.process = fork_call(
             partial(_run_node, config, record, ports, self._authority, superseded, self._prepare),
             name=f"sos.{layout.name_of(index)}",

@@ -35,7 +35,8 @@ class PublicMetrics:
         connection = http.client.HTTPConnection(address, timeout=_TIMEOUT_S)
         if self._admin.tls_cert:  # This node holds the port, and the request has no secret.
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+            tls.check_hostname = False
+            tls.verify_mode = ssl.CERT_NONE
             connection = http.client.HTTPSConnection(address, timeout=_TIMEOUT_S, context=tls)
         try:
             with closing(connection):

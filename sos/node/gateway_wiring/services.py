@@ -492,7 +492,8 @@ def open_app(
 
 def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -> Services:
     """Build the bucket, object and multipart services. ``executor`` hashes and encrypts bodies."""
-    clock, ids = gateway.clock, gateway.platform.ids
+    clock = gateway.clock
+    ids = gateway.platform.ids
     memory = gateway.upload_memory
     writer = BlobWriter(
         gateway.files,

@@ -38,7 +38,8 @@ def print_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] =
 
 def render_banner(config: Config, root: RootPair, drives: Sequence[DriveStatus] = ()) -> str:
     """The text of the banner. ``root`` only decides how the lines to paste read the secret."""
-    s3, admin = config.s3, config.admin.listen
+    s3 = config.s3
+    admin = config.admin.listen
     path = os.path.join(config.node.data, root_keys_file.FILE_NAME)
     keys = shell_path(path)
     endpoint = s3_url(config)
@@ -80,7 +81,8 @@ def _website_lines(config: Config) -> list[str]:
     s3 = config.s3
     if s3.website is None:
         return []
-    scheme, host = "https" if s3.tls_cert else "http", ".".join(("BUCKET", *s3.website_domains[:1]))
+    scheme = "https" if s3.tls_cert else "http"
+    host = ".".join(("BUCKET", *s3.website_domains[:1]))
     return [f"  Websites   {scheme}://{host}:{s3.website.port}/{_wildcard_note(s3.website)}"]
 
 

@@ -93,7 +93,8 @@ def keep_renewed(config: Config, later: Callable[[float, Callable[[], None]], ob
 
 def _update(config: Config) -> list[str]:
     """Return the hosts that the certificate must omit. Raises: OSError, FatalStop, ValueError."""
-    files, wanted = HttpsFiles.of(config.node.data), list(dict.fromkeys(_hosts(config)))
+    files = HttpsFiles.of(config.node.data)
+    wanted = list(dict.fromkeys(_hosts(config)))
     # Clients check the certificate against the real time, even if a test shifts the node's clock.
     now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000, UTC)
     authority = Authority(files.ca_key, now, wanted)

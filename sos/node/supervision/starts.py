@@ -65,7 +65,8 @@ def open_fallback(config: Config) -> FallbackServer | None:
     """Open the fallback admin server. The next start reports a taken port or a bad certificate."""
     from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
 
-    admin, password = config.admin, config.secrets.tls_key_password
+    admin = config.admin
+    password = config.secrets.tls_key_password
     reason = f"{config.node.name} has stopped and waits for room on the disk of {config.node.data}"
     try:
         tls = (

@@ -68,7 +68,8 @@ class ReleasedCodec:
         """Raises: HandshakeFailed, OtherSpelling, Downgraded."""
         if self._filled < len(self._message):
             return None
-        data, self._filled = bytes(self._message), 0
+        data = bytes(self._message)
+        self._filled = 0
         if self.is_ready:
             return self._verify(data)
         self._take_hello(data)
@@ -110,7 +111,8 @@ class ReleasedCodec:
         self.is_ready = True
 
     def _verify(self, data: bytes) -> Message:
-        handshake, remote = self._handshake, self._stream.remote
+        handshake = self._handshake
+        remote = self._stream.remote
         try:
             message = handshake.open(data)
         except HandshakeFailed as failure:

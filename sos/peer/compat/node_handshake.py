@@ -105,7 +105,8 @@ class Handshake:
 
     def claim(self, claim: Claim) -> bytes:
         """Encode this side's claim."""
-        name, incarnation = name_of(claim.node), incarnation_of(claim.node)
+        name = name_of(claim.node)
+        incarnation = incarnation_of(claim.node)
         body = _CLAIM.pack(
             _Kind.CLAIM.value,
             claim.cluster_id or _UNFORMED,
@@ -137,10 +138,12 @@ class Handshake:
         Raises: HandshakeFailed with OTHER_KEY if the MAC is wrong, or with NOT_A_NODE if the body
         is malformed.
         """
-        body, mac = message[:_BODY_BYTES], message[_BODY_BYTES:]
+        body = message[:_BODY_BYTES]
+        mac = message[_BODY_BYTES:]
         for key in (self.key, *(() if self._dialing else self._other_spellings)):
             if hmac.compare_digest(mac, self._mac(key, body, by_dialer=not self._dialing)):
-                self.key, self._other_spellings = key, ()
+                self.key = key
+                self._other_spellings = ()
                 break
         else:
             raise HandshakeFailed(RefusalCode.OTHER_KEY)

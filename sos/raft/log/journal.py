@@ -453,7 +453,9 @@ class FileJournal:
         """Return the end index that keeps the payloads within ``bytes_max``, with at least one
         entry.
         """
-        store, recent, recent_from = self._store, self._recent, self._recent_from
+        store = self._store
+        recent = self._recent
+        recent_from = self._recent_from
         for index in range(first, stop):
             if index < recent_from:
                 bytes_max -= store.entry_bytes(index)
@@ -542,7 +544,8 @@ def _checked(
     directory: str, vote: VoteFile | None, log: LoadedLog, progress: ProgressHint | None
 ) -> VoteFile:
     """Check that the vote, log and progress hint agree. A mismatch means that data was lost."""
-    segments, terms = log.chain.segments, log.positions.terms
+    segments = log.chain.segments
+    terms = log.positions.terms
     if vote is None:
         raise damaged(directory, "vote file is missing")
     if terms and terms[-1] > vote.vote.term:

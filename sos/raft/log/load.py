@@ -247,7 +247,8 @@ def _stops(headers: list[SegmentHeader]) -> list[int]:
 
 def _scan(segment: Segment, stop: int, positions: Positions) -> int:
     """Add the records before index ``stop``, and return the last record's durable offset."""
-    file, seed = segment.file, segment.seed
+    file = segment.file
+    seed = segment.seed
     offset = base = HEADER_BYTES
     view = memoryview(file.pread(_SCAN_BYTES, base))
     expected = segment.first_index

@@ -321,7 +321,8 @@ class SegmentStore:
         """Return a step that reads entries from a single segment with one system call."""
         segment = self._chain.holding(first)
         stop = min(stop, self._chain.start_after(segment))
-        low, high = first - self.first, stop - self.first
+        low = first - self.first
+        high = stop - self.first
         offsets = self._positions.offsets
         start = offsets[low]
         high = max(low + 1, bisect.bisect_right(offsets, start + bytes_max, low, high))

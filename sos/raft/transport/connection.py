@@ -146,7 +146,8 @@ class NodeConnection(asyncio.BufferedProtocol):
 
     # --- asyncio ----------------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        stream, is_dialing = self.transport, self.wanted is not None
+        stream = self.transport
+        is_dialing = self.wanted is not None
         self._codec = (
             TlsCodec(stream) if stream.is_tls else self._released_codec(stream, is_dialing)
         )
@@ -196,7 +197,8 @@ class NodeConnection(asyncio.BufferedProtocol):
         """Queue a frame for the end of this loop iteration. Returns False if it cannot be
         queued.
         """
-        transport, writer = self.transport, self._writer
+        transport = self.transport
+        writer = self._writer
         if self.stage is not Stage.OPEN or writer is None:
             return False
         size = len(payload)
@@ -337,7 +339,9 @@ class NodeConnection(asyncio.BufferedProtocol):
         """Write the queued frames."""
         if not self._out or self.stage is not Stage.OPEN:
             return
-        parts, self._out, self._out_bytes = self._out, [], 0
+        parts = self._out
+        self._out = []
+        self._out_bytes = 0
         self.sent_at = self._loop.time()
         self.transport.writelines(parts)
 
@@ -346,7 +350,8 @@ class NodeConnection(asyncio.BufferedProtocol):
             return
         self.stage = Stage.CLOSED
         self.ended = ended
-        self._out, self._out_bytes = [], 0
+        self._out = []
+        self._out_bytes = 0
         self._owner.closed(self)
         if not self.settled.done():
             self.settled.set_result(None)

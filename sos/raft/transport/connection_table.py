@@ -77,7 +77,8 @@ class ConnectionTable:
 
         Returns None for an outgoing connection to a peer that is already connected.
         """
-        number, wanted = connection.number, connection.wanted
+        number = connection.number
+        wanted = connection.wanted
         if wanted is not None:
             if self.is_connected(wanted):
                 return None
@@ -134,7 +135,8 @@ class ConnectionTable:
 
     def next_sweep_s(self, now: float) -> float:
         """Return the seconds until a ping can be due or a connection can time out."""
-        ping_s, dead_s = self._ping_s, self._slowdown.stretched(self._settings.dead_s)
+        ping_s = self._ping_s
+        dead_s = self._slowdown.stretched(self._settings.dead_s)
         at_s = now + (SWEEP_S if self.pending else ping_s)
         for link in self.links.values():
             at_s = min(at_s, link.sent_at + ping_s, max(link.heard_at, link.stalled_at) + dead_s)

@@ -135,7 +135,8 @@ def _check_cluster(
 
 
 def _check_epoch(own: int, claim: Claim, known: KnownPeers) -> RefusalCode:
-    count, own_count = epochs.count_of(claim.epoch), epochs.count_of(own)
+    count = epochs.count_of(claim.epoch)
+    own_count = epochs.count_of(own)
     if count < own_count:
         return RefusalCode.OLD_EPOCH
     if known.proves_recovery(claim.epoch, claim.node, own=own):

@@ -68,7 +68,8 @@ class Joins:
 
     async def stop(self) -> None:
         """Stop dialing and wait for the tasks to end."""
-        joins, self._joins = self._joins, {}
+        joins = self._joins
+        self._joins = {}
         for join in joins.values():
             await join.dialer.stop()
 

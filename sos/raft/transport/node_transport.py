@@ -195,7 +195,8 @@ class NodeTransport:
 
     async def close(self) -> None:
         """Close every connection and stop every task. The owner closes the listening socket."""
-        dialers, self._dialers = self._dialers, {}
+        dialers = self._dialers
+        self._dialers = {}
         for dialer in dialers.values():
             await dialer.stop()
         await self._joins.stop()

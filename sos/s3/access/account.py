@@ -86,7 +86,8 @@ class AccountAuthorization:
 
     def listable(self, view: View) -> list[BucketRecord]:
         """Return the buckets that ListBuckets shows to the caller. Raises: NotAllowed."""
-        caller, shared = self._caller, self._shared
+        caller = self._caller
+        shared = self._shared
         listing = BucketListing(caller.principal, caller.key, self._context(), shared.rules)
         buckets = listing.visible(view, minio_compat=shared.minio_compat)
         if buckets is None:
@@ -110,7 +111,8 @@ class AccountAuthorization:
         def allows(action: str, resource: str) -> bool:
             return decide(caller.principal, action, resource, context).is_allowed
 
-        names, skipped = [], {}
+        names = []
+        skipped = {}
         may_list = allows(LIST_ALL, _ARN_PREFIX + "*")
         is_mirror_key = allows(ops.MIRROR_BUCKET, "*")
         for bucket in view.buckets():

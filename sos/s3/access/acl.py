@@ -232,7 +232,8 @@ def _parse_granted(name: str, text: str) -> str:
     found = _GRANTED.fullmatch(text)
     if found is None:
         raise InvalidArgument(name, text, message="Argument format not recognized")
-    kind, value = found[1].lower(), found[2].strip()
+    kind = found[1].lower()
+    value = found[2].strip()
     if kind == "emailaddress":
         raise _by_email()
     return _checked_group(value) if kind == "uri" else _checked_id(value)

@@ -148,7 +148,9 @@ def required_permissions(operation: ops.Operation) -> tuple[Permission, ...]:
 
 def entry_permissions(operation: ops.DeleteObjects, entry: DeleteEntry) -> tuple[Permission, ...]:
     """Return the permissions for one key of a DeleteObjects: those of a DeleteObject."""
-    bucket, key, version_id = operation.bucket, entry.key, entry.version_id
+    bucket = operation.bucket
+    key = entry.key
+    version_id = entry.version_id
     action = DELETE if version_id is None else "s3:deleteobjectversion"
     required = [Permission(action, bucket, key, version_id)]
     if operation.bypasses:

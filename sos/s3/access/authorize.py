@@ -177,13 +177,17 @@ class RequestAuthorization:
         ):
             self._authorize_fully(view, lookups, bucket)
         elif self._rules is not None:  # The bucket was created again, or the caller has changed.
-            self._epoch, self._rules, self._owner = 0, None, None
+            self._epoch = 0
+            self._rules = None
+            self._owner = None
         self.is_authorized = True
 
     def _allows_plain_read(self, view: View, lookups: Lookups, bucket: BucketRecord) -> bool:
         """Whether this reads an existing object of the caller's account, in a readable prefix."""
-        operation, caller = self._operation, self._caller
-        readable, client = caller.readable_prefixes, self._client
+        operation = self._operation
+        caller = self._caller
+        readable = caller.readable_prefixes
+        client = self._client
         if (
             not isinstance(operation, PLAIN_READS)
             or operation.version_id is not None
@@ -214,7 +218,9 @@ class RequestAuthorization:
             bucket = self._evaluation().missing_bucket(self.bucket)
         evaluator = self._evaluation()
         rules = evaluator.rules_of(view, bucket)
-        self._owner, self._epoch, self._rules = bucket.owner, bucket.access_epoch, rules
+        self._owner = bucket.owner
+        self._epoch = bucket.access_epoch
+        self._rules = rules
         evaluator.check_operation(view, lookups, bucket, rules)
         if self._requested_acl:
             check_acl(rules, self._requested_acl)
@@ -236,7 +242,8 @@ class RequestAuthorization:
 
     def _follow_caller(self, view: View, lookups: Lookups) -> None:
         """Adopt the caller's rights in ``view``. Raises: NotAllowed."""
-        caller, callers = self._caller, self._shared.callers
+        caller = self._caller
+        callers = self._shared.callers
         if caller.is_plain:  # The services reject a revoked key.
             key = lookups.enabled_key(view, caller.access_key)
             if key is None or key.revision <= caller.key.revision:
@@ -252,7 +259,8 @@ class RequestAuthorization:
             raise NotAllowed(error) from error
         self._caller = caller
         if self._evaluator is not None:
-            self._evaluator.principal, self._evaluator.key = caller.principal, caller.key
+            self._evaluator.principal = caller.principal
+            self._evaluator.key = caller.key
 
     def has_valid_caller(self, view: View) -> bool:
         """Whether the caller's credentials are still valid in ``view``."""
@@ -300,7 +308,8 @@ class RequestAuthorization:
         if self._rules is None:
             return entry
         assert isinstance(self._operation, ops.DeleteObjects)
-        evaluator, rules = self._evaluation(), self._rules
+        evaluator = self._evaluation()
+        rules = self._rules
         context = with_entry(evaluator.context_for(rules), entry)
         grants = [
             find_grant(evaluator.principal, rules, permission, with_version(context, permission))
@@ -360,7 +369,8 @@ class RequestAuthorization:
         if self._rules is None:
             return True
         assert isinstance(self._operation, ops.ReadOperation)
-        key, version_id = self._operation.key, self._operation.version_id
+        key = self._operation.key
+        version_id = self._operation.version_id
         permission = Permission(action, self._rules.name, key, version_id)
         evaluator = self._evaluation()
         context = with_version(evaluator.context_for(self._rules), permission)

@@ -72,7 +72,8 @@ class Authorizer:
 
     def begin(self, exchange: Exchange, operation: Operation, auth_type: str) -> None:
         """Give ``exchange`` the session that authorizes ``operation`` in each read and write."""
-        caller, client = exchange.caller, exchange.client
+        caller = exchange.caller
+        client = exchange.client
         self._check_credentials(caller.key, operation, client, auth_type)
         if isinstance(operation, _ACCOUNT_OPERATIONS):
             exchange.account_authorization = AccountAuthorization(

@@ -46,7 +46,8 @@ class Right(NamedTuple):
         return Right(self.ability, self.target._replace(bucket=name))
 
     def includes(self, other: Right) -> bool:
-        own, others = self.target, other.target
+        own = self.target
+        others = other.target
         if self.ability != other.ability or not Pattern(own.bucket).matches(others.bucket):
             return False
         return own == others if own.key else (others.key or others.prefix).startswith(own.prefix)
@@ -122,7 +123,8 @@ class EffectCheck:
         ``owner`` names the bucket's account. It is "" if the settings of another account's bucket
         must stay secret.
         """
-        principal, target = self._principal, right.target
+        principal = self._principal
+        target = right.target
         decision = self._decide(principal, right, rules)
         if rules is None:
             return "" if decision.is_allowed else decision.reason
@@ -189,7 +191,8 @@ class EffectCheck:
         scope = declaration.key_scope
         if scope is KeyScope.LISTING and not right.target.prefix:
             scope = KeyScope.BUCKET  # This leaves s3:prefix unknown.
-        target, context = right.target, self._context
+        target = right.target
+        context = self._context
         decisions = [
             predict(principal, rules, action, scope, target, context, is_best_case=is_best_case)
             for action in actions

@@ -341,7 +341,8 @@ class Evaluator:
     def _reveals(self, view: View, target: BucketRecord, tags: Tags) -> bool:
         """Whether the caller could read the source's tags from its copy."""
         assert isinstance(self._operation, ops.CopyObject)
-        rules, key = self.rules_of(view, target), self._operation.key
+        rules = self.rules_of(view, target)
+        key = self._operation.key
         context = {**self.context_for(rules), **context_of_object(tags)}
         return any(
             may(self.principal, rules, Permission(action, target.name, key), context)
@@ -355,7 +356,8 @@ class Evaluator:
 
         An implied permission needs no grant, but a Deny still applies.
         """
-        rules, principal = self.rules_of(view, bucket), self.principal
+        rules = self.rules_of(view, bucket)
+        principal = self.principal
         policy = rules.policy
         is_past = permission.bucket != bucket.name
         if is_past:
@@ -409,7 +411,8 @@ class Evaluator:
 
     def _check_later_states(self, view: View, past: BucketRecord, permission: Permission) -> None:
         """Deny the past of a key whose later tags or ACL deny it. Raises: NotAllowed."""
-        rules, principal = self.rules_of(view, past), self.principal
+        rules = self.rules_of(view, past)
+        principal = self.principal
         for record in later_states(view, principal, rules, past, permission.key):
             self.depends_on_object = True
             context = {**self.context_for(rules), **context_of_object(record.tags)}

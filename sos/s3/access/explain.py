@@ -94,7 +94,8 @@ def explain(
 
 
 def _principal(view: View, record: IdentityRecord) -> Principal:
-    account, reader = principal_of(record.account, view.formation().owner_id), IdentityReader(view)
+    account = principal_of(record.account, view.formation().owner_id)
+    reader = IdentityReader(view)
     if record.kind is IdentityKind.ROLE:
         return stored_principals.as_role(account, reader, record, "explain")
     return stored_principals.as_user(account, reader, record)
@@ -173,7 +174,8 @@ class _Question:
             return Decision(None, cause="an alias serves only reads and listings of its objects")
         self._notes.append(f"this snapshot also needs sos:ReadSnapshot on the bucket {past.name}")
         self._actions.append(READ_SNAPSHOT)
-        principal, rules = self._principal, self._rules_of(past)
+        principal = self._principal
+        rules = self._rules_of(past)
         decisions = [decide_s3(principal, rules, Permission(READ_SNAPSHOT, past.name), {})]
         key = past.stored_key(key) or key
         later = later_states(self._view, principal, rules, past, key)
@@ -199,7 +201,8 @@ class _Question:
         return decide_s3(self._principal, rules, permission, context, record)
 
     def about_arn(self, arn: str) -> Decision:
-        action, path = self._action, split_arn(arn)[1]
+        action = self._action
+        path = split_arn(arn)[1]
         if action not in TRUST_ACTIONS:
             if not path and arn != "*":
                 raise ValueError(f"{action} needs the resource as an ARN")

@@ -114,7 +114,8 @@ def exposure_of(
 
 def exposure_of_settings(protection: BucketProtection) -> Exposure:
     """Describe a bucket that has these settings, and whose objects have no ACLs."""
-    stored, name = protection.documents.get, protection.bucket
+    stored = protection.documents.get
+    name = protection.bucket
     rules = rules_in(stored, name, stored(BucketSetting.POLICY))
     rules = rules._replace(drops_leading_slash=stored(BucketSetting.LEADING_SLASH) is not None)
     return exposure_of(rules, public_access(stored, name), ObjectAcls(), {})

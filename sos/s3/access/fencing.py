@@ -49,7 +49,8 @@ def with_token(command: Command, token: FencingToken) -> Command:
     if type(command) not in COMMAND_REGISTRY.fenced:
         assert not isinstance(command, Idempotent), "a write is fenced before it is wrapped"
         return command
-    epoch, own_objects_only = token.access_epoch, token.own_objects_only
+    epoch = token.access_epoch
+    own_objects_only = token.own_objects_only
     match command:
         case CreateUpload():
             return replace(command, access_epoch=epoch, acl=token.acl)

@@ -167,7 +167,8 @@ def predict(
 ) -> Decision:
     """Decide ``action``. In the best case a denial is certain, and otherwise a grant is."""
     context = {**known, **principal.context}
-    key, below = "", None
+    key = ""
+    below = None
     if scope is KeyScope.LISTING:
         context["s3:prefix"] = target.key or target.prefix
     elif scope in _OBJECT_SCOPES:

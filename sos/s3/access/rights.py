@@ -147,7 +147,8 @@ class RightsSummary:
         declaration = OPERATIONS["GetObject"].declaration
         if exceeded_limit(self._key, declaration, Target(rules.name)):
             return False
-        principal, context = self._principal, self._context
+        principal = self._principal
+        context = self._context
         # In the whole bucket, a policy that grants one folder would be the stronger grant.
         targets = (Target(rules.name), Target(rules.name, prefix=_OTHER_FOLDER))
         return any(
@@ -274,7 +275,8 @@ class RightsSummary:
         return tuple(lines or ["nothing"])
 
     def _administered(self) -> list[str]:
-        principal, key = self._principal, self._key
+        principal = self._principal
+        key = self._key
         if key.root:
             return [action.name.lower() for action in Admin]
         if is_limited(key):
@@ -375,7 +377,8 @@ class RightsSummary:
             return False
         if always and not allows_key(self._key, target.prefix):
             return False
-        principal, context = self._principal, self._context
+        principal = self._principal
+        context = self._context
         decisions = (
             predict(principal, rules, action, scope, target, context, is_best_case=not always)
             for action in actions

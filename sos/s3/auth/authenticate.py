@@ -117,7 +117,8 @@ class Authenticator:
 
     def _find_locally(self, claim: _AnyClaim) -> Caller:
         """Return the caller from the cache, or from the local catalog without a read barrier."""
-        credentials, now_s = (claim.access_key, claim.token), self._clock.monotonic()
+        credentials = (claim.access_key, claim.token)
+        now_s = self._clock.monotonic()
         caller, recheck_s = self._cache.get(credentials, (None, 0.0))
         if caller is None:
             caller = self._catalog.peek(self._lookup(claim))
@@ -142,7 +143,8 @@ class Authenticator:
     def _parse_claim(
         self, head: RequestHead, target: Target, service: str, any_region: bool
     ) -> Claim | sigv2.ClaimV2 | Anonymous:
-        settings, now_ms = self._settings, self._clock.wall_ms()
+        settings = self._settings
+        now_ms = self._clock.wall_ms()
         if service == "s3" and sigv2.is_used(head):
             return sigv2.parse_claim(head, target, settings, now_ms)
         others: Container[str] = EVERY_REGION

@@ -46,7 +46,8 @@ class Caller:
     log_fields: dict[str, str] = field(init=False)
 
     def __post_init__(self) -> None:
-        key, session = self.key, self.session
+        key = self.key
+        session = self.session
         self.account = self.principal.account
         self.is_plain = session is None and not key.incarnation
         self.is_root = self.is_plain and key.root

@@ -108,8 +108,10 @@ class Callers:
         return self._of_key(view, key, caller.secret_key)
 
     def _of_key(self, view: View, key: AccessKeyRecord, secret_key: str) -> Caller:
-        principal, user = self._account(view, key.account), None
-        signer, service_id = revised_id(key), key.access_key
+        principal = self._account(view, key.account)
+        user = None
+        signer = revised_id(key)
+        service_id = key.access_key
         if key.user:
             user = IdentityReader(view).identity(key.user)
             if user is None or not user.enabled:

@@ -95,7 +95,8 @@ def _query_candidates(head: RequestHead) -> Iterator[str]:
     MinIO's Go client signs the values of a repeated parameter in the order in which it sends them.
     """
     pairs = _encoded_query(head)
-    by_value, by_name = sorted(pairs), sorted(pairs, key=lambda pair: pair[0])
+    by_value = sorted(pairs)
+    by_name = sorted(pairs, key=lambda pair: pair[0])
     yield _join_query(by_value)
     if by_name != by_value:
         yield _join_query(by_name)

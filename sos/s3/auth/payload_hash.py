@@ -78,7 +78,8 @@ class _BufferedBody:
         self._data = data
 
     async def read(self) -> bytes:
-        data, self._data = self._data, b""
+        data = self._data
+        self._data = b""
         return data
 
     async def gather(self, bytes_max: int) -> None:

@@ -234,7 +234,8 @@ def parse_form_claim(fields: Mapping[str, str], settings: S3Settings) -> FormCla
     _require(fields, "policy", *_V4_FIELDS)
     if fields["x-amz-algorithm"] != ALGORITHM:
         raise InvalidRequest(message="Please use AWS4-HMAC-SHA256.")
-    credential, timestamp = fields["x-amz-credential"], fields["x-amz-date"]
+    credential = fields["x-amz-credential"]
+    timestamp = fields["x-amz-date"]
     scope = parse_scope(credential)
     if isinstance(scope, str) or parse_amz_date(timestamp) is None or timestamp[:8] != scope[1]:
         raise InvalidArgument("x-amz-credential", credential, message="Invalid credential or date.")

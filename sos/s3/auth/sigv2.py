@@ -116,7 +116,8 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
     amz_lines = "".join(
         [f"{name}:{headers[name]}\n" for name in sorted(headers) if name.startswith("x-amz-")]
     )
-    paths, queries = _resource_paths(head, settings), _signed_queries(head)
+    paths = _resource_paths(head, settings)
+    queries = _signed_queries(head)
     return ClaimV2(
         access_key=access_key,
         signature=signature,
@@ -162,7 +163,8 @@ def _parse_header(head: RequestHead, now_ms: int) -> tuple[str, str, list[str]]:
 
 def _parse_query(params: Mapping[str, str], now_ms: int) -> tuple[str, str, list[str]]:
     """The access key, the signature, and the date line of the string to sign."""
-    access_key, signature = params["AWSAccessKeyId"], params["Signature"]
+    access_key = params["AWSAccessKeyId"]
+    signature = params["Signature"]
     expires = params.get("Expires", "")
     if not (access_key and signature and expires):
         raise AccessDenied(

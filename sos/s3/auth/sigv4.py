@@ -191,7 +191,8 @@ class SigningKey:
 
     def sign(self, text: str) -> str:
         """The signature of ``text``, in lower-case hex."""
-        inner, outer = self._inner.copy(), self._outer.copy()
+        inner = self._inner.copy()
+        outer = self._outer.copy()
         inner.update(text.encode())
         outer.update(inner.digest())
         return outer.hexdigest()
@@ -596,7 +597,8 @@ def verify(
 
 def _candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Iterator[bytes]:
     """The canonical requests that the client may have signed, the request as received first."""
-    signed, payload = claim.signed_headers, claim.payload.text
+    signed = claim.signed_headers
+    payload = claim.payload.text
     yield canonical_request(head, signed, payload)  # nearly always the signed one, and cheap
     yield from islice(canonical_requests(head, signed, payload), 1, None)
     for restored in with_removed_headers(head, signed, minio_compat=minio_compat):

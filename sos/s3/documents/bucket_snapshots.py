@@ -65,7 +65,8 @@ def snapshot_json(snapshot: BucketSnapshot) -> Json:
 
 
 def page_json(page: SnapshotPage) -> Json:
-    history, window = page.bucket.history, page.bucket.window
+    history = page.bucket.history
+    window = page.bucket.window
     since_ms = window and window_start_ms(window, page.now_ms)
     return {
         "snapshots": [snapshot_json(each) for each in page.snapshots],

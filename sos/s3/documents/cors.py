@@ -60,7 +60,8 @@ def _parse_rule(node: XmlNode) -> CorsRule:
     found: dict[str, list[str]] = {}
     for child in node:
         found.setdefault(local_name(child), []).append((child.text or "").strip())
-    origins, methods = found["AllowedOrigin"], found["AllowedMethod"]
+    origins = found["AllowedOrigin"]
+    methods = found["AllowedMethod"]
     for method in methods:
         if method not in _METHODS:
             raise InvalidRequest(

@@ -20,7 +20,9 @@ _UNKNOWN_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
 
 def event_record(entry: FeedEntry, source: EventSource, configuration_id: str) -> dict[str, Any]:
     """Return one element of ``Records``. Every node renders the same record for an event."""
-    event, bucket, formation = entry.event, source.bucket, source.formation
+    event = entry.event
+    bucket = source.bucket
+    formation = source.formation
     return {
         "eventVersion": "2.1",
         "eventSource": "aws:s3",

@@ -136,7 +136,8 @@ def _check_actions(rule: LifecycleRule) -> None:
 
 def _with_filter(rule: LifecycleRule, parent: XmlNode, minio_compat: bool) -> LifecycleRule:
     """Add the rule's ``Filter``, or the legacy ``Prefix`` that stands in its place."""
-    node, prefix = child_named(parent, "Filter"), child_texts(parent).get("Prefix")
+    node = child_named(parent, "Filter")
+    prefix = child_texts(parent).get("Prefix")
     if node is None and prefix is None:
         if not minio_compat:
             raise malformed(parent, "needs a <Filter>; an empty <Filter/> selects every object")
@@ -167,7 +168,8 @@ def _with_conditions(rule: LifecycleRule, node: XmlNode, minio_compat: bool) -> 
         if "Value" not in fields and not minio_compat:
             raise malformed(tag, "needs a <Value> element")
         tags.append((fields["Key"], fields.get("Value", "")))
-    larger, smaller = _size(node, "ObjectSizeGreaterThan"), _size(node, "ObjectSizeLessThan")
+    larger = _size(node, "ObjectSizeGreaterThan")
+    smaller = _size(node, "ObjectSizeLessThan")
     if larger is not None and smaller is not None and smaller <= larger + 1:
         raise InvalidRequest(
             message="'ObjectSizeLessThan' has to be a value greater than 'ObjectSizeGreaterThan'."
@@ -185,7 +187,8 @@ def _with_expiration(rule: LifecycleRule, node: XmlNode | None) -> LifecycleRule
     if node is None:
         return rule
     fields = child_texts(node)
-    marker, date = fields.get("ExpiredObjectDeleteMarker"), fields.get("Date")
+    marker = fields.get("ExpiredObjectDeleteMarker")
+    date = fields.get("Date")
     days = _positive(node, "Days")
     if sum(one is not None for one in (marker, date, days)) != 1:
         raise malformed(node, "needs exactly one of <Days>, <Date> and <ExpiredObjectDeleteMarker>")
@@ -309,7 +312,8 @@ def expiration_headers(expiry: Expiry | None) -> list[tuple[str, str]]:
     """Return the ``x-amz-expiration`` header if a rule will expire the object."""
     if expiry is None:
         return []
-    date, rule = format_http_date(expiry.when_ms // 1000), quote(expiry.rule, safe="")
+    date = format_http_date(expiry.when_ms // 1000)
+    rule = quote(expiry.rule, safe="")
     return [("x-amz-expiration", f'expiry-date="{date}", rule-id="{rule}"')]
 
 
@@ -317,5 +321,6 @@ def abort_headers(expiry: Expiry | None) -> list[tuple[str, str]]:
     """Return the ``x-amz-abort-*`` headers if a rule will abort the upload."""
     if expiry is None:
         return []
-    date, rule = format_http_date(expiry.when_ms // 1000), quote(expiry.rule, safe="")
+    date = format_http_date(expiry.when_ms // 1000)
+    rule = quote(expiry.rule, safe="")
     return [("x-amz-abort-date", date), ("x-amz-abort-rule-id", rule)]

@@ -166,7 +166,8 @@ def _seal(secret: bytes, domain: bytes, last: str, version: bytes = _TOKEN_VERSI
 def _open(secret: bytes, domain: bytes, token: str) -> bytes:
     """Verify a token, and return its version byte and position. Raises: InvalidArgument."""
     raw = _decode_token(token)
-    mac, body = raw[:_MAC_BYTES], raw[_MAC_BYTES:]
+    mac = raw[:_MAC_BYTES]
+    body = raw[_MAC_BYTES:]
     if not body.startswith((_TOKEN_VERSION, _INSIDE_VERSION)) or not hmac.compare_digest(
         mac, _mac(secret, domain, body)
     ):

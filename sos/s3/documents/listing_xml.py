@@ -167,7 +167,8 @@ def _append_versions(
             parts.append(f"<DeleteMarker>{head}{owner}</DeleteMarker>")
             continue
         if algorithm is not previous or composite is not previous_composite:
-            previous, previous_composite = algorithm, composite
+            previous = algorithm
+            previous_composite = composite
             between = f"&quot;</ETag>{_CHECKSUM[algorithm, composite]}<Size>"
         parts.append(
             f"<Version>{head}<ETag>&quot;{etag}{between}{size_bytes}"
@@ -220,7 +221,8 @@ def _append_objects(
             key = encode(key)
         # Reuse the last lookup: hashing an enum member costs more than the rest of the entry.
         if algorithm is not previous or composite is not previous_composite:
-            previous, previous_composite = algorithm, composite
+            previous = algorithm
+            previous_composite = composite
             between = f"&quot;</ETag>{_CHECKSUM[algorithm, composite]}<Size>"
         append(
             f"<Contents><Key>{key}</Key>"

@@ -164,7 +164,8 @@ def _parse_filters(node: XmlNode) -> dict[str, str]:
     filters: dict[str, str] = {}
     for each in node.iterdescendants("{*}FilterRule"):
         fields = child_texts(each)
-        name, text = fields["Name"].lower(), fields.get("Value", "")
+        name = fields["Name"].lower()
+        text = fields.get("Value", "")
         if name not in ("prefix", "suffix"):
             message = "filter rule name must be either prefix or suffix"
             raise InvalidArgument("FilterRule.Name", fields["Name"], message=message)

@@ -38,7 +38,8 @@ _YEARS_MAX: Final = 100
 # --- headers --------------------------------------------------------------------------------------
 def parse_lock_headers(headers: Mapping[str, str]) -> ObjectLock | None:
     """Return the lock requested for a new version, or None. Raises: InvalidArgument."""
-    mode, until = headers.get(MODE_HEADER), headers.get(UNTIL_HEADER)
+    mode = headers.get(MODE_HEADER)
+    until = headers.get(UNTIL_HEADER)
     hold = headers.get(HOLD_HEADER)
     if mode is None and until is None and hold is None:
         return None

@@ -21,7 +21,8 @@ def webhook_body(entry: FeedEntry, source: EventSource, rule: NotificationRule) 
 
 
 def _minio_body(entry: FeedEntry, source: EventSource) -> dict[str, Any]:
-    event, formation = entry.event, source.formation
+    event = entry.event
+    formation = source.formation
     name = f"s3:{minio_event_name(event)}"
     record = event_record(entry, source, "Config")
     request = record["requestParameters"]

@@ -34,7 +34,8 @@ def parse_website(data: bytes) -> Website:
     Raises: MalformedXML, InvalidArgument, InvalidRequest.
     """
     top = parse_document(data, ROOT)
-    redirect_all, rules = _fields(top, "RedirectAllRequestsTo"), child_named(top, "RoutingRules")
+    redirect_all = _fields(top, "RedirectAllRequestsTo")
+    rules = child_named(top, "RoutingRules")
     if rules is not None and len(rules) > _RULES_MAX:
         raise InvalidRequest(message=f"A website can have at most {_RULES_MAX} routing rules.")
     site = Website(

@@ -59,7 +59,8 @@ class SnapshotHandlers:
 
     @handles(ops.CreateSnapshot)
     async def create(self, exchange: Exchange, operation: ops.CreateSnapshot) -> Response:
-        at_ms, ago_s = operation.at_ms, operation.ago_s
+        at_ms = operation.at_ms
+        ago_s = operation.ago_s
         if at_ms is not None and ago_s is not None:
             raise InvalidArgument("ago-s", message="Give either at-ms or ago-s.")
         call = await self._call(exchange, operation)
@@ -77,7 +78,8 @@ class SnapshotHandlers:
 
     @handles(ops.DiffSnapshots)
     async def diff(self, exchange: Exchange, operation: ops.DiffSnapshots) -> Response:
-        call, names = await self._call(exchange, operation), (operation.old, operation.new)
+        call = await self._call(exchange, operation)
+        names = (operation.old, operation.new)
         cursor = documents.parse_diff_cursor(operation.after)
         result = await self._service.diff(
             call, *names, prefix=operation.prefix, cursor=cursor, limit=operation.limit
@@ -94,7 +96,8 @@ class SnapshotHandlers:
 
     @handles(ops.RollbackBucket)
     async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:
-        call, name = await self._call(exchange, operation), operation.snapshot
+        call = await self._call(exchange, operation)
+        name = operation.snapshot
         if key := await find_unprotected_key(self._service, call, name, operation.prefix):
             raise documents.lost_data_error(key)
         access = exchange.authorization
@@ -115,7 +118,8 @@ class SnapshotHandlers:
 
     @handles(ops.ForkBucket)
     async def fork(self, exchange: Exchange, operation: ops.ForkBucket) -> Response:
-        call, target = await self._call(exchange, operation), operation.target
+        call = await self._call(exchange, operation)
+        target = operation.target
         settings = initial_settings("", "", is_open=self._settings.opens_new_buckets)
         options = TaskOptions(keeps_encryption=operation.keeps_encryption)
         result = await self._service.fork(call, target, operation.snapshot, settings, options)
@@ -145,7 +149,8 @@ class SnapshotHandlers:
 
     @handles(ops.CancelBucketTask)
     async def cancel_task(self, exchange: Exchange, operation: ops.CancelBucketTask) -> Response:
-        call, access = await self._call(exchange, operation), exchange.authorization
+        call = await self._call(exchange, operation)
+        access = exchange.authorization
         found = await self._service.find_task(call, operation.task_id)
         task = _accepted(found, exchange, operation.bucket)
         if task is None or task.kind is TaskKind.MIRROR:

@@ -160,7 +160,8 @@ class ListingHandlers:
 
     def _position(self, operation: ListObjectVersions) -> VersionPosition | None:
         """Return the position that the request's markers name. Raises: InvalidArgument."""
-        key, marker = operation.key_marker, operation.version_id_marker
+        key = operation.key_marker
+        marker = operation.version_id_marker
         if not key:
             return None
         if not marker:

@@ -74,7 +74,8 @@ class MirrorHandlers:
 
     @handles(ops.GetMirrorPage)
     async def get_page(self, exchange: Exchange, operation: ops.GetMirrorPage) -> Response:
-        snapshot, base = operation.snapshot, operation.base
+        snapshot = operation.snapshot
+        base = operation.base
         if base > snapshot:
             raise InvalidArgument("base", message="base must not be later than snapshot.")
         cursor = parse_diff_cursor(operation.cursor).hex() if base else operation.cursor
@@ -98,7 +99,8 @@ class MirrorHandlers:
     async def get_inventory(
         self, exchange: Exchange, operation: ops.GetMirrorInventory
     ) -> Response:
-        after, key = operation.cursor, operation.object_key
+        after = operation.cursor
+        key = operation.object_key
         if after and key:
             raise InvalidArgument("key", message="key excludes the argument cursor.")
         source = await self._source(exchange, operation)
@@ -115,7 +117,8 @@ class MirrorHandlers:
         self, exchange: Exchange, operation: ops.GetMirrorBody
     ) -> tuple[list[Segment], int]:
         """Return all stored segments of the object, and their size."""
-        source, key = await self._source(exchange, operation), operation.object_key
+        source = await self._source(exchange, operation)
+        key = operation.object_key
         whole = await _accepted(source.body(operation.snapshot, key), exchange, key)
         size_bytes = sum(one.size_bytes for one in whole)
         if operation.start > size_bytes:

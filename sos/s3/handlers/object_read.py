@@ -75,7 +75,8 @@ class ObjectReadHandlers:
         lost_index = -1
         for _ in range(READ_ATTEMPTS_MAX):
             found = await self._find(exchange, operation, with_body=True)
-            etag, access = found.record.etag, exchange.authorization
+            etag = found.record.etag
+            access = exchange.authorization
             plan = plan_read(operation, found, etag, access, self._cluster, self._clock)
             if plan.status == 304 or found.data is not None:
                 data = found.data or b""
@@ -102,7 +103,8 @@ class ObjectReadHandlers:
     async def head_object(self, exchange: Exchange, operation: HeadObject) -> Response:
         """HeadObject (S3 API). The response is that of GetObject without the body."""
         found = await self._find(exchange, operation, with_body=False)
-        etag, access = found.record.etag, exchange.authorization
+        etag = found.record.etag
+        access = exchange.authorization
         plan = plan_read(operation, found, etag, access, self._cluster, self._clock)
         return Response(plan.status, plan.headers, b"", None, plan.stop - plan.start)
 
@@ -200,7 +202,8 @@ def plan_read(
     clock: Clock,
 ) -> ReadPlan:
     """Compute the status, headers and byte range. Raises: PreconditionFailed, InvalidRange."""
-    record, span = found.record, found.span
+    record = found.record
+    span = found.span
     outcome = evaluate_read(
         operation.conditions,
         etag=etag,
@@ -232,10 +235,14 @@ def plan_read(
         headers += _restricted_headers(authorization, found, operation.version_id)
     headers += _stored_headers(stored, operation.overrides)
     if isinstance(outcome, Full):
-        status, start, stop = 200, 0, record.size_bytes
+        status = 200
+        start = 0
+        stop = record.size_bytes
         shows_checksum = operation.shows_checksum
     else:
-        status, start, stop = 206, outcome.start, outcome.stop
+        status = 206
+        start = outcome.start
+        stop = outcome.stop
         shows_checksum = operation.shows_checksum and outcome.shows_checksum
         headers.append(("Content-Range", f"bytes {start}-{stop - 1}/{record.size_bytes}"))
     if operation.conditions.part_number is not None and record.part_count:
@@ -255,7 +262,8 @@ def _restricted_headers(
     """Return the lock and tag headers, each of which needs its own permission (S3 API:
     GetObject).
     """
-    record, headers = found.record, []
+    record = found.record
+    headers = []
     if (lock := found.lock) is not None:
         if not authorization.may_disclose("s3:getobjectretention", record):
             lock = ObjectLock(legal_hold=lock.legal_hold)

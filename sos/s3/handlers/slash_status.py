@@ -34,7 +34,8 @@ async def slash_status(exchange: Exchange, name: str) -> Response:
         if (bucket := view.bucket(name)) is None:
             raise NoSuchBucket(name)
         rules = read_rules(view, bucket)
-        caller, context = exchange.caller, exchange.authorization.context_for(rules)
+        caller = exchange.caller
+        context = exchange.authorization.context_for(rules)
         has_identities = caller.is_root or not admin_denials(caller, context)[Admin.IDENTITIES]
         found = _void_grants(view, rules._replace(drops_leading_slash=True), has_identities)
         grants = list(islice(found, _GRANTS_MAX + 1))

@@ -50,7 +50,8 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
         bucket = view.bucket(name)
         if bucket is None or (site := website_of(view, bucket)) is None:
             raise NoSuchWebsiteConfiguration(name)
-        access, rules = exchange.authorization, read_rules(view, bucket)
+        access = exchange.authorization
+        rules = read_rules(view, bucket)
         context = {
             key: text for key, text in access.context_for(rules).items() if key in CONNECTION_KEYS
         }

@@ -247,7 +247,8 @@ class Connection(asyncio.Protocol):
 
     def write(self, data: bytes | memoryview) -> None:
         """Queue bytes for the client. They are dropped if the connection is lost."""
-        held, self._held = self._held, b""
+        held = self._held
+        self._held = b""
         self.written_bytes += len(data)
         if self._transport is None or self._lost:
             return
@@ -270,7 +271,8 @@ class Connection(asyncio.Protocol):
         self.loop.call_soon(self._write_held)
 
     def _write_held(self) -> None:
-        data, self._held = self._held, b""
+        data = self._held
+        self._held = b""
         if data and self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 
@@ -403,7 +405,8 @@ class Connection(asyncio.Protocol):
 
     def is_idle(self, now: float) -> bool:
         """Whether the connection has waited a while for a request, and has no unsent bytes."""
-        transport, deadline = self._transport, self.deadline
+        transport = self._transport
+        deadline = self.deadline
         if transport is None or transport.is_closing() or deadline is None:
             return False
         if self._waiter is None or self._head_started:
@@ -435,7 +438,8 @@ class Connection(asyncio.Protocol):
                 if head is None:
                     break
                 body = RequestBody(head, self, self.loop.time())
-                self._body, self._is_body_wanted = body, False
+                self._body = body
+                self._is_body_wanted = False
                 if not head.keep_alive:
                     self._must_close = True
                 if body.complete:

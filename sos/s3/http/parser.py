@@ -254,7 +254,8 @@ class TransferDecoder:
         if len(self._line) > CHUNK_LINE_BYTES_MAX:
             raise WireError("a chunk line is too long")
         if end >= 0:
-            line, self._line = self._line, b""
+            line = self._line
+            self._line = b""
             if not line.endswith(b"\r\n"):
                 raise WireError("a chunk line does not end in CRLF")
             self._on_line(line[:-2])

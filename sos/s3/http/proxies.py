@@ -94,7 +94,8 @@ class TrustedProxies:
         return Origin(named.pop() if named else peer_address, "https" if is_secure else "http")
 
     def _read_x_forwarded(self, addresses: str, schemes: str) -> _Report:
-        address, hops = None, 0
+        address = None
+        hops = 0
         try:
             for node in _from_the_right(addresses):
                 address, is_trusted = self._node(node)

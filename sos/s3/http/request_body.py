@@ -236,13 +236,15 @@ class RequestBody:
             filled += count
             self.received_bytes += count
             self._remaining -= count
-            self.complete, self._continue_due = not self._remaining, False
+            self.complete = not self._remaining
+            self._continue_due = False
         self._slow_bytes += filled
         return filled
 
     def _pop(self) -> bytes:
         if not self._next:
-            self._next, self._queue = self._queue[::-1], []
+            self._next = self._queue[::-1]
+            self._queue = []
         piece = self._next.pop()
         self._queued_bytes -= len(piece)
         return piece
@@ -276,7 +278,8 @@ class RequestBody:
             if self._slow_bytes + self._queued_bytes < CLIENT_BYTES_S_MIN * self._slow_s:
                 self.fail(ClientTimeout())
                 raise ClientTimeout
-            self._slow_s, self._slow_bytes = 0.0, 0
+            self._slow_s = 0.0
+            self._slow_bytes = 0
 
     async def discard(self) -> bool:
         """Read and drop up to DRAIN_BYTES_MAX bytes. Return whether the body ended."""

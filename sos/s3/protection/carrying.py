@@ -203,7 +203,8 @@ class _Mapper:
 
     def _keep(self, reference: Reference) -> str:
         """Leave ``reference`` as it is, with the names that a later mapping needs."""
-        text, unique_id = reference.text, self._old.unique_id(reference)
+        text = reference.text
+        unique_id = self._old.unique_id(reference)
         self._note_account(self._old.number(reference))
         arn = self._old.identities.get(unique_id)
         if arn is not None and not self._is_local(text, unique_id):
@@ -221,7 +222,8 @@ class _Mapper:
     # --- restrictions -----------------------------------------------------------------------------
     def _restrict(self, reference: Reference) -> list[str]:
         old = self._old
-        number, subject = old.number(reference), old.subject(reference)
+        number = old.number(reference)
+        subject = old.subject(reference)
         is_by_name = reference.text in old.notes.names
         is_unmoved = self._source.owner_id == self._owner_id and self._is_local(
             reference.text, old.unique_id(reference)
@@ -254,7 +256,8 @@ class _Mapper:
 
     # --- grants -----------------------------------------------------------------------------------
     def _grant(self, reference: Reference) -> str:
-        text, unique_id = reference.text, self._old.unique_id(reference)
+        text = reference.text
+        unique_id = self._old.unique_id(reference)
         is_owner = not unique_id and "/" not in text and self._old.number(reference) in self._owners
         # A condition of an Allow would grant access to each user of the account.
         if is_owner and (reference.is_in_deny or not reference.key):
@@ -277,7 +280,8 @@ class _Mapper:
 
     def _namesake(self, reference: Reference) -> tuple[str, str] | None:
         """Return the text and the unique id for the namesake, if that exists."""
-        subject, old_id = self._old.subject(reference), self._old.unique_id(reference)
+        subject = self._old.subject(reference)
+        old_id = self._old.unique_id(reference)
         if self._old.is_deleted(reference):
             return None
         if not old_id and not self._old.number(reference):

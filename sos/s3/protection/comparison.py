@@ -115,7 +115,8 @@ class _Side:
         self.documents = own.documents
         self.block = block_of(self.documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
         self.ownership = ownership_of(self.documents.get(BucketSetting.OWNERSHIP))
-        self.policy, others = NamedPolicy(own), NamedPolicy(other)
+        self.policy = NamedPolicy(own)
+        others = NamedPolicy(other)
         self.policy.accounts |= others.accounts
         for unique_id, arn in others.identities.items():
             # Both sides choose the same ARN for an identity that was renamed or deleted in one.
@@ -138,7 +139,8 @@ class _Side:
         return _OWNER if name in self._owners else f"account {name}"
 
     def _name(self, reference: Reference) -> str:
-        subject, number = self.policy.subject(reference), self.policy.number(reference)
+        subject = self.policy.subject(reference)
+        number = self.policy.number(reference)
         if not number:
             return "users by ${aws:username}" if subject == ANY_NAME else subject
         resource = subject.partition(number)[2].removeprefix(":")
@@ -166,7 +168,8 @@ class _Side:
 
     def nameless(self, *, is_grant: bool) -> set[str]:
         """Return the active accounts and unique ids whose names neither side knows."""
-        policy, found = self.policy, set()
+        policy = self.policy
+        found = set()
         for each in references(policy.rows):
             name = self._name(each)
             is_bare_id = policy.unique_id(each) and not policy.number(each)
@@ -189,7 +192,8 @@ class _Side:
 
     def value(self, name: str) -> object:
         """Return the value of an aspect that is compared as a whole, or None if it is absent."""
-        own, aspect = self.protection, ASPECTS[name]
+        own = self.protection
+        aspect = ASPECTS[name]
         if aspect.setting is not None:
             return self.documents.get(aspect.setting, aspect.default)
         values = {"quota": own.quota, "erasure": own.is_erasure_exempt}
@@ -208,7 +212,9 @@ def _findings(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _as_whole(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
-    aspect, before, after = ASPECTS[name], old.value(name), new.value(name)
+    aspect = ASPECTS[name]
+    before = old.value(name)
+    after = new.value(name)
     if before == after:
         return
     if before is None:
@@ -230,7 +236,8 @@ def _is_stricter(setting: BucketSetting | None, old: _Side, new: _Side) -> bool:
 
 
 def _policy(old: _Side, new: _Side) -> Iterator[_Finding]:
-    bucket, remedy = new.protection.bucket, ASPECTS["policy"].remedy
+    bucket = new.protection.bucket
+    remedy = ASPECTS["policy"].remedy
     if old.policy.error:
         yield _OPEN, f"SOS cannot evaluate the original's policy: {old.policy.error}. {remedy}"
     for one, other, opening, sentence in (
@@ -274,11 +281,10 @@ def _unmapped_restrictions(old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _unconfirmed_grants(old: _Side, new: _Side) -> Iterator[_Finding]:
-    bucket, sentence = (
-        new.protection.bucket,
-        "The policy's Allows and exemptions for {} do not apply. {}",
-    )
-    disabled, nameless = _disabled(old, new, is_grant=True), old.nameless(is_grant=True)
+    bucket = new.protection.bucket
+    sentence = "The policy's Allows and exemptions for {} do not apply. {}"
+    disabled = _disabled(old, new, is_grant=True)
+    nameless = old.nameless(is_grant=True)
     if names := ", ".join(each for each in disabled if each not in nameless):
         command = f"sos bucket allow-namesakes {bucket}"
         if new.is_mirror:
@@ -315,12 +321,15 @@ def _untranslated(old: _Side, new: _Side) -> Iterator[_Finding]:
 
 def _disabled(one: _Side, other: _Side, *, is_grant: bool) -> list[str]:
     """List the names that both policies have, and that can match only in ``one``."""
-    ours, theirs = one.names(is_grant=is_grant), other.names(is_grant=is_grant)
+    ours = one.names(is_grant=is_grant)
+    theirs = other.names(is_grant=is_grant)
     return [name for name in ours if ours[name] and theirs.get(name) is False]
 
 
 def _acl(old: _Side, new: _Side) -> Iterator[_Finding]:
-    before, after, remedy = set(old.grants()), set(new.grants()), ASPECTS["acl"].remedy
+    before = set(old.grants())
+    after = set(new.grants())
+    remedy = ASPECTS["acl"].remedy
     if added := ", ".join(sorted(after - before)):
         yield _OPEN, f"Unlike the original's, the ACL grants {added}. {remedy}"
     if lost := ", ".join(sorted(before - after)):
@@ -343,7 +352,8 @@ def _ownership(old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _versioning(old: _Side, new: _Side) -> Iterator[_Finding]:
-    before, after = old.protection.versioning, new.protection.versioning
+    before = old.protection.versioning
+    after = new.protection.versioning
     if before is not after:
         consequence = Consequence.MORE_DELETABLE if before is Versioning.ENABLED else _STRICTER
         change = f"{after.name} instead of {before.name}".lower().replace("never", "off")
@@ -351,7 +361,8 @@ def _versioning(old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _pause(old: _Side, new: _Side) -> Iterator[_Finding]:
-    bucket, is_paused = new.protection.bucket, new.protection.is_lifecycle_paused
+    bucket = new.protection.bucket
+    is_paused = new.protection.is_lifecycle_paused
     has_rules = BucketSetting.LIFECYCLE in new.documents
     if not has_rules or is_paused == old.protection.is_lifecycle_paused:
         return
@@ -363,14 +374,16 @@ def _pause(old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _owner(old: _Side, new: _Side) -> Iterator[_Finding]:
-    before, after = old.protection.owner_name, new.protection.owner_name
+    before = old.protection.owner_name
+    after = new.protection.owner_name
     if before and after and before != after:
         yield _OPEN, f"The bucket belongs to the account {after}, and the original to {before}."
         yield _STRICTER, f"The keys of the account {before} have no owner's rights here."
 
 
 def _history(old: _Side, new: _Side) -> Iterator[_Finding]:
-    before, after = old.protection, new.protection
+    before = old.protection
+    after = new.protection
     parts = {
         "snapshots": before.snapshots_of not in (0, after.snapshots_of),
         "snapshot schedule": before.schedule not in (None, after.schedule),
@@ -386,7 +399,8 @@ def _identities(old: _Side, new: _Side) -> Iterator[_Finding]:
     if lost := {holder for holder, digest in old.protection.identity_denies if digest not in kept}:
         deny = f"A Deny on {old.protection.bucket} in the policies of {', '.join(sorted(lost))}"
         yield _OPEN, f"{deny} does not protect this bucket. {ASPECTS['identities'].remedy}"
-    before, after = old.protection, new.protection
+    before = old.protection
+    after = new.protection
     if before.bucket == after.bucket:
         return
     grants = "The Allows of some users, or the limits of some keys, name"

@@ -27,7 +27,8 @@ def with_denies(protection: BucketProtection, *others: BucketProtection) -> Buck
 
 def _merged(protection: BucketProtection, other: BucketProtection) -> bytes | None:
     """Return None if nothing changes. Statements that fit into no one policy deny everything."""
-    own, theirs = NamedPolicy(protection), NamedPolicy(other)
+    own = NamedPolicy(protection)
+    theirs = NamedPolicy(other)
     if all(row["Effect"] == "Allow" for row in theirs.rows):
         return None
     added = [row for row in missing_statements(other, protection) if row["Effect"] == "Deny"]

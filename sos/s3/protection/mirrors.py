@@ -121,7 +121,9 @@ class MirrorProtection:
     """``sources`` has the mirror's states, oldest first. All else is in this cluster's ids."""
 
     def __init__(self, rows: RowReader, bucket: BucketRecord, mirror: MirrorRecord) -> None:
-        self.rows, self.bucket, self.mirror = rows, bucket, mirror
+        self.rows = rows
+        self.bucket = bucket
+        self.mirror = mirror
         self.sources = [protection_of(state, bucket.name) for state in mirror.states]
         # Only what the bucket stores, without the cluster's default encryption and pause.
         self.own = replace(
@@ -203,7 +205,8 @@ class MirrorProtection:
         return self._paused(self._with(documents, handover.versioning))
 
     def _carried(self, *, allows_namesakes: bool) -> list[BucketProtection]:
-        name, owner = self.bucket.name, self.bucket.owner
+        name = self.bucket.name
+        owner = self.bucket.owner
         return [
             carry(self.rows, source, bucket=name, owner=owner, allows_namesakes=allows_namesakes)
             for source in dict.fromkeys(self.sources)

@@ -46,7 +46,8 @@ class NamedPolicy:
                 self.error = error.message
             else:
                 bindings, text = split_bindings(stored)
-                self.bindings, self.rows = bindings or {}, statements_of(json.loads(text))
+                self.bindings = bindings or {}
+                self.rows = statements_of(json.loads(text))
         self.notes = Notes.among(self.bindings)
         self.identities = dict(protection.identities) | self.notes.identities
         accounts = dict(protection.accounts) | self.notes.accounts

@@ -101,7 +101,8 @@ class Upload:
         Raises: IncompleteBody, RequestTimeout, ClientGone, EntityTooLarge, BadDigest,
         XAmzContentSHA256Mismatch and the errors of the chunk decoder.
         """
-        running, admission = self._running, self._admission
+        running = self._running
+        admission = self._admission
         hashing: asyncio.Future[None] | None = None
         total = 0
         try:
@@ -152,7 +153,8 @@ class Upload:
         """Yield the decoded bytes in blocks, each of which costs one thread hand-off and one
         write.
         """
-        raw, admission = self._raw, self._admission
+        raw = self._raw
+        admission = self._admission
         rest: Buffer = b""
         is_ended = False
         with admission.upload():
@@ -162,7 +164,8 @@ class Upload:
                     await gather(raw, admission.queue_bytes)
                 async with admission.slots:
                     if (arrived := self._arrived(wanted)) is not None:
-                        block, rest = _receive_block(arrived, rest), b""
+                        block = _receive_block(arrived, rest)
+                        rest = b""
                     else:
                         pieces, is_ended = await self._take(wanted)
                         if rest:

@@ -157,7 +157,8 @@ class AwsChunkedDecoder:
         found = _SIZE_LINE.fullmatch(line)
         if found is None:
             raise IncompleteBody(message="A chunk-size line is not well-formed.")
-        size, signature = int(found[1], 16), found[2]
+        size = int(found[1], 16)
+        signature = found[2]
         if self._signing is not None:
             if signature is None:
                 raise IncompleteBody(message="A chunk has no signature.")

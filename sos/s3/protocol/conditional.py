@@ -150,7 +150,8 @@ def _parse_range(text: str) -> RangeFrom | RangeSuffix | None:
     found = _RANGE.fullmatch(text)
     if found is None:
         return None
-    first, last = _position(found[1]), _position(found[2])
+    first = _position(found[1])
+    last = _position(found[2])
     if first is None:
         return None if last is None else RangeSuffix(text=text, length=last)
     if last is not None and last < first:
@@ -288,7 +289,8 @@ def parse_write_condition(
 
     Raises: NotImplemented, with the header's name, for a condition that S3 does not support.
     """
-    if_match, if_none_match = headers.get("if-match"), headers.get("if-none-match")
+    if_match = headers.get("if-match")
+    if_none_match = headers.get("if-none-match")
     for name in headers:
         if name.startswith("if-") and name not in ("if-match", "if-none-match"):
             raise FeatureNotImplemented(_title(name))

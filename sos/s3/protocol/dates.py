@@ -48,7 +48,8 @@ def _parse_http_date(text: str) -> int | None:
         found = form.fullmatch(text)
         if found is None:
             continue
-        year, month = int(found["y"]), found["m"]
+        year = int(found["y"])
+        month = found["m"]
         if len(found["y"]) == 2:
             year += 1900 if year >= 70 else 2000
         if month not in _MONTHS:

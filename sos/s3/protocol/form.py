@@ -123,7 +123,8 @@ class FormParser:
         kept = len(self._end) - 1
         if len(self._buffer) <= kept:
             return []
-        piece, self._buffer = self._buffer[:-kept], self._buffer[-kept:]
+        piece = self._buffer[:-kept]
+        self._buffer = self._buffer[-kept:]
         return [piece]
 
     def _skip(self, data: bytes) -> None:

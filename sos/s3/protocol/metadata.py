@@ -141,7 +141,8 @@ def encode_words(text: str) -> str:
         size_bytes = len(character.encode("utf-8", "replace"))
         if piece_bytes + size_bytes > _WORD_BYTES:
             words.append(piece)
-            piece, piece_bytes = "", 0
+            piece = ""
+            piece_bytes = 0
         piece += character
         piece_bytes += size_bytes
     words.append(piece)

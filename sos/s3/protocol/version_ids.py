@@ -95,7 +95,8 @@ def _open(secret: bytes, domain: bytes, text: str) -> int | None:
         raw = urlsafe_b64decode(text)
     except (binascii.Error, ValueError):
         return None
-    mac, body = raw[:_MAC_BYTES], raw[_MAC_BYTES:]
+    mac = raw[:_MAC_BYTES]
+    body = raw[_MAC_BYTES:]
     if len(body) != _NUMBER_BYTES or not hmac.compare_digest(mac, _mac(secret, domain, body)):
         return None
     return int.from_bytes(body, "big")

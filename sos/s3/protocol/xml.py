@@ -271,7 +271,8 @@ def _position(node: XmlNode) -> str:
 
 
 def _path_step(node: XmlNode) -> str:
-    name, parent = local_name(node), node.getparent()
+    name = local_name(node)
+    parent = node.getparent()
     namesakes = [node] if parent is None else list(children_named(parent, name))
     index = f"[{namesakes.index(node) + 1}]" if len(namesakes) > 1 else ""
     return _excerpt(name) + index

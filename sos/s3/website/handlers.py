@@ -67,15 +67,18 @@ class WebsiteHandlers:
         raise Corruption("the page was replaced over and over while it was read")
 
     async def _read(self, session: CatalogSession, head: RequestHead, page: Page) -> Response:
-        operation, found = page.operation, page.found
+        operation = page.operation
+        found = page.found
         if found.record.encryption is not None:
             found = self._reader.unlock(found, None)
         if (conditions := _conditions(head, page)) is not UNCONDITIONAL:
             operation = replace(operation, conditions=conditions)
         etag = _pinned_etag(found.record) if page.is_pinned else found.record.etag
         plan = plan_read(operation, found, etag, None, self._shared.cluster, self._shared.clock)
-        status, headers = page.error_status or plan.status, _headers(plan.headers, page)
-        body, stream = b"", None
+        status = page.error_status or plan.status
+        headers = _headers(plan.headers, page)
+        body = b""
+        stream = None
         if found.data is not None:
             body = found.data[plan.start : plan.stop]
         elif head.method == "GET" and status != 304:
@@ -109,7 +112,8 @@ def _conditions(head: RequestHead, page: Page) -> ReadConditions:
 
 def _headers(planned: Sequence[tuple[str, str]], page: Page) -> list[tuple[str, str]]:
     """Stored lifetimes apply, except to pinned HTML and substitutes, which a switch replaces."""
-    headers, stored = dict(planned), page.found.record.headers
+    headers = dict(planned)
+    stored = page.found.record.headers
     if page.is_pinned or page.is_substitute:
         del headers["Last-Modified"]
     if page.error_status:

@@ -96,7 +96,8 @@ class PageFinder:
     def release(self, name: str, view: View) -> Release | None:
         """Return None if the bucket has no website, or lacks the pinned snapshot."""
         if view.position != self._position:
-            self._position, self._releases = view.position, {}
+            self._position = view.position
+            self._releases = {}
         if release := self._releases.get(name):
             return release
         bucket = self._lookups.bucket(view, name)

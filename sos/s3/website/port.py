@@ -69,7 +69,8 @@ class WebsitePort:
     def _serve(
         self, wire: WireHead, body: RequestBody, record: RequestRecord
     ) -> Coroutine[Any, Any, Response]:
-        record.operation, record.render_error = "Website", _error_page
+        record.operation = "Website"
+        record.render_error = _error_page
         body.is_throttled = True  # It is never read.
         head = record.head = _visitor_head(wire)
         record.resource = printable(head.path)

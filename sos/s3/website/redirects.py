@@ -30,18 +30,23 @@ def find_rule(site: Website, key: str, error_status: int = 0) -> RoutingRule | N
 
 def follow_rule(rule: RoutingRule, key: str, head: RequestHead, scheme: str) -> Response:
     """Redirect to the rule's host, or within the site. ``head`` has a validated ``Host``."""
-    redirect, replacement, kept = rule.redirect, "", key
+    redirect = rule.redirect
+    replacement = ""
+    kept = key
     if redirect.key is not None:
-        replacement, kept = redirect.key, ""
+        replacement = redirect.key
+        kept = ""
     elif redirect.key_prefix is not None:
-        replacement, kept = redirect.key_prefix, key.removeprefix(rule.prefix or "")
+        replacement = redirect.key_prefix
+        kept = key.removeprefix(rule.prefix or "")
     replacement = replacement.lstrip("/")
     if not replacement and kept != key and not (rule.prefix or "").endswith("/"):
         kept = kept.removeprefix("/")  # Without the prefix "v1", "v1/page" becomes "page".
     # Only the site's owner can start a query or a fragment, as with the prefix "#!/".
     path = quote(replacement, safe=_PATH_SAFE + "?#%") + quote(kept, safe=_PATH_SAFE)
     path = _with_query(path, _query(head))
-    protocol, host = redirect.protocol or scheme, redirect.host.rstrip("/")
+    protocol = redirect.protocol or scheme
+    host = redirect.host.rstrip("/")
     if not host and protocol != scheme:  # The request's port does not speak that protocol.
         host = head.headers["host"].partition(":")[0]
     return _redirect(redirect.status or 301, f"{protocol}://{host}" if host else "", path)

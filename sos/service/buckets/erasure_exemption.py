@@ -27,7 +27,8 @@ class MarkBlobs(Job[None, None], frozen=True):
 
 async def mark_blobs(catalog: CatalogClient, job: MarkBlobs) -> None:
     """Raises: Unavailable, OutcomeUnknown."""
-    name, is_exempt = job.bucket, job.is_exempt
+    name = job.bucket
+    is_exempt = job.is_exempt
     if (bucket := await catalog.read(lambda view: view.bucket(name))) is None:
         return
     blobs: list[BlobId] = []
@@ -52,7 +53,8 @@ async def _bodies(
         async for part in _parts(catalog, upload):
             yield part
     for table in RECORD_TABLES:
-        read, after = partial(records_after, bucket_id=bucket_id, table=table, limit=MARKS_MAX), b""
+        read = partial(records_after, bucket_id=bucket_id, table=table, limit=MARKS_MAX)
+        after = b""
         while page := catalog.peek(partial(read, after=after)):
             after = page[-1][0]
             for _, record in page:

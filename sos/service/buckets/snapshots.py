@@ -135,7 +135,8 @@ class SnapshotService:
         self, call: BucketCall, name: str, *, at_ms: int | None, ago_s: int | None
     ) -> BucketSnapshot | Rejection:
         """Create a snapshot of now, or of a time in the window. An empty name is generated."""
-        now_ms, name = self._clock.wall_ms(), name or self._new_name("snap")
+        now_ms = self._clock.wall_ms()
+        name = name or self._new_name("snap")
         command = history.CreateSnapshot(
             access_key=call.access_key,
             bucket=call.bucket,

@@ -67,7 +67,8 @@ class _SharedView:
     ) -> None:
         """Keep the view for the next read, unless this one failed. Raises: as ``View.__exit__``."""
         if error is not None and self._view is not None:
-            view, self._view = self._view, None
+            view = self._view
+            self._view = None
             view.__exit__(kind, error, traceback)
 
     @property

@@ -24,7 +24,8 @@ class DatingClock:
         return self._clock.monotonic()
 
     def wall_ms(self) -> int:
-        wall_ms, offset_ms = self._clock.wall_ms(), self._trusted_offset_ms()
+        wall_ms = self._clock.wall_ms()
+        offset_ms = self._trusted_offset_ms()
         if offset_ms is None:
             return wall_ms
         trusted_ms = offset_ms + int(self._clock.monotonic() * 1000)

@@ -76,7 +76,8 @@ class Lookups:
 
         Requests share views, and a snapshot has its bucket's id, so the whole record must match.
         """
-        handed, self.handed_over = self.handed_over, None
+        handed = self.handed_over
+        self.handed_over = None
         return handed[1] if handed and handed[0] == (view, bucket, key) else None
 
     def _make_room(self, view: View) -> None:

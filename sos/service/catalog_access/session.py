@@ -330,7 +330,8 @@ class CatalogSession:
         A request that was never authorized carries epoch 0. Apply accepts that only from the owner
         of a bucket whose access settings have never changed.
         """
-        catalog, factory = self._catalog, self._factory
+        catalog = self._catalog
+        factory = self._factory
         if catalog.link.state.is_clock_off:
             await self._reject_if_time_matters(authorization)
         if not authorization.is_authorized and (

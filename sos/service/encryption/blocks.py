@@ -26,7 +26,8 @@ _ASSOCIATED: Final = struct.Struct(">H?")
 
 def stored_range(size_bytes: int, start: int, stop: int) -> tuple[int, int]:
     """Return the range of the blocks that hold bytes ``[start, stop)`` of the plaintext."""
-    first, end = start // PLAIN_BLOCK_BYTES, -(-stop // PLAIN_BLOCK_BYTES)
+    first = start // PLAIN_BLOCK_BYTES
+    end = -(-stop // PLAIN_BLOCK_BYTES)
     return first * STORED_BLOCK_BYTES, min(end * STORED_BLOCK_BYTES, stored_size(size_bytes))
 
 
@@ -91,7 +92,8 @@ class Encryptor:
             # Members drop a silent upload, so a slow client's bytes must not wait for a whole
             # block. In GCM only the tag depends on later bytes and on the flag, and it is withheld.
             self._block += rest
-            start, self._sent_bytes = self._sent_bytes, len(self._block)
+            start = self._sent_bytes
+            self._sent_bytes = len(self._block)
             return self._encrypt_as_last()[start:-TAG_BYTES]
         # The buffer is aligned like the blob's file, so that the blob writer need not copy it.
         skip = -self._number * STORED_BLOCK_BYTES % PAGE_BYTES
@@ -100,8 +102,12 @@ class Encryptor:
             missing = PLAIN_BLOCK_BYTES - len(self._block)
             plain = self._block + rest[:missing] if self._block else rest[:missing]
             self._cipher.encrypt_block_into(self._number, plain, out[at : at + STORED_BLOCK_BYTES])
-            self._number, self._block, rest = self._number + 1, b"", rest[missing:]
-        start, self._sent_bytes, self._block = self._sent_bytes, 0, bytes(rest)
+            self._number = self._number + 1
+            self._block = b""
+            rest = rest[missing:]
+        start = self._sent_bytes
+        self._sent_bytes = 0
+        self._block = bytes(rest)
         return out[start:]
 
     def finish(self) -> bytes:
@@ -149,7 +155,10 @@ class Decryptor:
             stored = self._partial + rest[:missing] if self._partial else rest[:missing]
             plain = out[filled : filled + count]
             self._cipher.decrypt_block_into(number, stored, plain, is_last=count == left_bytes)
-            number, filled, rest, self._partial = number + 1, filled + count, rest[missing:], b""
+            number = number + 1
+            filled = filled + count
+            rest = rest[missing:]
+            self._partial = b""
         wanted = out[skipped : min(filled, self._stop - offset)]
         self._position += len(wanted)
         return wanted

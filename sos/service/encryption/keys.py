@@ -77,7 +77,8 @@ class DataKeys:
     async def create(self, request: EncryptionRequest) -> DataKey:
         """Return a new data key. Raises: NoMasterKey, FeatureNotEnabled, Unavailable."""
         random = self._ids.random_bytes(KEY_BYTES + SALT_BYTES)
-        secret, salt = random[:KEY_BYTES], random[KEY_BYTES:]
+        secret = random[:KEY_BYTES]
+        salt = random[KEY_BYTES:]
         if isinstance(request, CustomerKey):
             self._check_level()
             wrapped = request.wrap(secret, salt)

@@ -73,7 +73,8 @@ class EncryptedBody:
         self._executor = executor
 
     async def __aiter__(self) -> AsyncGenerator[Buffer, None]:
-        encryptor, offset = Encryptor(self._cipher, self._plain.expected_bytes), 0
+        encryptor = Encryptor(self._cipher, self._plain.expected_bytes)
+        offset = 0
         async with aclosing(aiter(self._plain)) as chunks:
             async for chunk in chunks:
                 stored = await _run(self._executor, encryptor.update, chunk)
@@ -129,7 +130,8 @@ class DecryptedStream:
     async def __anext__(self) -> memoryview:
         """Raises: Corruption, Unavailable."""
         await self.begin()
-        piece, self._next = self._next, None
+        piece = self._next
+        self._next = None
         if piece:
             return piece
         # A source that has reached its end can reuse its connection to the holder.
@@ -138,7 +140,9 @@ class DecryptedStream:
 
     async def restart(self, position: int) -> None:
         """Release all buffered data, and continue at ``position`` bytes into the range."""
-        size_bytes, start, stop = self._size_bytes, self._start + position, self._stop
+        size_bytes = self._size_bytes
+        start = self._start + position
+        stop = self._stop
         self._next = None
         self._decryptor = Decryptor(self._cipher, size_bytes, start, stop)
         opened_at, _ = stored_range(size_bytes, self._start, stop)

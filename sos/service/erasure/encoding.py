@@ -61,7 +61,8 @@ def check_slices(slices: Sequence[Fragment], crc64: bytes) -> None:
 
 async def whole_blocks(pieces: Blocks, size_bytes: int) -> Blocks:
     """Regroup ``size_bytes`` in pieces of any length into blocks. Only the last one is short."""
-    block, filled = memoryview(b""), 0
+    block = memoryview(b"")
+    filled = 0
     async with aclosing(pieces):
         async for piece in pieces:
             rest = piece
@@ -75,7 +76,8 @@ async def whole_blocks(pieces: Blocks, size_bytes: int) -> Blocks:
                     block[filled : filled + len(part)] = part
                 filled += len(part)
                 if filled == wanted:
-                    size_bytes, filled = size_bytes - wanted, 0
+                    size_bytes = size_bytes - wanted
+                    filled = 0
                     if size_bytes:
                         yield block
     yield block  # The source has ended by now, so its connection can be used again.

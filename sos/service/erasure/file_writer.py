@@ -55,7 +55,8 @@ class FileWriter:
 
     async def write(self, new: Sequence[NewFile], rows: Rows, progress: Progress) -> list[Fragment]:
         """Return the files once all are durable. Raises: Unavailable, Corruption, DiskFull."""
-        sizes, crcs = [0] * len(new), [0] * len(new)
+        sizes = [0] * len(new)
+        crcs = [0] * len(new)
         async with AsyncExitStack() as stack, aclosing(rows):
             targets = [await stack.enter_async_context(self._open(one)) for one in new]
             async for row in rows:

@@ -228,7 +228,8 @@ class ArrivalEncoder:
 
     def _targets(self, blob: BlobId, scheme: Scheme) -> list[PeerAddress]:
         """Return a healthy member for each fragment, or an empty list."""
-        state, now = self._access.link.state, self._clock.monotonic()
+        state = self._access.link.state
+        now = self._clock.monotonic()
         if state.policy.erasure != scheme:
             return []
         unusable = self._members.unreachable()

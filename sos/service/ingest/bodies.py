@@ -107,7 +107,8 @@ class Splitter:
         while size_bytes:
             if not await self._fill():
                 raise ChangeRefused(Status.BAD_DIGEST, "the body is shorter than its size")
-            piece, self._rest = self._rest[:size_bytes], self._rest[size_bytes:]
+            piece = self._rest[:size_bytes]
+            self._rest = self._rest[size_bytes:]
             size_bytes -= len(piece)
             yield piece
         if not self._left_bytes and await self._fill():

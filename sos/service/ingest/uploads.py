@@ -145,7 +145,8 @@ class ImportUploads:
         version: NewVersion,
         chunks: AsyncIterator[bytes | memoryview],
     ) -> PartsContent:
-        size_bytes, checksum = version.size_bytes, version.checksum
+        size_bytes = version.size_bytes
+        checksum = version.checksum
         if has_md5_etag(version) or (checksum is not None and upload.algorithm is None):
             # These digests cannot be computed from the digests of the parts.
             of_whole = ChecksumAlgorithm.CRC64NVME if checksum is None else checksum.algorithm

@@ -143,7 +143,8 @@ class IngestService:
         self, version: NewVersion, chunks: AsyncIterator[bytes | memoryview], key: DataKey | None
     ) -> UploadBody:
         """Return the bytes to store for a version without parts. ``key`` encrypts them."""
-        size_bytes, checksum = version.size_bytes, version.checksum
+        size_bytes = version.size_bytes
+        checksum = version.checksum
         if version.ciphertext is not None:
             assert checksum is not None, "checked by ``check_version``"
             size_bytes = stored_size(size_bytes)

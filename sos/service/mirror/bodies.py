@@ -34,7 +34,8 @@ def cut(whole: list[Segment], start: int, stop: int) -> list[Segment]:
     segments = []
     for one in whole:
         segments.append(one._replace(start=max(start, 0), stop=min(stop, one.size_bytes)))
-        start, stop = start - one.size_bytes, stop - one.size_bytes
+        start = start - one.size_bytes
+        stop = stop - one.size_bytes
     return [one for one in segments if one.start < one.stop]
 
 

@@ -25,11 +25,14 @@ def read_inventory(
     view: View, bucket: BucketRecord, keys: DataKeys, *, after: str = "", key: str = ""
 ) -> Inventory:
     """Describe only ``key``, or else the next objects in key order."""
-    names, cursor = [key], None
+    names = [key]
+    cursor = None
     if not key:
         page = view.list_keys(bucket.bucket_id, after=after, limit=_ROWS_MAX, switch=bucket.switch)
-        names, cursor = [one.key for one in page.objects], page.last if page.truncated else None
-    objects, row_count = [], 0
+        names = [one.key for one in page.objects]
+        cursor = page.last if page.truncated else None
+    objects = []
+    row_count = 0
     for name in names:
         record = view.visible_object(bucket, name)
         if record is not None and not record.is_marker:
@@ -58,7 +61,8 @@ def _headers_digest(record: ObjectRecord) -> bytes:
 
 
 def _facts(view: View, key: str, record: ObjectRecord, keys: DataKeys) -> Facts:
-    lock, parts = record.lock or ObjectLock(), parts_of(view, record)
+    lock = record.lock or ObjectLock()
+    parts = parts_of(view, record)
     encryption = b""
     if stored := record.encryption:
         # The clusters wrap an SSE-S3 data key with different master keys.

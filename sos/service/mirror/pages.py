@@ -48,7 +48,8 @@ class PageReader:
 
     def read(self) -> Page:
         rows = self._differences() if self._query.base else self._objects()
-        entries, size_bytes = [], 0
+        entries = []
+        size_bytes = 0
         for count, (cursor, entry) in enumerate(rows, start=1):
             if entry is not None:
                 entries.append(entry)
@@ -58,13 +59,16 @@ class PageReader:
         return Page(entries=tuple(entries), cursor=None)
 
     def _objects(self) -> Iterator[tuple[str, Entry | None]]:
-        number, after = self._query.snapshot, self._query.cursor
+        number = self._query.snapshot
+        after = self._query.cursor
         for key, record in self._view.objects_at(self._bucket_id, number, after=after):
             yield key, None if record is None else self._entry(key, record)
 
     def _differences(self) -> Iterator[tuple[str, Entry | None]]:
         """Unlike in a user's diff, a new time or lock is a difference."""
-        view, bucket_id, query = self._view, self._bucket_id, self._query
+        view = self._view
+        bucket_id = self._bucket_id
+        query = self._query
         for cursor, span in spans_after(view, bucket_id, query.base, bytes.fromhex(query.cursor)):
             if span.until > query.snapshot:
                 return
@@ -78,7 +82,8 @@ class PageReader:
 
     def _entry(self, key: str, record: ObjectRecord) -> Entry:
         segments = stored_segments(self._view, record)
-        crc64, data = stored_crc64(segments), None
+        crc64 = stored_crc64(segments)
+        data = None
         origin = identity_of(self._cluster_id, record, crc64)
         if record.manifest is None and self._query.has_bodies and not self._seems_held(key, record):
             data = segments[0].data if segments else b""
@@ -89,7 +94,9 @@ class PageReader:
 
     def _seems_held(self, key: str, record: ObjectRecord) -> bool:
         """Guess whether the target has an inline body. If it does not, it asks for the body."""
-        view, base, blob = self._view, self._query.base, record.blob
+        view = self._view
+        base = self._query.base
+        blob = record.blob
         if not base or blob is None or not record.inline:
             return False
         if record.size_bytes <= RESENT_BYTES_MAX:

@@ -248,7 +248,8 @@ class MirrorSource:
     def _check_lineage(self, view: View, bucket: BucketRecord) -> None:
         if not self.lineage:
             return
-        actual, leases = lineage_of(view, bucket), leases_of(view, bucket)
+        actual = lineage_of(view, bucket)
+        leases = leases_of(view, bucket)
         if self.lineage.rpartition("-")[0] != actual.rpartition("-")[0]:
             raise SourceChanged("The source cluster was reinstalled, recovered or restored.")
         if self.lineage != actual:
@@ -263,7 +264,8 @@ class MirrorSource:
         return leases_of(view, bucket).find(self.mirror, self.call.access_key) if bucket else None
 
     def _awaits_confirmation(self, view: View) -> bool:
-        bucket, lease = view.bucket(self.call.bucket), self._lease(view)
+        bucket = view.bucket(self.call.bucket)
+        lease = self._lease(view)
         if bucket is None or lease is None or view.level() < LEVEL_PROTECTION:
             return False
         return not is_confirmed(view, bucket, lease)
@@ -275,7 +277,8 @@ class MirrorSource:
 
     def _has_changed(self, view: View) -> bool:
         """Return False only if the caller holds the base, and no object was written after it."""
-        bucket, lease = view.bucket(self.call.bucket), self._lease(view)
+        bucket = view.bucket(self.call.bucket)
+        lease = self._lease(view)
         if bucket is None or lease is None:
             return True
         is_held = any(one.number == self.base for one in leased(view, bucket, [lease]))
@@ -288,11 +291,13 @@ class MirrorSource:
     def _round(
         self, time_ms: int, view: View, bucket: BucketRecord, *, is_new: bool = False
     ) -> Round | Rejection:
-        lease, readable = self._lease(view), self._readable(view, bucket)
+        lease = self._lease(view)
+        readable = self._readable(view, bucket)
         query = PageQuery(lease.newest if lease and is_new else self.base, self.base)
         if query.snapshot not in readable:
             return Rejection.NO_SUCH_SNAPSHOT
-        revision, description = self.revision and _revision_of(view, bucket), None
+        revision = self.revision and _revision_of(view, bucket)
+        description = None
         if revision != self.revision:
             description = replace(self.describe(view, bucket), revision=revision)
         return Round(

@@ -247,7 +247,8 @@ class BodyStore:
         if written.scheme is not None:
             await self._placed.drop_fragments(written)
             return
-        members, policy = self._members.all(), self._link.state.policy
+        members = self._members.all()
+        policy = self._link.state.policy
         if policy.replicas is not None:
             targets = self._members.placement(policy).targets(written.blob_id)
             members = self._members.of(
@@ -259,7 +260,8 @@ class BodyStore:
         self, blob: BlobId, bucket: str, upload: UploadBody, chunks: AsyncIterator[Buffer]
     ) -> StagedBlob:
         self.check_space(for_blob=True)
-        encoder, size_bytes = self._encoder, upload.expected_bytes
+        encoder = self._encoder
+        size_bytes = upload.expected_bytes
         replicate = partial(self._write_blob, blob, size_bytes=size_bytes)
         write: Replicate = replicate
         if encoder is not None and (scheme := encoder.scheme_for(bucket)):
@@ -278,7 +280,8 @@ class BodyStore:
         size_bytes: int | None,
         policy: PlacementPolicy | None = None,
     ) -> WrittenBlob:
-        state, members = self._link.state, self._members.staying()
+        state = self._link.state
+        members = self._members.staying()
         policy = policy or state.policy
         try:
             if policy.replicas is not None:

@@ -178,7 +178,8 @@ class CopyService:
         encryption = None
         if request.encryption is not None:
             key = await self._keys.create(request.encryption)
-            body, encryption = self._encryption.of_object(body, key), key.encryption
+            body = self._encryption.of_object(body, key)
+            encryption = key.encryption
         staged = await self._bodies.stage(body, request.target.bucket)
         digests = staged.digests
         while True:
@@ -225,7 +226,8 @@ class CopyService:
         new: NewBytes | None = None,
         encryption: Encryption | None = None,
     ) -> tuple[CopyObject, invocations.Attempt | None]:
-        target, now_ms = request.target, self._clock.wall_ms()
+        target = request.target
+        now_ms = self._clock.wall_ms()
         command = CopyObject(
             access_key=target.access_key,
             source_bucket=request.source.bucket,

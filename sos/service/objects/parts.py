@@ -202,6 +202,7 @@ class PartsStream:
         await self.aclose()
 
     async def _close_current(self) -> None:
-        current, self._current = self._current, None
+        current = self._current
+        self._current = None
         if current is not None:
             await current.close()

@@ -148,7 +148,8 @@ class ObjectReader:
 
         Raises: CustomerKeyError, MasterKeyUnavailable, Corruption.
         """
-        record, data = found.record, found.data
+        record = found.record
+        data = found.data
         key = self._keys.open(record.encryption, customer_key)
         if key is None:
             return found
@@ -164,7 +165,8 @@ class ObjectReader:
         Raises: Unavailable if a holder is unreachable; Corruption if no holder has an intact
         replica, or if the ciphertext is not authentic.
         """
-        record, key = found.record, found.data_key
+        record = found.record
+        key = found.data_key
         assert record.encryption is None or key is not None, "the object was not unlocked"
         if record.manifest is not None:
             return await self._open_parts(session, record.manifest, key, start, stop)

@@ -91,7 +91,8 @@ class ObjectService:
         is_small = size_bytes is not None and size_bytes <= INLINE_BYTES_MAX
         prefix = invocation and invocations.put_prefix(invocation, target, condition)
         if invocation is not None and (is_small or not invocation.is_first_attempt):
-            condition, size_bytes = ALWAYS, None
+            condition = ALWAYS
+            size_bytes = None
         if is_small and condition is ALWAYS and writer in self._recent_writers:
             return None
 
@@ -123,10 +124,12 @@ class ObjectService:
 
         Raises: Unavailable, OutcomeUnknown, NotAllowed, and the errors of ``upload``.
         """
-        target, encryption = request.target, None
+        target = request.target
+        encryption = None
         if request.encryption is not None:
             key = await self._keys.create(request.encryption)
-            upload, encryption = self._encryption.of_object(upload, key), key.encryption
+            upload = self._encryption.of_object(upload, key)
+            encryption = key.encryption
         staged = await self._bodies.stage(upload, target.bucket)
         digests = staged.digests
         while True:

@@ -136,7 +136,8 @@ class TransactionService:
         Raises: Unavailable, OutcomeUnknown, NotAllowed, TransactionTooLarge, and Corruption if no
         member has the bytes of a copy's source.
         """
-        request, call = commit.request, commit.call
+        request = commit.request
+        call = commit.call
         if not all(type(step) is DeleteKey for step in request.steps):
             self._bodies.check_space()
         await self._check_sources(session, commit)
@@ -171,7 +172,8 @@ class TransactionService:
         encryption = None
         if commit.encryption is not None:
             key = await self._keys.create(commit.encryption)
-            upload, encryption = self._encryption.of_object(upload, key), key.encryption
+            upload = self._encryption.of_object(upload, key)
+            encryption = key.encryption
         staged = await self._bodies.stage(upload, commit.bucket)
         if isinstance(staged, StagedBlob):
             blobs.append(staged)

@@ -58,7 +58,8 @@ class Reply(NamedTuple):
         if own is None:
             return cls(round_number, 0, 0, Standing.FOLLOWER, b"", 0)
         if own.commit_index:
-            standing, index = Standing.COMMITTING_LEADER, own.commit_index
+            standing = Standing.COMMITTING_LEADER
+            index = own.commit_index
         else:
             standing = Standing.LEADER if own.is_leader else Standing.FOLLOWER
             index = own.last_index
@@ -179,7 +180,8 @@ class PositionPeer:
     def ask(self, round_number: int, now_s: float) -> None:
         """Request the peer's position. ``prepare`` must have returned True."""
         assert self._stream is not None
-        self.outstanding, self._asked_s = round_number, now_s
+        self.outstanding = round_number
+        self._asked_s = now_s
         self._stream.write(_REQUEST.pack(round_number))
 
     def skip(self, duration_s: float) -> None:
@@ -200,7 +202,8 @@ class PositionPeer:
         except PeerUnreachable:
             self.skip(_REDIAL_S)
         finally:
-            self._stream, self.outstanding = None, 0
+            self._stream = None
+            self.outstanding = 0
 
     def _received(self, frame: memoryview) -> None:
         reply = Reply._make(_REPLY.unpack(frame))

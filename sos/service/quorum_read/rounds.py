@@ -179,7 +179,8 @@ class QuorumReads:
         now_s = self._loop.time()
         self._began_at = self.position()
         reason = self._obstacle(self._began_at, now_s)
-        self._in_flight, self._next = self._next, []
+        self._in_flight = self._next
+        self._next = []
         self._round_number += 1
         self._replies = []
         if reason is not None:
@@ -191,7 +192,8 @@ class QuorumReads:
 
     def _ask_peers(self, now_s: float) -> None:
         ready = [peer for peer in self._peers if peer.prepare(now_s)]
-        leader, needed = self._leader, self._replies_needed
+        leader = self._leader
+        needed = self._replies_needed
         if len(ready) < needed or (leader is not None and leader not in ready):
             self._finish(Fallback.NO_PEERS)
             return
@@ -274,7 +276,8 @@ class QuorumReads:
         self._finish(Fallback.LATE)
 
     def _finish(self, outcome: Barrier | Fallback) -> None:
-        waiters, self._in_flight = self._in_flight, []
+        waiters = self._in_flight
+        self._in_flight = []
         self._is_catching_up = False
         barrier = None
         if isinstance(outcome, Fallback):

@@ -197,7 +197,8 @@ def _versions_page(
 def _images_page(
     bucket: BucketRecord, sought: _Sought, after: bytes, view: View
 ) -> tuple[list[AffectedObject], bytes | None]:
-    found, row_key = [], None
+    found = []
+    row_key = None
     for row_key, record in islice(images_of(view, bucket.bucket_id, after), _PAGE_ROWS):
         if record.blob in sought or record.manifest in sought:
             key, snapshots = image_names(view, row_key)

@@ -45,7 +45,9 @@ class MemberAddresses:
         """Return every member of the current configuration, including this node."""
         state = self._link.state
         if state is not self._state:
-            self._state, self._placement, self._redundancy = state, None, None
+            self._state = state
+            self._placement = None
+            self._redundancy = None
             self._addresses = self._of_states(state.members)
             self._staying = self._of_states(one for one in state.members if not one.leaving)
             self._others = self._of_states(state.others)

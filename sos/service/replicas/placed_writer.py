@@ -48,7 +48,8 @@ class PlacedWriter:
 
         Raises: Unavailable, and the errors of ``chunks``. No replica remains after an error.
         """
-        quorum, replicas = placement.write_quorum, placement.policy.replicas
+        quorum = placement.write_quorum
+        replicas = placement.policy.replicas
         addresses = {member.node: member for member in self._members.staying()}
         avoid = self._avoided().union(without_room)
         ranked = placement.rank(blob, avoid=avoid)

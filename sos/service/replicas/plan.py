@@ -91,7 +91,9 @@ class Planner:
         conditions: Conditions,
         scheme: Scheme | None = None,
     ) -> None:
-        self._policy, self._members, self._conditions = policy, members, conditions
+        self._policy = policy
+        self._members = members
+        self._conditions = conditions
         self._scheme = scheme
         self._by_scheme: dict[Scheme | None, Planner] = {}
         self._rebuilders: dict[tuple[Holders, int], NodeId | None] = {}
@@ -213,7 +215,9 @@ class Planner:
     # --- erasure coding ---------------------------------------------------------------------------
     def fragment_repair(self, record: BlobRecord) -> Change | None:
         """Return the change that makes up the shortfall of an encoded blob."""
-        coded, blob, nodes = self.for_scheme(record.scheme), record.blob, record.nodes
+        coded = self.for_scheme(record.scheme)
+        blob = record.blob
+        nodes = record.nodes
         if coded.is_lost(nodes):
             targets = self.for_scheme(None).targets(blob)
             return Replicate(targets) if targets else None
@@ -237,7 +241,9 @@ class Planner:
         """
         if record.scheme != self._policy.erasure:
             return None
-        coded, blob, nodes = self.for_scheme(record.scheme), record.blob, record.nodes
+        coded = self.for_scheme(record.scheme)
+        blob = record.blob
+        nodes = record.nodes
         targets = coded.move_targets(blob, nodes)
         if coded.shortfall(nodes) and set(targets) == set(coded.repair_targets(blob, nodes)):
             return None
@@ -247,7 +253,8 @@ class Planner:
         self, record: BlobRecord, targets: list[NodeId], kept: list[NodeId]
     ) -> Replace | None:
         """Replace the fragments that are not on ``kept``, unreadable ones first, then its last."""
-        holders, reachable = [one.holder for one in record.fragments], self.redundancy.reachable
+        holders = [one.holder for one in record.fragments]
+        reachable = self.redundancy.reachable
 
         def worth(number: int) -> tuple[int, bool, bool]:
             node = holders[number]
@@ -265,7 +272,8 @@ class Planner:
         return self._obstacle_of(targets)
 
     def _obstacle_of(self, targets: Sequence[NodeId]) -> str | None:
-        scheme, blob = self._policy.erasure, BlobId(b"")
+        scheme = self._policy.erasure
+        blob = BlobId(b"")
         planner = self.for_scheme(scheme)
         redundancy = planner.redundancy
         if scheme is None:

@@ -217,7 +217,8 @@ class BulkClient:
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open a connection to the admin port. Nothing else depends on the transport."""
-        host, port = self.address.host, self.address.port
+        host = self.address.host
+        port = self.address.port
         try:
             return await asyncio.open_connection(
                 host, port, ssl=self.address.tls, limit=BUFFER_BYTES
@@ -292,7 +293,8 @@ class BulkClient:
     async def _read_response(self, reader: asyncio.StreamReader) -> AdminResponse:
         """aiohttp's client cannot hand over a connection, except to its own WebSocket."""
         head = await reader.readuntil(b"\r\n\r\n")
-        status, length = _STATUS.match(head), _LENGTH.search(head)
+        status = _STATUS.match(head)
+        length = _LENGTH.search(head)
         size_bytes = int(length[1]) if length else 0
         if status is None or size_bytes > _ERROR_BYTES_MAX:
             raise not_a_node(self.address)

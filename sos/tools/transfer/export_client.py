@@ -172,7 +172,8 @@ class _BodyCursor:
                 self._stop = self.offset + entry
             else:
                 batch.append(MissingBody(BlobId(self._blobs[self._position]), entry))
-                self._position, self.offset = self._position + 1, 0
+                self._position = self._position + 1
+                self.offset = 0
         return batch
 
     def _piece(self, data: bytes, *, is_last: bool) -> BodyPiece:

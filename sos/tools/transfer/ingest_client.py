@@ -226,7 +226,8 @@ async def _send_version(call: ClientCall, version: NewVersion, body: Body) -> Ex
                 pending += chunk
                 if len(pending) < WHOLE_BYTES_MAX:
                     continue
-                chunk, pending = bytes(pending), bytearray()
+                chunk = bytes(pending)
+                pending = bytearray()
             for start in range(0, len(chunk), BLOCK_BYTES):
                 await call.send_bytes(memoryview(chunk)[start : start + BLOCK_BYTES])
     if pending:

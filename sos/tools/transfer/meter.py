@@ -25,7 +25,8 @@ class Meter:
         """Start a phase. A total of 0 means that it is unknown."""
         self._samples = deque([(time.monotonic(), 0, 0)])
         self.done_bytes = self.done_count = 0
-        self.total_bytes, self.total_count = total_bytes, total_count
+        self.total_bytes = total_bytes
+        self.total_count = total_count
         self._phase, self._noun = phase, re.sub("ies$", "y", unit).removesuffix("s")
 
     def add_total(self, size_bytes: int = 0, count: int = 0) -> None:
@@ -40,7 +41,8 @@ class Meter:
 
     def describe(self) -> str:
         """Return the phase, the work done, the recent rate and the time left."""
-        now, samples = time.monotonic(), self._samples
+        now = time.monotonic()
+        samples = self._samples
         samples.append((now, self.done_bytes, self.done_count))
         while len(samples) > 2 and now - samples[1][0] > _RATE_WINDOW_S:
             samples.popleft()

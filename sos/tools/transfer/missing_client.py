@@ -44,7 +44,8 @@ class MissingClient:
 
     async def blobs(self) -> AsyncIterator[tuple[list[BodyRef], int]]:
         """Yield batches of missing blobs, each with the number of blobs that were checked."""
-        after, backoff = b"", self._bulk.backoff()
+        after = b""
+        backoff = self._bulk.backoff()
         while True:
             try:
                 async with self._bulk.call("missing.blobs", [after]) as call:

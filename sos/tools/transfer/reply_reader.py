@@ -9,7 +9,8 @@ from sos.tools.transfer.s3_replies import Reply, S3ClientError
 
 async def read_reply(response: aiohttp.ClientResponse, bytes_max: int) -> Reply:
     """Read the whole body. Raises: S3ClientError if it exceeds ``bytes_max``."""
-    chunks, size = [], 0
+    chunks = []
+    size = 0
     try:
         while chunk := await response.content.readany():
             size += len(chunk)

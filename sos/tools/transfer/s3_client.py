@@ -355,7 +355,8 @@ class S3Client:
         elif isinstance(error, _ProxyRefused | aiohttp.ClientHttpProxyError):
             cause = f"the proxy answered with the status {error.status}"
         elif isinstance(error, aiohttp.ClientSSLError):
-            cause, step = "the TLS handshake failed", "check whether the endpoint uses http://"
+            cause = "the TLS handshake failed"
+            step = "check whether the endpoint uses http://"
         elif isinstance(error, TimeoutError):
             cause = "the store did not answer in time"
         elif isinstance(error, aiohttp.ClientConnectorError):

@@ -103,7 +103,8 @@ def read_profile(environ: Mapping[str, str], explicit: str = "") -> Profile:
     name = explicit or chosen_profile(environ) or "default"
     config_path = environ.get("AWS_CONFIG_FILE") or "~/.aws/config"
     keys_path = environ.get("AWS_SHARED_CREDENTIALS_FILE") or "~/.aws/credentials"
-    config, keys = _read_sections(config_path, environ), _read_sections(keys_path, environ)
+    config = _read_sections(config_path, environ)
+    keys = _read_sections(keys_path, environ)
     headings = (f"profile {name}", name) if name == "default" else (f"profile {name}",)
     values: dict[str, str] = {}
     in_config: Mapping[str, str] = {}

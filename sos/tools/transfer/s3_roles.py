@@ -147,7 +147,8 @@ class _StsCall:
             await asyncio.sleep(pause_s)
 
     async def _post(self, body: bytes, keys: Keys | None) -> Reply:
-        url, proxy = self._sts.url, self._sts.proxy
+        url = self._sts.url
+        proxy = self._sts.proxy
         headers = {"content-type": "application/x-www-form-urlencoded; charset=utf-8"}
         if keys is not None:
             headers = Signer(self._sts.region).sign(

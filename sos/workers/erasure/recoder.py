@@ -198,10 +198,8 @@ class Recoder:
         return True
 
     async def _encode(self, record: BlobRecord, change: Encode, progress: Progress) -> None:
-        size_bytes, freeing = (
-            record.size_bytes // change.scheme.data,
-            freed_by(record, change.scheme),
-        )
+        size_bytes = record.size_bytes // change.scheme.data
+        freeing = freed_by(record, change.scheme)
         claims = {
             node: Claim(Purpose.EXCHANGE if node in freeing else Purpose.REPAIR, size_bytes)
             for node in change.targets
@@ -247,7 +245,8 @@ class Recoder:
 
         Their members report them instead, and apply lists or drops each one.
         """
-        blob, nodes = record.blob, change.targets
+        blob = record.blob
+        nodes = change.targets
         index, is_fenced = await self._access.read(
             lambda view: (view.applied_index, any(fenced(view, node, [blob]) for node in nodes))
         )

@@ -123,7 +123,8 @@ class Converter:
     async def _pass(self, indexes: Sequence[_Index], remaining: Tally, retry: Backoff) -> None:
         """Try each blob once, and pause afterwards if any is left."""
         planner = self._access.peek(partial(Planner.of, self._conditions))
-        phase, error = remaining.phase, planner.conversion_obstacle() or ""
+        phase = remaining.phase
+        error = planner.conversion_obstacle() or ""
         before = self._tallies.get(phase, remaining)
         self._tallies[phase] = replace(
             before,

@@ -138,7 +138,8 @@ class RangeWalk:
                 batch_bytes += record.size_bytes
                 if len(batch) >= RESYNC_BATCH_BLOBS or batch_bytes >= RESYNC_BATCH_BYTES:
                     yield batch
-                    batch, batch_bytes = [], 0
+                    batch = []
+                    batch_bytes = 0
             await asyncio.sleep(PAGE_PAUSE_S)
         if batch:
             yield batch
@@ -175,7 +176,8 @@ class RangeWalk:
             yield self._access.peek(next_page)
 
     async def _share_of_range(self) -> AsyncIterator[list[BlobRecord]]:
-        order, after = self._order, self._order.after
+        order = self._order
+        after = self._order.after
         read_page: Callable[..., list[BlobRecord]] = View.blobs
         if order.reads_rows:
             read_page = partial(unindexed.missing_page, node=self._member.node)
@@ -203,7 +205,8 @@ class RangeWalk:
         return self._planner.fragment_repair(record)
 
     def _is_own(self, blob: BlobId, holders: Sequence[NodeId]) -> bool:
-        node, planner = self._member.node, self._planner
+        node = self._member.node
+        planner = self._planner
         if self._order.task is Task.REBALANCE:
             return node not in holders and node in planner.move_targets(blob, holders)
         if node in holders:
@@ -244,7 +247,8 @@ class RangeWalk:
                 group.create_task(run(batch))
 
     async def _pull(self, batch: list[BlobRecord]) -> None:
-        counts, begun_bytes = self._counts, 0
+        counts = self._counts
+        begun_bytes = 0
         sizes = {record.blob: record.size_bytes for record in batch}
         counts.bytes_total += sum(sizes.values())
         # In catalog order, each replica report changes few pages.
@@ -274,7 +278,8 @@ class RangeWalk:
                 counts.failed_blob = blob
 
     async def _drop(self, batch: list[BlobRecord]) -> None:
-        node, trim = self._member.node, self._planner.trim
+        node = self._member.node
+        trim = self._planner.trim
         surplus = [
             Surplus(blob=one.blob, node=node, keep=trim(one.blob, one.holders).kept)
             for one in batch

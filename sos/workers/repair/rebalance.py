@@ -74,8 +74,10 @@ class Rebalancer:
 
     async def run(self, conditions: Conditions, repair: Callable[[], Tally | None]) -> None:
         """Work for the current placement until cancelled. Raises: Unavailable, OutcomeUnknown."""
-        access, clock = self._access, self._clock
-        self.tally, self._error = None, ""
+        access = self._access
+        clock = self._clock
+        self.tally = None
+        self._error = ""
         while not has_passes(access.peek(placement_policy)):  # noqa: ASYNC110
             await asyncio.sleep(_ROUND_S)
         range_retry = Backoff(_ROUND_S, _RANGE_RETRY_S_MAX)
@@ -108,10 +110,8 @@ class Rebalancer:
         A new leader does not know when an outage began, and searches from the GC watermark.
         """
         index, watermark = self._access.peek(lambda view: (view.applied_index, view.gc_watermark()))
-        after, last = (
-            max(self._searched[0], watermark).to_bytes(8),
-            self._access.peek(View.last_blob),
-        )
+        after = max(self._searched[0], watermark).to_bytes(8)
+        last = self._access.peek(View.last_blob)
         while after < last and (
             page := self._access.peek(partial(View.blobs, after=after, limit=ROWS))
         ):
@@ -190,7 +190,8 @@ class Rebalancer:
         self, state: RebalancePass, error: str = "", running: Counts | None = None, count: int = 0
     ) -> Tally:
         """Set ``tally``, extrapolating from the pass so far and a range of ``count`` blobs."""
-        running, seen = running or Counts(), state.blobs_done + count
+        running = running or Counts()
+        seen = state.blobs_done + count
         total = max(self._access.peek(View.counters).blob_count + self._fragment_count, seen)
         self.tally = Tally(
             phase="rebalance",

@@ -71,7 +71,8 @@ class Surveyor:
     ) -> None:
         # A new job does not wait for uploads, because a loss may have started it.
         indexes: deque[int] = deque(maxlen=_SETTLE_ROUNDS + 1)
-        surveyed, reported = None, None
+        surveyed = None
+        reported = None
         while True:
             began_s = self._clock.monotonic()
             indexes.append(self._access.peek(lambda view: view.applied_index))
@@ -149,7 +150,8 @@ class _Findings:
     def add(self, one: HolderSet, oldest: BlobId, nodes: Iterable[NodeId]) -> None:
         """Count a set that needs work, which may fall to ``nodes``."""
         planner = self._planner.for_scheme(one.scheme)
-        is_lost, index = planner.is_lost(one.holders), first_index_of(oldest)
+        is_lost = planner.is_lost(one.holders)
+        index = first_index_of(oldest)
         for node in self.backlogs.keys() & nodes:
             backlog = self.backlogs[node]
             if is_lost:

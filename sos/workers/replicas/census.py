@@ -37,7 +37,8 @@ class TakeCensus(Job[None, Counted], frozen=True):
 
     async def run(self, catalog: CatalogClient) -> Counted:
         index = catalog.peek(lambda view: view.applied_index)
-        redundancy, tally = self.scope.redundancy(), Tally(self.scope)
+        redundancy = self.scope.redundancy()
+        tally = Tally(self.scope)
         is_compared = all(one.is_compared for one in self.scope.members if one.is_reachable)
         sets = await holder_sets(catalog, redundancy.reachable if is_compared else ())
         short_from = index

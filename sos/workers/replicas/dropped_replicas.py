@@ -86,7 +86,8 @@ class DroppedReplicaCollector:
         The delay lets reads in progress finish or pin the blob.
         """
         if self._seen is not None and self._clock.monotonic() >= self._seen[0]:
-            index, self._seen = self._seen[1], None
+            index = self._seen[1]
+            self._seen = None
             await self._collect_up_to(await self._access.durable(index))
         if self._seen is None and self._page(b"", limit=1):
             index = self._access.peek(lambda view: view.applied_index)
@@ -131,7 +132,8 @@ class DroppedReplicaCollector:
         policy = placement_policy(view)
         redundancy = Redundancy(policy, view.members(), reachable=reachable)
         for blob in blobs:
-            row, record = view.get(DROPPED, (self._self_id, blob)), view.blob_file(blob)
+            row = view.get(DROPPED, (self._self_id, blob))
+            record = view.blob_file(blob)
             if row is None or row.index > index:
                 continue
             is_held = any(hold.keeps(first_index_of(blob), row.index) for hold in holds)

@@ -143,8 +143,10 @@ class ReplicaReporter:
         try:
             while self._late or self._own:
                 await asyncio.sleep(RETRY_S if self._is_failing else _PAUSE_S)
-                late, self._late = self._late, {}
-                self._in_flight, self._own = self._own, {}
+                late = self._late
+                self._late = {}
+                self._in_flight = self._own
+                self._own = {}
                 await self._report(self._in_flight)
                 for address in self._members.of(frozenset(late)):
                     await self._notify(address, late[address.node])

@@ -99,7 +99,8 @@ class _PullState:
 
     def take(self) -> list[Pulled]:
         self.changed.clear()
-        finished, self.done = self.done, []
+        finished = self.done
+        self.done = []
         for pulled in finished:
             del self.begun[pulled.blob]
         return finished
@@ -373,7 +374,8 @@ class Puller:
         if not download:
             # Most verifications confirm the catalog, and need no log entry.
             listed = self._access.peek(partial(_listed_on, self._self_id, gained + lost))
-            gained, lost = [b for b in gained if b not in listed], [b for b in lost if b in listed]
+            gained = [b for b in gained if b not in listed]
+            lost = [b for b in lost if b in listed]
             for blob in lost:
                 self._on_missed(blob)
             if not gained and not lost:

@@ -284,7 +284,9 @@ class SnapshotFetcher:
         self, peer: PeerAddress, token: str, descriptor: int, report: Report[Downloaded]
     ) -> int:
         """Download the snapshot into ``descriptor``, and return its size."""
-        offset, size_bytes, attempts = 0, -1, 0
+        offset = 0
+        size_bytes = -1
+        attempts = 0
         on_progress = _step_reporter(report, 0)
         while attempts < _ATTEMPTS_MAX:
             attempts += 1

@@ -86,7 +86,8 @@ class LostBlobs:
         delete marker releases the lost blob.
         """
         bucket, key, version, upload, snapshots = affected
-        name, fields = f"{bucket.name}/{key}", {"bucket": bucket.name, "key": key}
+        name = f"{bucket.name}/{key}"
+        fields = {"bucket": bucket.name, "key": key}
         if upload is not None:
             name += f" (unfinished upload {upload.hex()})"
             if name not in logged:

@@ -139,16 +139,19 @@ class ScrubRepairer:
         repairable_at = self._clock.monotonic()
         end = repairable_at + self._repair_s_max
         recovered: set[BlobId] = set()
-        damaged, open_min = set(self.lost_blobs.blobs), len(self.unrepaired)
+        damaged = set(self.lost_blobs.blobs)
+        open_min = len(self.unrepaired)
         while True:
             await self.refresh()
             now = self._clock.monotonic()
-            before, damaged = damaged, set(self.lost_blobs.blobs)
+            before = damaged
+            damaged = set(self.lost_blobs.blobs)
             newly_recovered = before - damaged - recovered
             if newly_recovered or len(self.unrepaired) < open_min:
                 recovered |= newly_recovered
                 open_min = min(open_min, len(self.unrepaired))
-                repairable_at, end = now, now + self._repair_s_max
+                repairable_at = now
+                end = now + self._repair_s_max
             if all(one.whole in self.lost_blobs for one in self.unrepaired.values()):
                 if now >= min(repairable_at + self._rebuild_s(known), end):
                     await self.lost_blobs.find_names(anew=True)
@@ -187,7 +190,8 @@ class ScrubRepairer:
                 await asyncio.sleep(0)  # Yield to client requests.
             if (bad := self.unrepaired.get(blob)) is None:
                 continue
-            record, whole = self._record(blob), self._record(bad.whole)
+            record = self._record(blob)
+            whole = self._record(bad.whole)
             self.lost_blobs.note(bad.whole, whole)
             if whole is None:
                 del self.unrepaired[blob]
@@ -241,7 +245,8 @@ class ScrubRepairer:
                 sets = list(islice(rest, PAGE_ROWS))
                 redundancy = self._members.redundancy(placement_policy(view))
                 lost = (one for one in sets if redundancy.of(one.scheme).is_lost(one.holders))
-                last, after = next(lost, None), b""
+                last = next(lost, None)
+                after = b""
                 if last is None:
                     return [], _ScanPosition(sets[-1] if len(sets) == PAGE_ROWS else None)
             page = view.ids_held_by(last.holders, after, PAGE_ROWS, last.scheme)

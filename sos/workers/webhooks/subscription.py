@@ -130,7 +130,8 @@ class Subscription:
         if step.message is not None and self._error is not None:
             self._log(log.info, "webhook.recovered")
         is_at_end = step.position == self._position
-        self._position, self._error = step.position, None
+        self._position = step.position
+        self._error = None
         self._backoff.reset()
         is_committed = await self._commit_if_due(step.stored)
         if not is_at_end:
@@ -146,7 +147,8 @@ class Subscription:
             # Like a gap, a skip is committed at once, so that no failover hides it.
             await self._commit(step.position, None, is_skip=True)
             self._log(log.warning, "webhook.skipped", key=message.key, why=failure.reason)
-            self._position, self._error = step.position, None
+            self._position = step.position
+            self._error = None
             self._backoff.reset()
             return
         if failure.reason != self._error:
@@ -194,7 +196,8 @@ class Subscription:
 
     def _next_step(self, view: View) -> _Step | None:
         """Find the next step, or return None if the subscription has ended."""
-        bucket, row = view.bucket(self._bucket), view.get(DELIVERIES, self._bucket)
+        bucket = view.bucket(self._bucket)
+        row = view.get(DELIVERIES, self._bucket)
         stored = None if row is None else row.find(self._webhook)
         if bucket is None or bucket.bucket_id != self._bucket_id or stored is None:
             return None

@@ -1197,13 +1197,7 @@ MUTANTS: Final = (
         name="M86",
         bug="A leader's gateway replies with its applied index instead of its commit index.",
         promises=("P8",),
-        edits=[
-            Edit(
-                "Reply.of",
-                "(Standing.COMMITTING_LEADER, own.commit_index)",
-                "(Standing.COMMITTING_LEADER, own.applied_index)",
-            )
-        ],
+        edits=[Edit("Reply.of", "index = own.commit_index", "index = own.applied_index")],
         tests={"sim": [_FREQUENT_READS]},
     ),
     Mutant(

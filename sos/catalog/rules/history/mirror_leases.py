@@ -144,7 +144,8 @@ def decide_end_leases(view: CatalogView, command: EndMirrorLeases, position: Pos
         return Decision(Done(existed=False))
     row = leases_of(view, bucket)
     if command.revokes:
-        ending, row = removable(view, bucket, row.leases), MirrorLeases(revoked=position.number)
+        ending = removable(view, bucket, row.leases)
+        row = MirrorLeases(revoked=position.number)
     return Decision(Done(), _store_without(view, bucket, row, ending, position))
 
 

@@ -100,7 +100,8 @@ def _aliased_state(view: CatalogView, alias: str) -> BucketRecord | None:
     if (snapshot := find_alias(view, alias)) and (bucket := view.bucket(snapshot.bucket)):
         return bucket_at(bucket, snapshot.number)
     if (place := split_window_alias(alias)) and (owner := view.get(HISTORIES, place[0])):
-        bucket, number = owning_bucket(view, owner), place[1]
+        bucket = owning_bucket(view, owner)
+        number = place[1]
         if bucket and is_in_window(bucket, number) and alias == window_alias(bucket.name, *place):
             return bucket_at(bucket, number)
     return None

@@ -85,7 +85,8 @@ def _may_delete(view: CatalogView, schedule: SnapshotSchedule) -> bool:
 @rule_for(RunSchedule)
 def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Position) -> Decision:
     """Take one step. A missed time is not made up for, and a refused snapshot is skipped."""
-    schedule, bucket = view.get(SCHEDULES, command.bucket), view.bucket(command.bucket)
+    schedule = view.get(SCHEDULES, command.bucket)
+    bucket = view.bucket(command.bucket)
     now_ms = command.now_ms
     if schedule is None or bucket is None or not is_due(view, schedule, now_ms):
         return Decision(Done(existed=False))

@@ -37,7 +37,8 @@ def decide_create_snapshot(
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    number, time_ms = position.number, command.now_ms
+    number = position.number
+    time_ms = command.now_ms
     if command.at_ms is not None:
         past = state_at(view, bucket, command.at_ms, command.now_ms)
         if past is None:
@@ -113,7 +114,8 @@ def remove_snapshot(
 
     A command that removes the newest snapshot must not remove another.
     """
-    history, bucket_id = bucket.history, bucket.bucket_id
+    history = bucket.history
+    bucket_id = bucket.bucket_id
     assert history is not None, "a bucket with a snapshot has no history"
     place = (bucket_id, snapshot.number, snapshot.name)
     following = next(snapshots_of(view, *place), None)
@@ -141,7 +143,8 @@ def decide_set_history_window(
     if bucket.switch is not None:
         return Decision(Rejection.BUCKET_SWITCHING)
     history, writes = begin_history(bucket)
-    window, number = history.window, position.number
+    window = history.window
+    number = position.number
     if window is None:
         if not command.keep_s:
             return Decision(Done(existed=False))

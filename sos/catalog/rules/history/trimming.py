@@ -107,7 +107,8 @@ def decide_trim_history(view: CatalogView, command: TrimHistory, position: Posit
     elif marks := _expired_marks(view, bucket_id, bucket, command.now_ms, limit=TRIM_ROWS_MAX):
         after, writes = _expire(view, bucket_id, before, marks, position)
     else:
-        after, writes = None, [DeleteRow(HISTORIES, bucket_id)]
+        after = None
+        writes = [DeleteRow(HISTORIES, bucket_id)]
     if bucket is not None:
         writes.append(PutBucket(replace(bucket, history=after)))
     return Decision(Done(), writes)
@@ -122,7 +123,8 @@ def _trim_range(
     batch = list(takewhile(lambda row: row[1].until <= end, spans))
     references = References(view)
     writes: list[Write] = []
-    image_count, retained_bytes = history.image_count, history.retained_bytes
+    image_count = history.image_count
+    retained_bytes = history.retained_bytes
     for cursor, span in batch:
         queued = queued._replace(cursor=cursor)
         if _is_in_snapshot(view, bucket_id, span):
@@ -132,7 +134,8 @@ def _trim_range(
         if record is None:
             raise Corruption(f"{describe(IMAGES.row_key(image))}: missing")
         writes.append(RemoveImage(bucket_id, span))
-        image_count, retained_bytes = image_count - 1, retained_bytes - record.size_bytes
+        image_count = image_count - 1
+        retained_bytes = retained_bytes - record.size_bytes
         if record.manifest is None:
             references.release(record.blob)
         elif references.release_manifest(record.manifest):

@@ -63,7 +63,8 @@ def decide_set_website(view: CatalogView, command: SetWebsite, position: Positio
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
-    old, site = website_of(view, bucket) or Website(), command.website
+    old = website_of(view, bucket) or Website()
+    site = command.website
     if site is None:
         if old.pin and command.keeps_pin:
             return Decision(Rejection.SNAPSHOT_IN_USE)

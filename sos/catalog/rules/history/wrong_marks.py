@@ -76,7 +76,8 @@ def _just_corrected(time: TrustedTime, now_ms: int) -> WrongDates | None:
 @rule_for(RepairMarks)
 def decide_repair_marks(view: CatalogView, command: RepairMarks, position: Position) -> Decision:
     """Merge a batch of future marks into one of the present. The result says if there were any."""
-    time, owner = view.get(TRUSTED_TIME, None), view.get(HISTORIES, command.bucket_id)
+    time = view.get(TRUSTED_TIME, None)
+    owner = view.get(HISTORIES, command.bucket_id)
     bucket = None if owner is None else owning_bucket(view, owner)
     if time is None or bucket is None or bucket.history is None or bucket.window is None:
         return Decision(Done(existed=False))

@@ -45,7 +45,8 @@ def is_revision(view: CatalogView, old: ObjectRecord | None, new: ObjectRecord |
 
 def _may_replace_lock(old: ObjectRecord, new: ObjectRecord) -> bool:
     """The source cannot weaken COMPLIANCE retention, or a lock from before the adoption."""
-    held, wanted = old.lock or ObjectLock(), new.lock or ObjectLock()
+    held = old.lock or ObjectLock()
+    wanted = new.lock or ObjectLock()
     is_mirrored = bool(old.origin and new.origin and old.origin.digest == new.origin.digest)
     if held.legal_hold and not (wanted.legal_hold or is_mirrored):
         return False
@@ -92,7 +93,9 @@ def end_round(
         refused = replace(mirror, round=replace(mirror.round, refusal=task.refusal))
         return [PutBucket(bucket), PutRow(MIRRORS, mirror.bucket, refused)]
     writes = discard_round(mirror)
-    history, window, number = bucket.history, bucket.window, position.number
+    history = bucket.history
+    window = bucket.window
+    number = position.number
     if mirror.base is None and history and window and window.opened >= mirror.mirror_id:
         # The window starts again, because the source did not have the states before this one.
         writes.append(queue_trim(view, bucket.bucket_id, window.floor, number))

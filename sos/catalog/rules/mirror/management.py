@@ -72,7 +72,9 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES
 @rule_for(AddMirror)
 def decide_add_mirror(view: CatalogView, command: AddMirror, position: Position) -> Decision:
     """Add the record, and create or adopt its bucket."""
-    name, source, access = command.bucket, command.source, command.access
+    name = command.bucket
+    source = command.source
+    access = command.access
     if view.get(MIRRORS, name) is not None or is_staging(name):
         return Decision(Rejection.MIRROR_EXISTS)
     if source is None:
@@ -106,7 +108,9 @@ def _take_bucket(
     view: CatalogView, mirror: MirrorRecord, position: Position
 ) -> list[Write] | Rejection:
     """Return the writes of the mirror, and of its read-only bucket with a history window."""
-    name, number, now_ms = mirror.bucket, mirror.mirror_id, mirror.created_ms
+    name = mirror.bucket
+    number = mirror.mirror_id
+    now_ms = mirror.created_ms
     bucket = BucketRecord(
         name=name, created_ms=now_ms, object_count=0, size_bytes=0, bucket_id=number
     )

@@ -46,7 +46,8 @@ def decide_report_mirror(view: CatalogView, command: ReportMirror, position: Pos
     mirror = view.get(MIRRORS, command.bucket)
     if mirror is None or mirror.mirror_id != command.mirror_id:
         return Decision(Rejection.NO_SUCH_MIRROR)
-    old, new = mirror.base, command.base
+    old = mirror.base
+    new = command.base
     if new and mirror.bucket != ALL_BUCKETS and not (old and old.is_same_snapshot(new)):
         return Decision(Rejection.ROUND_OUTDATED)
     reported = replace(
@@ -104,7 +105,8 @@ def decide_begin_round(view: CatalogView, command: BeginRound, position: Positio
     mirror = view.get(MIRRORS, command.bucket)
     if mirror is None or mirror.mirror_id != command.mirror_id or mirror.bucket == ALL_BUCKETS:
         return Decision(Rejection.NO_SUCH_MIRROR)
-    base, state = mirror.base, command.state
+    base = mirror.base
+    state = command.state
     is_next = command.follows == (None if base is None else base.position)
     if not is_next or mirror.is_paused or is_applying(view, mirror):
         return Decision(Rejection.ROUND_OUTDATED)
@@ -131,7 +133,8 @@ def decide_commit_round(view: CatalogView, command: CommitRound, position: Posit
     mirror = staging_mirror(view, command.bucket, command.round_id)
     if mirror is None:
         return Decision(Rejection.ROUND_OUTDATED)
-    bucket, staging = existing_bucket(view, mirror.bucket), existing_bucket(view, mirror.staging)
+    bucket = existing_bucket(view, mirror.bucket)
+    staging = existing_bucket(view, mirror.staging)
     task = BucketTask(
         task_id=position.number,
         kind=TaskKind.MIRROR,

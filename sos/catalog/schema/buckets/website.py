@@ -99,7 +99,8 @@ def with_own_pin(copied: bytes, own: bytes, *, since: int = 0) -> bytes:
     The copied pin matches no snapshot, so it would turn a working site off. The own pin counts
     only if its snapshot's number is above ``since``.
     """
-    site, pin = unpack_website(copied), unpack_website(own).pin
+    site = unpack_website(copied)
+    pin = unpack_website(own).pin
     if site.pin and pin and pin.number > since:
         return pack_website(site._replace(pin=pin))
     return copied

@@ -53,7 +53,8 @@ class CursorCodec:
     def decode_with_time(self, cursor: str) -> tuple[EventPosition, int]:
         """Return the arguments that ``encode`` had. Raises: MalformedCursor, CursorExpired."""
         data = bytes.fromhex(cursor) if _CURSOR.fullmatch(cursor) else b""
-        fields, crc = data[:-4], int.from_bytes(data[-4:], "big")
+        fields = data[:-4]
+        crc = int.from_bytes(data[-4:], "big")
         if not fields or fields[0] != _FORMAT or zlib.crc32(fields, self._seed) != crc:
             raise MalformedCursor("the cursor is not one that this bucket's change feed issued")
         _, scope, number, ordinal, time_ms = _FIELDS.unpack(fields)

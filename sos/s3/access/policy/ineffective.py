@@ -153,7 +153,8 @@ def _misspelt_names(row: Row, parsed: list[Statement], *, allows_extras: bool) -
 
 
 def _fault_of_resource(resource: Resource) -> str | None:
-    scope, path = resource.scope, resource.path.text
+    scope = resource.scope
+    path = resource.path.text
     first_segment = path.partition("/")[0]
     if _may_be_iam(scope):
         is_literal = first_segment.replace("-", "").isalpha()

@@ -176,7 +176,8 @@ def split_bindings(stored: bytes) -> tuple[dict[str, str] | None, bytes]:
 
 
 def _check_cost(rows: list[Any]) -> None:
-    texts, pending = [], list(rows)
+    texts = []
+    pending = list(rows)
     while pending:
         value = pending.pop()
         if isinstance(value, str):
@@ -418,7 +419,8 @@ def _check_action(text: str, kind: PolicyKind) -> None:
 def _check_bucket_statement(
     row: dict[str, Any], actions: list[str], resources: list[str], grammar: _Grammar
 ) -> None:
-    bucket, known = grammar.bucket, ACTIONS if grammar.is_basic else WITH_SOS_ACTIONS
+    bucket = grammar.bucket
+    known = ACTIONS if grammar.is_basic else WITH_SOS_ACTIONS
     for text in resources:
         _check_resource(text, bucket)
     if "NotAction" in row or "NotResource" in row:

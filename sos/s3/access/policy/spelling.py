@@ -82,6 +82,7 @@ def differs_by_one_keystroke(typed: str, meant: str) -> bool:
     if typed == meant or abs(len(typed) - len(meant)) > 1:
         return False
     while typed[:1] == meant[:1]:
-        typed, meant = typed[1:], meant[1:]
+        typed = typed[1:]
+        meant = meant[1:]
     swapped = typed[1::-1] + typed[2:]
     return meant in (typed[1:], swapped) or meant[1:] in (typed, typed[1:])

@@ -94,7 +94,8 @@ class ListenBucketNotification(ListOperation):
 
 
 def _parse_listen(request: Request) -> ListenBucketNotification:
-    prefix, suffix = request.params.get("prefix", ""), request.params.get("suffix", "")
+    prefix = request.params.get("prefix", "")
+    suffix = request.params.get("suffix", "")
     check_wildcards("prefix", prefix)
     check_wildcards("suffix", suffix)
     return ListenBucketNotification(

@@ -336,7 +336,8 @@ class CompleteMultipartUpload(UploadOperation):
 
 
 def _parse_complete(request: Request) -> CompleteMultipartUpload:
-    headers, settings = request.headers, request.settings
+    headers = request.headers
+    settings = request.settings
     # A checksum header describes the assembled object here, not the request body.
     body_headers = {
         name: text

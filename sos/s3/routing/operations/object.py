@@ -93,7 +93,8 @@ class ReadOperation(ObjectOperation):
     @classmethod
     def parse(cls, request: Request) -> Self:
         """Parse a GET or HEAD of an object. Raises: InvalidArgument, InvalidRequest."""
-        headers, params = request.headers, request.params
+        headers = request.headers
+        params = request.params
         overrides: tuple[tuple[str, str], ...] = ()
         version_id: str | None = None
         if params:
@@ -424,7 +425,8 @@ def _parse_if_deleted(request: Request) -> bool:
 
 
 def _parse_delete(request: Request) -> DeleteObject:
-    headers, superset = request.headers, request.settings.superset
+    headers = request.headers
+    superset = request.settings.superset
     condition = parse_write_condition(headers, is_delete=True, superset=superset)
     if _parse_if_deleted(request):
         condition = replace(condition, if_none_match_any=True)

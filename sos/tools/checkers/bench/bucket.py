@@ -46,7 +46,8 @@ class Bucket:
 
     async def create(self) -> None:
         """Create the bucket, and wait until every endpoint has it. Raises: RequestFailed."""
-        region, document = self.store.credentials.region, ""
+        region = self.store.credentials.region
+        document = ""
         if region != "us-east-1":  # CreateBucket requires the element to be absent for us-east-1.
             inner = f"<LocationConstraint>{html.escape(region)}</LocationConstraint>"
             document = f"<CreateBucketConfiguration>{inner}</CreateBucketConfiguration>"

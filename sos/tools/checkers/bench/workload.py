@@ -68,7 +68,8 @@ class Workload:
 
     async def measure(self, duration_s: float) -> Sample:
         """Start requests for ``duration_s``, and wait for the last. Raises: WrongResponse."""
-        start_s, cpu_start_s = time.perf_counter(), time.process_time()
+        start_s = time.perf_counter()
+        cpu_start_s = time.process_time()
         self._end_s = start_s + duration_s
         loops = asyncio.create_task(run_all([self._loop(n) for n in range(len(self._clients))]))
         try:
@@ -79,7 +80,8 @@ class Workload:
             await asyncio.wait([loops], timeout=_DRAIN_S)
             loops.cancel()
             raise
-        seconds, cpu_s = time.perf_counter() - start_s, time.process_time() - cpu_start_s
+        seconds = time.perf_counter() - start_s
+        cpu_s = time.process_time() - cpu_start_s
         ordered = sorted(self._latencies_s) or [0.0]
         return Sample(
             requests=len(self._latencies_s),
@@ -113,9 +115,11 @@ class Workload:
 
     def _requests(self, number: int) -> Iterator[Awaitable[object]]:
         """Yield the requests of connection ``number``. Every PUT writes a new key."""
-        client, bodies = self._clients[number], self._bodies
+        client = self._clients[number]
+        bodies = self._bodies
         keys = [stored_key(self._load.size_bytes, index) for index in range(len(bodies))]
-        prefix, written = f"write/{secrets.token_hex(6)}", ""
+        prefix = f"write/{secrets.token_hex(6)}"
+        written = ""
         methods = _METHODS[self._load.operation]
         # Connections start at different points of the mix, but always write before they delete.
         starts = [at for at, method in enumerate(methods) if at == 0 or method == "PUT"]

@@ -269,7 +269,8 @@ class Connection(asyncio.Protocol):
         length: int | None = 0
         if not bodiless:
             if headers.get("transfer-encoding", "").lower() == "chunked":
-                length, self._chunks = None, _Chunks()
+                length = None
+                self._chunks = _Chunks()
                 self._chunks.feed(bytes(self._buffer))
             elif "content-length" in headers:
                 length = int(headers["content-length"])

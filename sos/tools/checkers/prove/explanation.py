@@ -82,8 +82,10 @@ def explain_finding(finding: Finding) -> Explanation:
 
 
 def _summary(finding: Finding, names: _Names) -> str:
-    violation, culprit = finding.violation, finding.violation.culprit
-    request, response = _what(culprit, names), _culprit_response(finding, names)
+    violation = finding.violation
+    culprit = finding.violation.culprit
+    request = _what(culprit, names)
+    response = _culprit_response(finding, names)
     text = f"{culprit.client.capitalize()} sent {request} and received: {response}."
     if violation.right:
         right = [

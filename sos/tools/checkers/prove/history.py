@@ -99,7 +99,8 @@ def part_name(upload: str, number: int) -> str:
 
 def values_of(key: str, ops: Collection[Op]) -> set[str]:
     """Return every value that ``key`` may have held, following chains of copies."""
-    keys, found = {key}, 0
+    keys = {key}
+    found = 0
     while len(keys) > found:
         found = len(keys)
         keys |= {op.source for op in ops if op.source and op.key in keys}

@@ -190,7 +190,8 @@ class _Search:
                 if free:
                     bit = free.pop()
                 else:
-                    bit, highest = 1 << highest, highest + 1
+                    bit = 1 << highest
+                    highest = highest + 1
                 bit_of[n] = bit
                 self._pending(n)[bit] = n
                 continue

@@ -128,11 +128,13 @@ def _reduce(history: _History, kept: Sequence[Op]) -> Sequence[Op]:
     """Remove operations from ``kept``, earlier ones first, while the violation remains."""
     size = max(1, len(kept) // 2)
     while True:
-        at, is_smaller = 0, False
+        at = 0
+        is_smaller = False
         while at < len(kept):
             rest = [*kept[:at], *kept[at + size :]]
             if history.is_violated(rest):
-                kept, is_smaller = rest, True
+                kept = rest
+                is_smaller = True
             else:
                 at += size
         if size == 1 and not is_smaller:

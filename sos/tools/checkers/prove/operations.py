@@ -76,7 +76,8 @@ async def _create(client: Client, cell: Cell) -> None:
 async def _swap(client: Client, cell: Cell) -> None:
     """Race to replace one version with If-Match, sometimes with an outdated ETag."""
     (key,) = cell.keys
-    known, old = cell.etags.get(key), cell.old_etags.get(key)
+    known = cell.etags.get(key)
+    old = cell.old_etags.get(key)
     choice = client.random.random()
     if known is None:
         await client.put(cell, key)
@@ -92,7 +93,8 @@ async def _swap(client: Client, cell: Cell) -> None:
 
 async def _conditional_delete(client: Client, cell: Cell) -> None:
     (key,) = cell.keys
-    known, old = cell.etags.get(key), cell.old_etags.get(key)
+    known = cell.etags.get(key)
+    old = cell.old_etags.get(key)
     choice = client.random.random()
     if known is None or choice < 0.4:
         await client.put(cell, key)

@@ -9,7 +9,8 @@ from contextlib import ExitStack, contextmanager
 from typing import Final
 
 # The kernel's ephemeral ports start above this range.
-PORT_FIRST, PORT_LAST = 10_000, 32_760
+PORT_FIRST = 10_000
+PORT_LAST = 32_760
 _DRAWS_MAX: Final = 100  # random attempts per port
 
 

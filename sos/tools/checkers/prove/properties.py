@@ -389,7 +389,8 @@ def _copied(op: Op, group: list[Op]) -> tuple[str, ...]:
         one for one in group
         if one.returned is not None and one.returned > op.called and op.key in one.touched()
     ]  # fmt: skip
-    possible, seen = values_of(op.source, group), noticed_values(later)
+    possible = values_of(op.source, group)
+    seen = noticed_values(later)
     return (*sorted(possible & seen), *sorted(possible - seen)[:1])
 
 

@@ -259,7 +259,8 @@ class Cell:
 
 def _common_bytes(one: bytes, other: bytes) -> int:
     """Return the length of the common prefix."""
-    low, high = 0, min(len(one), len(other))
+    low = 0
+    high = min(len(one), len(other))
     while low < high:
         middle = (low + high + 1) // 2
         if one[:middle] == other[:middle]:

@@ -26,7 +26,8 @@ def finds_order(group: list[Op], *, tries_max: int = _TRIES_MAX) -> bool:
     shown = [noticed_values([replace(op, condition="", parts=())]) - {UNSEEN} for op in ops]
     # A search node is a state, and a bit set of the linearized operations.
     start: tuple[State, int] = ((None,) * len(registers), 0)
-    stack, tried = [start], {start}
+    stack = [start]
+    tried = {start}
     while stack and len(tried) < tries_max:
         state, placed = stack.pop()
         left = [n for n in range(len(ops)) if not placed >> n & 1]

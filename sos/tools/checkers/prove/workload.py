@@ -17,7 +17,8 @@ from sos.tools.checkers.prove.s3 import NO_BUCKET, Headers, Outcome, OutcomeKind
 
 _SIZES = (0, 0, 0, 0, 3_000, 20_000)  # stores handle small and large bodies differently
 _PAGES_MAX = 10  # for a LIST of three keys
-_BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.05, 2.0
+_BACK_OFF_S_MIN = 0.05
+_BACK_OFF_S_MAX = 2.0
 
 
 class RequestRateLimiter:
@@ -120,11 +121,13 @@ class Client:
 
     async def list_keys(self, cell: Cell) -> None:
         """List all pages. Each page is one operation, on the keys that earlier pages left open."""
-        keys, token = cell.keys, ""
+        keys = cell.keys
+        token = ""
         for _ in range(_PAGES_MAX):
             op = replace(self._call(self.next_id(), Kind.LIST, ""), keys=keys)
             page = await self._send(cell, op, partial(self.store.list_keys, cell.prefix, token))
-            keys, token = tuple(key for key in keys if not _page_covers(key, page)), page.next_token
+            keys = tuple(key for key in keys if not _page_covers(key, page))
+            token = page.next_token
             if not keys or not token:
                 break
 

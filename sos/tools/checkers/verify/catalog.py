@@ -185,7 +185,9 @@ def _verify_blobs(directory: Path, node: NodeId, stored: View, reporter: Reporte
     """Verify every replica that catalog or journal expects here, then report unreferenced files."""
     view = _replay(directory, stored, reporter)
     roots = blob_directories(directory, partial(reporter.finding, "blobs"))
-    total, done, count = view.counters().blob_bytes, 0, 0
+    total = view.counters().blob_bytes
+    done = 0
+    count = 0
     if view.has_holder_index():
         total = sum(one.node_bytes for one in view.holder_sets() if node in one.holders)
     redundancy = Redundancy(placement_policy(view), _members(directory, view))

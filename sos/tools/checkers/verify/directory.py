@@ -153,7 +153,8 @@ class _Verification:
         if identity is None:
             self._blobs_alone()
             return self._report
-        self._report.node, self._report.epoch = identity.node, identity.epoch
+        self._report.node = identity.node
+        self._report.epoch = identity.epoch
         self._marks(identity)
         with self._reading(DAMAGE_NOTE_NAME):
             self._start_markers(disk, identity)
@@ -352,7 +353,8 @@ class _Verification:
 
     def _check_consistency(self, identity: Identity, journal: FileJournal | None) -> None:
         """Check that journal, catalog and identity belong to the same cluster and point in time."""
-        facts, formation = self._report.facts, identity.formation
+        facts = self._report.facts
+        formation = identity.formation
         applied = facts.get("applied_index")
         if applied is None:
             return

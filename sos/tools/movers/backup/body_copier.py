@@ -86,7 +86,8 @@ class BodyCopier:
             total_bytes += size_bytes
             if total_bytes >= _REQUEST_BYTES or len(sizes) >= _REQUEST_BODIES_MAX:
                 yield _Request(sizes, set())
-                sizes, total_bytes = {}, 0
+                sizes = {}
+                total_bytes = 0
         if sizes:
             yield _Request(sizes, set())
 

@@ -174,7 +174,8 @@ class BodyIndex:
 
     def queued(self) -> Iterator[tuple[BlobId, int, int]]:
         """Yield the id, size and number of reliable pieces of each queued body, in order."""
-        query, after = "SELECT * FROM queue WHERE blob > ? ORDER BY blob LIMIT ?", b""
+        query = "SELECT * FROM queue WHERE blob > ? ORDER BY blob LIMIT ?"
+        after = b""
         while page := self._database.execute(query, (after, _PAGE_ROWS)).fetchall():
             after = page[-1][0]
             yield from page
@@ -195,7 +196,8 @@ class BodyIndex:
 
     async def rewrite_files(self) -> None:
         """Remove deleted packs from the index files, and delete their markers."""
-        repository, database = self._repository, self._database
+        repository = self._repository
+        database = self._database
         database.execute("CREATE TABLE remaining (name TEXT PRIMARY KEY)")
         async for file in repository.files(PACKS):
             database.execute("INSERT OR IGNORE INTO remaining VALUES (?)", (file.name,))
@@ -204,7 +206,8 @@ class BodyIndex:
             query = "SELECT 1 FROM remaining WHERE name = ?"
             return database.execute(query, (name,)).fetchone() is not None
 
-        writer, outdated = IndexWriter(repository), []
+        writer = IndexWriter(repository)
+        outdated = []
         for name in [file.name async for file in repository.files(INDEXES)]:
             listed = await self._read_index(name)
             kept = [contents for contents in listed if remains(contents.name)]
@@ -221,7 +224,8 @@ class BodyIndex:
         database.execute("DROP TABLE remaining")
 
     async def _load(self) -> None:
-        repository, database = self._repository, self._database
+        repository = self._repository
+        database = self._database
         # Prune condemns a pack, deletes it, and then deletes the marker. So markers come first.
         for folder in (CONDEMNED, DAMAGED):
             async for file in repository.files(folder):
@@ -277,7 +281,8 @@ class BodyIndex:
     def _packs_where(self, condition: str) -> Iterator[Pack]:
         """Yield packs in pages, so that the caller may change the database in between."""
         query = f"SELECT id, name, size, is_suspect FROM packs WHERE id > ? AND {condition}"  # noqa: S608 - a constant
-        query, after = f"{query} ORDER BY id LIMIT {_PAGE_ROWS}", 0
+        query = f"{query} ORDER BY id LIMIT {_PAGE_ROWS}"
+        after = 0
         while page := self._database.execute(query, (after,)).fetchall():
             after = page[-1][0]
             for _, name, size_bytes, is_suspect in page:

@@ -116,7 +116,8 @@ async def _read_span(repository: Repository, span: list[Location]) -> dict[Locat
         return {}
 
     def unseal() -> dict[Location, Piece]:
-        sealer, pieces = repository.sealing.of_file(pack), {}
+        sealer = repository.sealing.of_file(pack)
+        pieces = {}
         for location in span:
             at = location.offset - start
             block = content[at : at + location.data_bytes + overhead_bytes]

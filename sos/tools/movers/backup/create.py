@@ -121,7 +121,9 @@ class _Backup:
         self._copied_count = 0
 
     async def run(self) -> BackupResult:
-        admins, secret, failures = self._request.admins, self._request.root_secret, 0
+        admins = self._request.admins
+        secret = self._request.root_secret
+        failures = 0
         while True:
             admin = admins[failures % len(admins)]
             try:

@@ -146,7 +146,8 @@ class _Scan:
         query = "SELECT row_key, value FROM bad_images WHERE log_key = ?"
         async for log_key, value in self._rows(IMAGE_LOG.prefix):
             if row := execute(query, (log_key,)).fetchone():
-                bucket_id, span = image_id(row[0])[0], IMAGE_LOG.decode(log_key, value)
+                bucket_id = image_id(row[0])[0]
+                span = IMAGE_LOG.decode(log_key, value)
                 snapshots = self._snapshots(bucket_id, span)
                 self._check_version(bucket_id, span.key.encode(), IMAGES.decode(*row), snapshots)
 

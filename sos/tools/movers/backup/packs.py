@@ -101,7 +101,8 @@ class IndexWriter:
             await self.flush()
 
     async def flush(self) -> None:
-        packs, self._packs = self._packs, []
+        packs = self._packs
+        self._packs = []
         if packs:
             await self._repository.write(random_name(INDEXES), pack([tuple(p) for p in packs]))
             failpoints.hit("backup.index.written")
@@ -134,7 +135,9 @@ class PackWriter:
         await self._index.flush()
 
     async def _flush(self) -> None:
-        pieces, self._pieces, self._size_bytes = self._pieces, [], 0
+        pieces = self._pieces
+        self._pieces = []
+        self._size_bytes = 0
         await self._uploads.start(lambda: self._write(pieces))
 
     async def _write(self, pieces: list[Piece]) -> None:

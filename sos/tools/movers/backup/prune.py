@@ -95,7 +95,8 @@ async def prune_backups(
         pruner = _Pruner(repository, index, lock, meter, summary, is_dry_run=is_dry_run)
         await pruner.run(kept)
     if summary.freed_bytes and await repository.destination.keeps_deleted_files():
-        summary.retained_bytes, summary.freed_bytes = summary.freed_bytes, 0
+        summary.retained_bytes = summary.freed_bytes
+        summary.freed_bytes = 0
         summary.warnings.append(
             f"the bucket is versioned, so {format_bytes(summary.retained_bytes)} of deleted files"
             " stay as old versions: a lifecycle rule that expires noncurrent versions frees them"
@@ -192,7 +193,8 @@ class _Pruner:
 
     async def _delete_unused_packs(self) -> int:
         """Returns the number of bytes that ``_rewrite_packs`` has to copy."""
-        batch, copy_bytes = [], 0
+        batch = []
+        copy_bytes = 0
         async for pack, needed in self._wasteful_packs():
             copy_bytes += _stored_bytes(needed)
             if not needed:
@@ -215,7 +217,8 @@ class _Pruner:
                     copied_bytes += _stored_bytes(needed)
                 if len(batch) == _BATCH_FILES or copied_bytes >= _BATCH_COPY_BYTES:
                     await self._replace(batch, copied_bytes, writer)
-                    batch, copied_bytes = [], 0
+                    batch = []
+                    copied_bytes = 0
             if batch:
                 await self._replace(batch, copied_bytes, writer)
 

@@ -65,7 +65,8 @@ class _Cursor:
 
     def __init__(self, repository: Repository, run: Run, start: bytes, end: bytes | None) -> None:
         self._repository = repository
-        self._start, self._end = start, end
+        self._start = start
+        self._end = end
         self._segments = (
             segment
             for segment in run
@@ -75,7 +76,8 @@ class _Cursor:
 
     async def fill(self) -> bool:
         """Load segments until ``changes`` is not empty. Return False at the end of the run."""
-        start, end = self._start, self._end
+        start = self._start
+        end = self._end
         while not self.changes and (segment := next(self._segments, None)):
             changes = await read_segment(self._repository, segment)
             self.changes = [c for c in changes if start <= c[0] and (end is None or c[0] < end)]
@@ -83,7 +85,8 @@ class _Cursor:
 
     def take_through(self, last_key: bytes) -> list[Change]:
         count = bisect_right(self.changes, last_key, key=_KEY)
-        taken, self.changes = self.changes[:count], self.changes[count:]
+        taken = self.changes[:count]
+        self.changes = self.changes[count:]
         return taken
 
 
@@ -136,7 +139,9 @@ class RunWriter:
         return tuple(self._segments)
 
     async def _flush(self) -> None:
-        changes, self._changes, self._size_bytes = self._changes, [], 0
+        changes = self._changes
+        self._changes = []
+        self._size_bytes = 0
         data = await asyncio.to_thread(zlib.compress, pack(changes), 1)
         name = random_name(ROWS)
         size_bytes = len(data) + self._repository.sealing.overhead_bytes

@@ -202,7 +202,8 @@ class _Verifier:
         """Whether the pieces that a restore would read make up the blob. If not, note the packs."""
         locations = self._index.locations(record.blob)
         best = [next(same) for _, same in groupby(locations, attrgetter("number"))]
-        query, crc = "SELECT crc FROM crcs WHERE blob = ? AND number = ? AND pack = ?", 0
+        query = "SELECT crc FROM crcs WHERE blob = ? AND number = ? AND pack = ?"
+        crc = 0
         for at in best:
             (piece_crc,) = self._database.execute(query, (at.blob, at.number, at.pack)).fetchone()
             crc = combine_crc64nvme(crc, int.from_bytes(piece_crc, "big"), at.data_bytes)

@@ -48,7 +48,8 @@ def translate_acl(
     for name in _WIDEST_FIRST if may_be_public else ():
         given = {(grantee, permission.value) for grantee, permission in CANNED[name]}
         if given <= grants:
-            canned, grants = name, grants - given
+            canned = name
+            grants = grants - given
             break
     lost = ", ".join(f"{permission} for {grantee}" for grantee, permission in sorted(grants))
     return TranslatedAcl(canned, lost)

@@ -105,7 +105,8 @@ class BucketImport:
 
     async def run(self) -> None:
         """Raises: SosError or sqlite3.Error if the import of the bucket cannot continue."""
-        job, options = self._job, self._job.options
+        job = self._job
+        options = self._job.options
         if options.verify:
             await self._verify()
             return
@@ -169,7 +170,8 @@ class BucketImport:
             await self._compare_protection(source, protection.description)
 
     async def _open_source(self, report: BucketReport) -> tuple[SourceBucket, SourceProtection]:
-        store, keeps_encryption = self._job.source, not self._job.options.decrypt
+        store = self._job.source
+        keeps_encryption = not self._job.options.decrypt
         self._job.meter.begin(f"reading the settings of {self._name}")
         settings, described = await store.configuration(self._name, report)
         if not self._job.options.event_rules:
@@ -212,7 +214,8 @@ class BucketImport:
             await self._job.admin(SET_QUOTA, body)
 
     async def _compare_protection(self, source: SourceBucket, original: BucketProtection) -> None:
-        copy, differs = await self._job.ingest.protection(self._name), self._report.differs
+        copy = await self._job.ingest.protection(self._name)
+        differs = self._report.differs
         if self._job.options.drops_leading_slash or source.settings.is_minio:
             original = replace(original, unknown=(*original.unknown, "leading_slash"))
         for each in compare(original, copy):
@@ -236,7 +239,8 @@ class BucketImport:
         earlier: Scan | None = None,
     ) -> Scan:
         """Fill both sides of an inventory."""
-        job, parallel = self._job, self._job.options.parallel
+        job = self._job
+        parallel = self._job.options.parallel
         job.meter.begin(f"listing {self._name}{' again' if earlier else ''}", unit="entries")
         scan = Scan(source, inventory, self._report, job.meter, parallel=parallel, earlier=earlier)
         await scan.run()
@@ -248,7 +252,8 @@ class BucketImport:
 
     async def _compare(self, source: SourceBucket, earlier: Scan | None) -> bool:
         """List and compare both sides. Return False if that adds a problem to the report."""
-        job, options = self._job, self._job.options
+        job = self._job
+        options = self._job.options
         has_target = (await job.ingest.find_bucket(self._name)).bucket is not None
         if not has_target:
             self._report.problem(Kind.MISSING, "SOS lacks the bucket")
@@ -271,7 +276,8 @@ class BucketImport:
 
     async def _plan(self, inventory: Inventory) -> tuple[int, int]:
         """Mark the keys that need work, and return the number of versions and bytes to do."""
-        options, counts = self._job.options, self._report.counts
+        options = self._job.options
+        counts = self._report.counts
         count = size_bytes = steps = 0
         for key in inventory.source_keys():
             count_before = count
@@ -358,7 +364,9 @@ class BucketImport:
         ).run()
 
     async def _delete(self, source: SourceBucket, scan: Scan) -> None:
-        job, counts, inventory = self._job, self._report.counts, scan.inventory
+        job = self._job
+        counts = self._report.counts
+        inventory = scan.inventory
         count = await count_deletions(inventory) if scan.is_complete else 0
         if not job.options.delete:
             counts.deletions_not_applied = count
@@ -416,7 +424,8 @@ async def _confirm(
     source: SourceBucket, inventory: Inventory, key: str, report: BucketReport
 ) -> bool:
     """Ask the source about one key again, because a paged listing can skip entries."""
-    count, is_listed = _count(inventory, key), False
+    count = _count(inventory, key)
+    is_listed = False
     try:
         async for version in source.versions_of(key):
             inventory.confirm(version)

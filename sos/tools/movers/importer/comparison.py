@@ -69,7 +69,8 @@ class Comparison:
             extra.add(copy.key)
             if self._imported is None:
                 self._report.problem(Kind.EXTRA, f"only SOS has {_describe(copy)}", copy.key)
-        counts.only_in_target, counts.changed_during_run = extra.count, self._changed.count
+        counts.only_in_target = extra.count
+        counts.changed_during_run = self._changed.count
         if extra.count and self._imported is not None:
             self._report.note(f"only SOS has {extra.describe('version')}")
         if self._changed.count:
@@ -103,7 +104,8 @@ class Comparison:
 
     async def _has_changed(self, pair: Pair) -> bool:
         """Return whether the source has written or removed the version during the import."""
-        version, settings = pair.version, self._source.settings
+        version = pair.version
+        settings = self._source.settings
         if self._imported is None:
             return False
         if earlier := self._imported.find(version):
@@ -115,7 +117,8 @@ class Comparison:
         return version.modified_ms >= settings.read_ms or version.key in settings.uploading_keys
 
     async def _find_difference(self, pair: Pair) -> tuple[Kind, str] | None:
-        version, copy = pair.version, pair.copy
+        version = pair.version
+        copy = pair.copy
         if copy is None:
             return Kind.MISSING, f"SOS lacks {_describe(version)}"
         if not await self._has_same_content(pair, copy):

@@ -199,7 +199,9 @@ class VersionImport:
         self, version: SourceVersion, follows: bytes | None, checked: Digests | None
     ) -> Outcome:
         """Read and store a version. ``checked`` comes from an earlier read, if there was one."""
-        source, outcome, body = self._source, None, b""
+        source = self._source
+        outcome = None
+        body = b""
         is_large = version.size_bytes > WHOLE_BYTES_MAX
         async with self._streams if is_large else nullcontext(), self._requests:
             sizes = () if checked else await source.part_sizes(version, version.etag)
@@ -223,7 +225,8 @@ class VersionImport:
     async def _chunks(
         self, version: SourceVersion, download: Download, checked: Digests | None
     ) -> AsyncGenerator[bytes, None]:
-        size_bytes, sha256 = 0, hashlib.sha256()
+        size_bytes = 0
+        sha256 = hashlib.sha256()
         async for chunk in download.chunks:
             size_bytes += len(chunk)
             if size_bytes > version.size_bytes:

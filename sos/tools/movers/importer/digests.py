@@ -99,7 +99,8 @@ class BodyCheck:
 
     def conclude(self) -> Digests:
         """Return the digests for the second read. Raises: S3ClientError if the body is corrupt."""
-        sizes, checksum = self._sizes, self._checksum
+        sizes = self._sizes
+        checksum = self._checksum
         computed = (self._md5s.whole.digest().hex(), f"{self._md5s.composite.hex()}-{len(sizes)}")
         fitting_etags = [etag for etag in self._etags if etag in computed]
         stated = None if checksum is None else checksum.digest

@@ -199,7 +199,8 @@ def _next_marker(
     key = _decode(page.findtext("NextKeyMarker" if has_versions else "NextMarker"), is_encoded)
     version_id = page.findtext("NextVersionIdMarker")
     if not key and versions:
-        key, version_id = versions[-1].key, versions[-1].version_id
+        key = versions[-1].key
+        version_id = versions[-1].version_id
     if not key or not is_utf8(key):
         return []
     if not has_versions:

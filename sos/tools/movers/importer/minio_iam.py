@@ -163,7 +163,8 @@ class _Reader:
         return users
 
     def _service_accounts(self, groups: dict[str, _GroupFile]) -> dict[str, ServiceAccount]:
-        noun, accounts = "service account", {}
+        noun = "service account"
+        accounts = {}
         for name, file in self._load(noun, "service-accounts/(.+)/identity.json", _KeyFile).items():
             key = file.credentials
             if 0 < key.expires_s * 1000 <= SystemClock().wall_ms():

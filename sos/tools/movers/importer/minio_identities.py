@@ -116,7 +116,8 @@ class IdentityImport:
         await self._import(("user", name), arguments, needs, user.secret_key)
 
     async def _import_service_account(self, name: str, account: ServiceAccount) -> None:
-        entry, parent = ("service account", name), account.parent
+        entry = ("service account", name)
+        parent = account.parent
         has_user = parent in self._export.users or ("user", parent) in self._left_out
         if account.claims is None:
             reason = (
@@ -207,9 +208,11 @@ class IdentityImport:
             return
         names = ", ".join(f"{noun} {name!r}" for noun, name in self._created_keys)
         if self._job.options.dry_run:
-            verb, remedy = "would create", "delete it in MinIO before the import"
+            verb = "would create"
+            remedy = "delete it in MinIO before the import"
         else:
-            verb, remedy = "created", "it is back: run `sos user delete` or `sos key delete`"
+            verb = "created"
+            remedy = "it is back: run `sos user delete` or `sos key delete`"
         self._report.notes.append(
             f"SOS already had some of MinIO's identities, and this run {verb} more: {names}."
             f" If you deleted one of these in SOS, {remedy}."
@@ -249,9 +252,11 @@ class IdentityImport:
 
 async def import_quota(job: Job, name: str, report: Report) -> None:
     """Set a bucket's quota, unless it has one. Run this after the copy, which it could refuse."""
-    counts, part = report.identities["quota"], BucketReport(report, name)
+    counts = report.identities["quota"]
+    part = BucketReport(report, name)
     try:
-        wanted, current = await job.source.quota(name) or None, None
+        wanted = await job.source.quota(name) or None
+        current = None
         if (await job.ingest.find_bucket(name)).bucket is not None:
             current = (await job.admin(DESCRIBE_BUCKET, ExistingBucket(name))).quota.bytes
         if current not in (None, wanted):

@@ -51,7 +51,8 @@ def translate_policy(data: bytes, bucket: str, *, is_anonymous_only: bool) -> Tr
         rows = [row for each in given if (row := translated_statement(each, ignored))]
     except S3Error:
         return Translation(data, [], [])
-    notes, differences = [], []
+    notes = []
+    differences = []
     if is_anonymous_only:
         ignored += [f"the {r['Effect']} for {_whom(r)}" for r in rows if not is_for_everyone(r)]
         rows = [row | {"Principal": {"AWS": ["*"]}} for row in rows if is_for_everyone(row)]

@@ -24,7 +24,9 @@ def readable_policy(data: bytes, bucket: str) -> tuple[bytes | None, list[str], 
         text = serialize_policy(document | {"Statement": rows})
         return normalize_policy(text, bucket, minio_compat=True)
 
-    kept, omissions, lacks_deny = [], [], False
+    kept = []
+    omissions = []
+    lacks_deny = False
     try:
         document = load_policy_json(data)
         for position, row in enumerate(map(_with_local_principals, statements_of(document)), 1):

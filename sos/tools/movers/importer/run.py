@@ -80,7 +80,8 @@ async def run_import(
                 "nothing was compared, because the source lists no bucket for these keys: use the"
                 " keys of the buckets' owner, or name the buckets with --bucket"
             )
-        ingest, version_map = IngestClient(bulk), None
+        ingest = IngestClient(bulk)
+        version_map = None
         if options.version_map is not None:
             version_map = stack.enter_context(closing(VersionMap(options.version_map, ingest)))
             await version_map.load()
@@ -159,7 +160,8 @@ async def _import_identities(
 
 
 async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
-    others, after = Sample(), ""
+    others = Sample()
+    after = ""
     while rows := (await job.admin(LIST_BUCKETS, Page(after))).buckets:
         for row in rows:
             if row.account == "root" and row.name not in found.created_ms:

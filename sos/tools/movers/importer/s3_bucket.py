@@ -157,7 +157,8 @@ class S3Bucket(SourceBucket):
         count = part_count(etag)
         if not 0 < count <= PARTS_MAX:
             return ()
-        sizes, rest_bytes = [], version.size_bytes
+        sizes = []
+        rest_bytes = version.size_bytes
         for number in range(1, count):
             try:
                 size_bytes = await self._part_size(version, number, count)

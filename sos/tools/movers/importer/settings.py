@@ -290,7 +290,8 @@ class SettingsImport:
         return may_be_public
 
     async def _handle_absent(self, setting: BucketSetting) -> None:
-        selector, before = _SELECTORS[setting], self.before
+        selector = _SELECTORS[setting]
+        before = self.before
         # MinIO drops leading slashes without a setting.
         if selector in self.source.unreadable or setting is BucketSetting.LEADING_SLASH:
             return
@@ -348,7 +349,8 @@ class SettingsImport:
     async def _put_acl(self, carried: BucketProtection, *, may_be_public: bool) -> None:
         if self.source.acl is None:
             return
-        setting, document = BucketSetting.ACL, self.source.acl.xml("AccessControlPolicy")
+        setting = BucketSetting.ACL
+        document = self.source.acl.xml("AccessControlPolicy")
         canned, lost = translate_acl(document, self.source.owner_id, may_be_public=may_be_public)
         old = self.present.documents.get(setting, b"").decode()
         if lost and self._has_all_grants(self.present):

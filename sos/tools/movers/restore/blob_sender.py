@@ -62,7 +62,8 @@ class BlobSender:
         The blobs may fit only as fragments, and the encoder cannot work on full disks.
         """
         rest = iter(blobs)
-        following, largest_bytes = next(rest, None), 0
+        following = next(rest, None)
+        largest_bytes = 0
 
         def take(budget_bytes: float) -> Iterator[BodyRef]:
             nonlocal following, largest_bytes
@@ -81,7 +82,8 @@ class BlobSender:
 
     async def _wait_for_budget(self, needed_bytes: int) -> float:
         """Return the bytes for the next round. There is no limit if encoding frees no space."""
-        polls_left, best_bytes = _ENCODING_POLLS, 0.0
+        polls_left = _ENCODING_POLLS
+        best_bytes = 0.0
         while polls_left:
             budget_bytes = _round_bytes(await self._read_status())
             if budget_bytes >= needed_bytes:
@@ -97,7 +99,8 @@ class BlobSender:
         while failures < _SPACE_ATTEMPTS:
             if not (rest := await self._store_once(batch)):
                 return
-            failures, batch = failures + 1 if len(rest) == len(batch) else 0, rest
+            failures = failures + 1 if len(rest) == len(batch) else 0
+            batch = rest
             members = (await self._wait_for_encoder()).members
             self._room_bytes = {row.node: row.storage.room_bytes for row in members if row.storage}
         raise TooLittleSpace(
@@ -107,7 +110,8 @@ class BlobSender:
 
     async def _wait_for_encoder(self) -> ClusterStatus:
         """Return a new status, once encoding has stopped changing the free space."""
-        unchanged_polls, encoded_count = 0, None
+        unchanged_polls = 0
+        encoded_count = None
         while True:
             await asyncio.sleep(_SPACE_REPORT_S)
             status = await self._read_status()

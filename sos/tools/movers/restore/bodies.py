@@ -137,7 +137,8 @@ class BodyRestorer:
         self, record: BlobRecord, items: AsyncIterator[Piece | Unreadable]
     ) -> bool:
         """Write one blob file. Return False, and leave none, if the bytes differ from the row."""
-        path, checksums = blob_path(self._disks.roomiest(), record.blob), BlockChecksums()
+        path = blob_path(self._disks.roomiest(), record.blob)
+        checksums = BlockChecksums()
         is_intact = True
         with closing(self._disk.create(path)) as file:
             async for item in items:

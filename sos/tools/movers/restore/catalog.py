@@ -179,7 +179,8 @@ def complete_catalog(
 
     Raises: InvalidCatalog.
     """
-    index, member = cluster.state.index, cluster.member
+    index = cluster.state.index
+    member = cluster.member
     with staging.writing() as transaction, decoding_rows():
         rows = RowWriter(transaction, replace(cluster.state, record_sum=staging.record_sum))
         rows.replace(keys.FORMATION_KEY, encode_formation(cluster.formation))

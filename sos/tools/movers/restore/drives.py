@@ -106,7 +106,8 @@ async def restore_drives(
 
 def _result(plan: Plan, status: ClusterStatus, lost_count: int) -> RestoredNode:
     assert status.replication is not None
-    node, now = plan.node, status.replication
+    node = plan.node
+    now = status.replication
     age = f"{node.backup_erasure_after_s}s" if node.backup_has_erasure_after else "default"
     settings = {
         "replicas": (node.backup_replicas, now.replicas),

@@ -132,7 +132,8 @@ async def restore_node(
     Raises: DamagedBackup, after ``on_omission`` has named every damaged object; StartRefused,
     SosError, OSError.
     """
-    name, master_keys = request.name, request.master_keys
+    name = request.name
+    master_keys = request.master_keys
     check_request(manifest, request)
     target = Target(request.data, manifest.backup_id)
     disks = BlobDisks(target, request.blob_dirs, node=name, reuses=request.reuses_disks)
@@ -287,11 +288,14 @@ def _write_node(
     target: Target, identity: Identity, cluster: NewCluster, root: AccessKeyRecord
 ) -> None:
     """Write the journal and the small files. The identity is last."""
-    disk, path, formation = target.disk, str(target.path), cluster.formation
+    disk = target.disk
+    path = str(target.path)
+    formation = cluster.formation
     directory = DataDirectory(disk, path, identity)
     for part in PARTS:
         write_file(disk, directory.part(part), MARK_NAME, f"{identity.incarnation}\n".encode())
-    index, term = cluster.state.index, cluster.state.term
+    index = cluster.state.index
+    term = cluster.state.term
     journal = open_journal(
         disk,
         directory.part("journal"),

@@ -34,7 +34,9 @@ class Original:
     def __init__(
         self, rows: RowReader, bucket: BucketRecord, *, is_snapshot: bool, allows_namesakes: bool
     ) -> None:
-        self._rows, self._bucket, self._is_snapshot = rows, bucket, is_snapshot
+        self._rows = rows
+        self._bucket = bucket
+        self._is_snapshot = is_snapshot
         mirror = rows.get(MIRRORS, bucket.name)
         self._is_incomplete = mirror is not None and mirror.base is None
         self._mirrored: BucketProtection | None = None  # The mirror's source.
@@ -45,7 +47,8 @@ class Original:
             self.protection = plan_removal(rows, mirror).protection
         else:
             plan = plan_promotion(rows, mirror, allows_namesakes=allows_namesakes)
-            self.protection, self._unmirrored = plan.protection, plan.differences
+            self.protection = plan.protection
+            self._unmirrored = plan.differences
             self._mirrored = MirrorProtection(rows, bucket, mirror).sources[-1]
 
     def check_complete(self) -> None:
@@ -102,7 +105,8 @@ class Original:
             yield "object_encryption", Consequence.STRICTER, text
 
     def _of_snapshot(self) -> Iterator[AspectDifference]:
-        bucket, policy = self._bucket, self.protection.documents.get(BucketSetting.POLICY)
+        bucket = self._bucket
+        policy = self.protection.documents.get(BucketSetting.POLICY)
         if bucket.version_count:
             yield "versions", Consequence.MORE_DELETABLE, "A snapshot has no older versions."
         if may_have_object_acls(self._rows, bucket, self.protection):

@@ -184,7 +184,8 @@ def history(
 
 
 def _rows_reversed(transaction: Transaction, table: bytes) -> Iterator[Row]:
-    cursor, end = transaction.cursor(), keys.successor(table)
+    cursor = transaction.cursor()
+    end = keys.successor(table)
     assert end is not None
     is_found = cursor.prev() if cursor.set_range(end) else cursor.last()
     while is_found and cursor.key().startswith(table):

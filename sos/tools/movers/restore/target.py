@@ -114,7 +114,8 @@ class Target:
         If the block succeeds, everything becomes durable before the marker is removed. Raises:
         StartRefused, OSError.
         """
-        path, disk = self.path, self.disk
+        path = self.path
+        disk = self.disk
         prepare_directory(str(path))
         with closing(disk.lock(str(path / LOCK_NAME))):
             self._check_unused()  # A node may have started and stopped since the first check.

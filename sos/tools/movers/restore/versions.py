@@ -134,7 +134,8 @@ class VersionRestore:
         listing = self._ingest.list_versions(self._into, prefix)
         listed = await anext(listing, None)
         for name, current in selected:
-            key, newest = _Key(name=name, current=current, chain=VersionChain()), None
+            key = _Key(name=name, current=current, chain=VersionChain())
+            newest = None
             present: set[object] = set()
             while listed is not None and listed.key.encode() <= name.encode():
                 if listed.key == name:
@@ -164,7 +165,8 @@ class VersionRestore:
         return history(self._rows, self._source.bucket_id, key.name, key.current)
 
     def _origin(self, record: ObjectRecord) -> bytes:
-        lineage, bucket_id = self._formation.owner_id, self._source.bucket_id
+        lineage = self._formation.owner_id
+        bucket_id = self._source.bucket_id
         identity = (lineage, bucket_id, record.order, record.modified_ms, record.etag)
         return origin_of(*identity, is_restored=True)
 

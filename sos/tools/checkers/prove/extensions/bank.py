@@ -92,7 +92,8 @@ class Bank:
         self._parcels.append(_Parcel(name="multipart", key=key, etag=etag, body=b"".join(parts)))
         operations = [_account(key, balance) for key, balance in self._balances.items()]
         for parcel in self._parcels:
-            source, parcel.key = parcel.key, self._new_key(parcel.name)
+            source = parcel.key
+            parcel.key = self._new_key(parcel.name)
             operations.append({"op": "move", "key": parcel.key, "from": source})
         if not (await self._commit(session, "the opening transaction", operations, {})).is_ok:
             raise RoundAbandoned
@@ -195,7 +196,8 @@ class Bank:
         conditions: Mapping[str, str],
     ) -> Outcome:  # fmt: skip
         """Send a transaction until the store decides, and sometimes once more after a success."""
-        request, called = transaction(session, operations, conditions), time.monotonic()
+        request = transaction(session, operations, conditions)
+        called = time.monotonic()
         outcome = await session.resolve(request)
         if outcome.result == "412" or outcome.reason == "404 NoSuchKey":
             return outcome

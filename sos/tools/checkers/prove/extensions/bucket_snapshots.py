@@ -52,7 +52,8 @@ class SnapshotRound:
         async with asyncio.TaskGroup() as group:
             writing = group.create_task(self._write(("first", "second")))
             await self._call("PUT", "sos-snapshots", {"name": self._name})
-        after, alias = before | writing.result(), await self._alias(self._name)
+        after = before | writing.result()
+        alias = await self._alias(self._name)
         saved = self._saved = await self._expect("a new snapshot", alias, before, after)
 
         delete = {"op": "delete", "key": f"{self._prefix}large"}

@@ -75,7 +75,8 @@ class Consumer:
         """
         empty: list[float] = []  # when each empty page was requested, after the last write
         while not any(event.change.key == self._last_key for event in self.events):
-            is_due, called = bool(self._last_key), time.monotonic()
+            is_due = bool(self._last_key)
+            called = time.monotonic()
             if await self._read_page():
                 continue
             if is_due:
@@ -93,7 +94,8 @@ class Consumer:
         outcome = await self._session.resolve(lambda store: store.look(query))
         if outcome.reason in (_EXPIRED, NOT_ENABLED) or is_denied(outcome):
             raise FeedInterrupted(outcome.reason)
-        rows, cursor = json_rows(outcome, "events"), json_field(outcome, "cursor")
+        rows = json_rows(outcome, "events")
+        cursor = json_field(outcome, "cursor")
         endpoint = self._session.endpoint
         if rows is None or not isinstance(cursor, str):
             raise FeedViolation(

@@ -80,13 +80,17 @@ class Evidence:
     def _result(self, extension: Extension) -> ExtensionResult:
         answers = self.answers[extension]
         if extension in self.violations:
-            verdict, reason = Verdict.VIOLATED, self.violations[extension]
+            verdict = Verdict.VIOLATED
+            reason = self.violations[extension]
         elif extension in self.unsupported:
-            verdict, reason = Verdict.UNSUPPORTED, self.unsupported[extension]
+            verdict = Verdict.UNSUPPORTED
+            reason = self.unsupported[extension]
         elif answers >= ANSWERS_MIN and self.rounds:
-            verdict, reason = Verdict.HELD, ""
+            verdict = Verdict.HELD
+            reason = ""
         else:
-            verdict, reason = Verdict.INCONCLUSIVE, f"only {answers} responses could be checked"
+            verdict = Verdict.INCONCLUSIVE
+            reason = f"only {answers} responses could be checked"
             if answers >= ANSWERS_MIN:
                 reason = "the final balances could not be read"
             reason += f": {self.last_failure}" if self.last_failure else ""

@@ -14,10 +14,12 @@ from sos.tools.checkers.prove.workload import RequestRateLimiter, Tally
 
 Request = Callable[[Store], Awaitable[Outcome]]
 
-_BACK_OFF_S_MIN, _BACK_OFF_S_MAX = 0.05, 1.0
+_BACK_OFF_S_MIN = 0.05
+_BACK_OFF_S_MAX = 1.0
 # A client gives up on a silent endpoint early, and so retries while its request may still commit.
 # Each retry waits twice as long, so that a slow store also makes progress.
-_FIRST_TIMEOUT_S, _TIMEOUT_S_MAX = 2.0, 60.0
+_FIRST_TIMEOUT_S = 2.0
+_TIMEOUT_S_MAX = 60.0
 
 
 class Session:
@@ -58,7 +60,8 @@ class Session:
         self._tally.requests += 1
         self._tally.bytes_received += len(outcome.body)
         if outcome.fate is OutcomeKind.DEFINITE:
-            self._failed, self._back_off_s = None, 0.0
+            self._failed = None
+            self._back_off_s = 0.0
         else:
             self._evidence.last_failure = outcome.reason
             self._failed = store
