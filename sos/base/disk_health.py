@@ -129,7 +129,7 @@ def apply_lag_s_max(sync_s: float | None) -> float:
 
 
 def needs_test_write(silent_s: float, usual_s: float) -> bool:
-    """Whether to give such a disk a log entry, with which it can show in time that it works."""
+    """Whether to send a silent disk a log entry, so that it can sync and remain a spare."""
     return 2 * silent_s >= spare_silent_s_max(usual_s)
 
 

@@ -18,7 +18,7 @@ class Purpose(StrEnum):
     """Why a file is written. The values travel between nodes."""
 
     UPLOAD = "upload"
-    MOVE = "move"  # Another place or form for a blob that lacks nothing.
+    MOVE = "move"  # Moves or encodes a blob that already has all its replicas.
     REPAIR = "repair"
     EXCHANGE = "exchange"  # The node then deletes a file that is at least as large.
 
@@ -31,7 +31,7 @@ _KEPT_QUARTERS: Final = {Purpose.UPLOAD: 4, Purpose.MOVE: 4, Purpose.REPAIR: 3, 
 
 
 class Claim(NamedTuple):
-    """What a new file asks of a disk. With a size, it is refused before it has taken any space."""
+    """The space that a new file needs. A known size lets the disk refuse it before any write."""
 
     purpose: Purpose = Purpose.UPLOAD
     size_bytes: int = 0
@@ -41,7 +41,7 @@ UPLOAD: Final = Claim()
 
 
 class EncodingRoom(NamedTuple):
-    """What uploads leave for the encoder, because a fragment can be larger than the reserve."""
+    """The space that uploads leave for the encoder, whose fragments can exceed the reserve."""
 
     backlog_bytes: int = 0  # Replicated blobs of this size must remain encodable.
     data_fragments: int = 0  # 0 if the cluster is too small for any scheme.

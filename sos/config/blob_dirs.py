@@ -18,9 +18,9 @@ def home_directory(data: str) -> str:
     return os.path.join(data, "blobs")
 
 
-def is_same_path(one: str, other: str) -> bool:
+def is_same_path(first: str, second: str) -> bool:
     """Whether both paths lead to one directory after symbolic links are resolved."""
-    return one == other or files.comparable_path(one) == files.comparable_path(other)
+    return first == second or files.comparable_path(first) == files.comparable_path(second)
 
 
 def check_blob_dirs(paths: Sequence[str], data: str) -> list[str]:

@@ -67,8 +67,9 @@ def check_data_path(
         findings.append(f"--data {path!r} {problem}: mount it")
     findings += _mistyped("--data", path)
     is_new = not os.path.isfile(os.path.join(path, "identity"))
-    for directory in blob_dirs if is_new else ():
-        findings += _mistyped("--blob-dir", directory)
+    if is_new:
+        for directory in blob_dirs:
+            findings += _mistyped("--blob-dir", directory)
     warnings = []
     if (kind := _file_system_type(path)) in _NETWORK_FILE_SYSTEMS:
         warnings.append(

@@ -79,11 +79,11 @@ def store_of(path: str) -> str:
 
 
 def given_path(path: str, among: Iterable[str]) -> str:
-    """Return the path by which the operator knows one data directory ``among`` a store's. Pure.
+    """Return the path by which the operator knows a drive. ``among`` are the store's drives. Pure.
 
     For a converted store, that is the volume: the operator mounts it, and commands accept it.
     """
-    is_converted = all(os.path.basename(one) == STORE_NAME for one in (path, *among))
+    is_converted = all(os.path.basename(drive) == STORE_NAME for drive in (path, *among))
     return os.path.dirname(path) if is_converted else path
 
 

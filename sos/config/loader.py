@@ -25,7 +25,9 @@ from sos.host.filesystem.user_files import read_file, resolve_path
 
 _BY_KEY: Final = {setting.key: setting for setting in SETTINGS}
 _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}
-_BY_FLAG: Final = {one.option.flag: one for one in SETTINGS if not one.option.is_secret}
+_BY_FLAG: Final = {
+    setting.option.flag: setting for setting in SETTINGS if not setting.option.is_secret
+}
 # The file's name, and the variables of other commands that may run in the same shell.
 _OTHER_ENV: Final = (
     INSIDE_RESTORE,
@@ -161,7 +163,7 @@ def _resolve(draft: Draft, path: str, source: str) -> str:
 
 
 def _no_such_setting(name: str, known: Iterable[str]) -> str:
-    by_lower = {one.lower(): one for one in known}
+    by_lower = {known_name.lower(): known_name for known_name in known}
     close = difflib.get_close_matches(name.lower(), by_lower, n=1, cutoff=0.85)
     return "no such setting" + (f"; did you mean {by_lower[close[0]]}?" if close else "")
 

@@ -749,7 +749,7 @@ class DeclaredIssuer:
 
 @value()
 class OverlookedAuthority:
-    """A service, such as LDAP, that overruled MinIO's keys unknown to the store's conversion."""
+    """A service, such as LDAP, that decided on MinIO's keys, and that the conversion missed."""
 
     variable: str
     spares_root: bool  # MinIO still accepted the root's service accounts.

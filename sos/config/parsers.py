@@ -144,8 +144,8 @@ def _parse_region(text: str) -> str:
 
 
 def _parse_domain(text: str) -> str:
-    """The longest domain comes first, because another one may be its suffix."""
-    domains = {each.strip() for each in text.lower().split(",")}
+    """Parse a list of domains, and put the longest first: a shorter one may be its suffix."""
+    domains = {domain.strip() for domain in text.lower().split(",")}
     if text and not all(map(_DOMAIN.fullmatch, domains)):
         raise ValueError("expected a host name, as clients send it, or several with commas")
     return ",".join(sorted(domains, key=lambda domain: (-len(domain), domain)))

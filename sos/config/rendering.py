@@ -35,7 +35,9 @@ def toml_value(value: object) -> str:
     if isinstance(value, int | float):
         return str(value)
     if isinstance(value, tuple):
-        items = (f"{one.name}={one.address}" if isinstance(one, Seed) else one for one in value)
+        items = (
+            f"{item.name}={item.address}" if isinstance(item, Seed) else item for item in value
+        )
         return json.dumps(",".join(map(str, items)), ensure_ascii=False)
     return json.dumps(str(value), ensure_ascii=False)  # TOML and JSON share their escapes.
 

@@ -63,7 +63,9 @@ class Setting:
 def declared_settings(config_class: type[Any]) -> Iterator[Setting]:
     """The settings of every section of ``config_class``, in the order of their declaration."""
     for section in fields(config_class):
-        for field in fields(section.type) if is_dataclass(section.type) else ():
+        if not is_dataclass(section.type):
+            continue
+        for field in fields(section.type):
             for option in get_args(field.type):
                 if isinstance(option, Option):
                     assert not (option.is_secret and field.repr), f"repr would show {field.name}"

@@ -151,7 +151,11 @@ class BucketRoutes:
         while True:
             reply = (await self._s3.fetch(caller, S3Request(query=query))).checked()
             listed = zip(reply.texts("Name"), reply.texts("CreationDate"), strict=True)
-            rows += [{"name": each, "created": at} for each, at in listed if name in ("", each)]
+            rows += [
+                {"name": bucket, "created": created}
+                for bucket, created in listed
+                if name in ("", bucket)
+            ]
             if not (token := reply.text("ContinuationToken")):
                 return rows
             query = [("prefix", name), ("continuation-token", token)]
@@ -188,7 +192,7 @@ class BucketRoutes:
         return {field: row[field] for field in fields}
 
     async def _may_read(self, call: Call, bucket: str, query: Query) -> bool:
-        """S3 answers 404 for a setting that may be read, but is not set."""
+        """Whether S3 lets the login read a setting. A 404 means that it is readable but not set."""
         request = S3Request(bucket=bucket, query=query, headers={UNCOUNTED_HEADER: "1"})
         reply = await self._s3.fetch(call.caller, request)
         return reply.status in (200, 404) and reply.text("Code") != "NoSuchBucket"

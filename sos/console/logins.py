@@ -177,7 +177,7 @@ def require_privacy(browser: Browser) -> None:
 
 
 def cookie_of(raw: web.BaseRequest, browser: Browser, *, name: str = _COOKIE) -> str:
-    """aiohttp's parser is not used, because it also finds a name inside another cookie."""
+    """Return a cookie's value. aiohttp's parser would also find a name inside another cookie."""
     pairs = ";".join(raw.headers.getall("Cookie", ())).split(";")
     cookies = dict(pair.strip(" ").split("=", 1) for pair in pairs if "=" in pair)
     return cookies.get(_cookie_name(name, browser), "")

@@ -53,7 +53,7 @@ class Sessions:
         if len(self._by_id) >= SESSIONS_MAX:
             sessions = self._by_id.values()
             counts = Counter(session.owner for session in sessions)
-            self.end(min(sessions, key=lambda each: (-counts[each.owner], each.used_s)))
+            self.end(min(sessions, key=lambda session: (-counts[session.owner], session.used_s)))
         now_s = self._clock.monotonic()
         owner = owner or credentials.access_key
         session = Session(credentials=credentials, owner=owner, started_s=now_s, used_s=now_s)
@@ -76,7 +76,9 @@ class Sessions:
         self._by_id.pop(session.id, None)
 
     def remove_expired(self) -> None:
-        self._by_id = {key: each for key, each in self._by_id.items() if self.is_open(each)}
+        self._by_id = {
+            key: session for key, session in self._by_id.items() if self.is_open(session)
+        }
 
 
 class SignInLimit:

@@ -111,7 +111,9 @@ class UploadTracker:
 
     def _save(self) -> None:
         """Update the file. It is not synced, because its loss leaves only unfinished uploads."""
-        uploads = self._interrupted.union(*(each.uploads for each in self._uploaders.values()))
+        uploads = self._interrupted.union(
+            *(uploader.uploads for uploader in self._uploaders.values())
+        )
         if uploads == self._saved:
             return
         with suppress(OSError):  # The next call tries again.

@@ -99,7 +99,9 @@ class ZipDownloads:
             raise ConsoleError(400, "The selection is empty.")
         if not selection.folder and "" in selection.keys:
             raise ConsoleError(400, "A key is empty.")
-        owners = [each.session.owner for each in self._downloads.values() if each.is_active]
+        owners = [
+            download.session.owner for download in self._downloads.values() if download.is_active
+        ]
         if len(owners) >= DOWNLOADS_MAX or owners.count(call.session.owner) >= OWNER_DOWNLOADS_MAX:
             raise ConsoleError(429, "Too many zip downloads are running. Wait until one has ended.")
         download_id = secrets.token_urlsafe()

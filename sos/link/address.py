@@ -50,9 +50,7 @@ class InProcessAddress:
 
 
 class LinkAddress:
-    """DATA/link.sock, reached through a descriptor of DATA because AF_UNIX allows only 107
-    bytes.
-    """
+    """DATA/link.sock, reached through a descriptor of DATA, as AF_UNIX allows only 107 bytes."""
 
     def __init__(self, directory: str) -> None:
         self._descriptor = os.open(anchored(os.path.join(directory, "")), os.O_RDONLY)

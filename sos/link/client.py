@@ -178,8 +178,9 @@ class CoreLink:
         return result
 
     async def barrier(self) -> Barrier:
-        """Return a catalog position that covers all writes acknowledged so far. Raises:
-        Unavailable.
+        """Return a catalog position that covers all writes acknowledged so far.
+
+        Raises: Unavailable.
         """
         return await self._rounds.join(READ_BARRIER_S_MAX, self._schedule_flush)
 
@@ -268,8 +269,9 @@ class CoreLink:
         self.send(m.Damage(text[:1000]))
 
     def restore_row(self, row_key: bytes, original: bytes) -> None:
-        """Ask the core to restore a corrupt row. The core tries that before it passes a later
-        barrier.
+        """Ask the core to restore a corrupt row.
+
+        The core tries that before it passes a later barrier.
         """
         self.send(m.Restore(row_key, original))
 
@@ -283,8 +285,9 @@ class CoreLink:
         self._state_callbacks.append(callback)
 
     def on_job(self, handler: JobHandler) -> None:
-        """Run ``handler`` for the core's jobs. Only gateway 0 gets jobs, and only after this
-        call.
+        """Run ``handler`` for the core's jobs.
+
+        Only gateway 0 gets jobs, and only after this call.
         """
         self._job_handler = handler
         self.send(m.TakesJobs())

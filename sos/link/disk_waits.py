@@ -1,7 +1,7 @@
 """How long a core waits for its disk, in memory that it shares with its gateways.
 
-A message would not do, because the core's loop may be the one that waits. The numbers only lengthen
-deadlines, so readers take no lock.
+The core cannot send this in a message, because its loop may be blocked by that disk. The numbers
+only lengthen deadlines, so readers take no lock.
 """
 
 from __future__ import annotations

@@ -109,10 +109,10 @@ class Operations:
         return future
 
     def take_batches(self) -> list[list[tuple[bytes, int, bytes]]]:
-        """Mark the queued operations as in flight and return (request id, first index, command)
-        rows.
+        """Mark the queued operations as in flight, and return them in batches.
 
-        A batch ends once it holds ``ENTRY_BYTES_TARGET`` bytes, so that it fits into one frame.
+        A row is (request id, first index, command). A batch ends once it holds
+        ``ENTRY_BYTES_TARGET`` bytes, so that it fits into one frame.
         """
         if not self._outbox:
             return []
@@ -137,8 +137,9 @@ class Operations:
         return batches
 
     def answer(self, rows: Sequence[Sequence[Any]]) -> bool:
-        """Handle (request id, answer, payload) rows. Returns True if some operations must be
-        resent.
+        """Handle (request id, answer, payload) rows.
+
+        Returns True if some operations must be resent.
         """
         is_retry_due = False
         for request_id, answer, payload in rows:

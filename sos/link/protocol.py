@@ -86,7 +86,7 @@ class MemberState(Member):
 
     @classmethod
     def of(cls, member: Member, is_reachable: bool) -> MemberState:
-        values = {one.name: getattr(member, one.name) for one in fields(Member)}
+        values = {field.name: getattr(member, field.name) for field in fields(Member)}
         return cls(**values, is_reachable=is_reachable)
 
 
@@ -337,8 +337,9 @@ def _checked_length(data: bytes | bytearray, position: int) -> int:
 def answers_by_frame(
     answers: list[tuple[bytes, int, bytes]],
 ) -> Iterator[list[tuple[bytes, int, bytes]]]:
-    """Split (request id, answer, result) rows into frames. One DeleteObjects result can be 11
-    KB.
+    """Split (request id, answer, result) rows into frames.
+
+    One DeleteObjects result can be 11 KB.
     """
     least_bytes = _ANSWERS_BYTES // _ANSWERS_MAX + 1
     start = size_bytes = 0

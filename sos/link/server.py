@@ -182,8 +182,9 @@ class LinkServer:
         return any(connection.is_serving for connection in self.connections)
 
     def take_silent(self) -> list[GatewayConnection]:
-        """Return the gateways that sent no heartbeat since the last call. They send one per
-        second.
+        """Return the gateways that sent no heartbeat since the last call.
+
+        They send one per second.
         """
         silent = [connection for connection in self.connections if not connection.is_alive]
         for connection in self.connections:

@@ -36,7 +36,9 @@ def resolve(address: Address) -> list[SocketAddress]:
     """
     rows = socket.getaddrinfo(address.host, address.port, socket.AF_UNSPEC, socket.SOCK_STREAM)
     found = list(dict.fromkeys((row[0], row[4]) for row in rows))
-    return sorted(found, key=lambda one: (not _is_local(one), one[0] != socket.AF_INET))
+    return sorted(
+        found, key=lambda resolved: (not _is_local(resolved), resolved[0] != socket.AF_INET)
+    )
 
 
 def _is_local(address: SocketAddress) -> bool:

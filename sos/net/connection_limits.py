@@ -29,6 +29,6 @@ def choose_evictions(
     if len(unauthenticated) <= most:
         return []
     by_host: dict[str, list[T]] = {}
-    for one in unauthenticated:
-        by_host.setdefault(host_of(one), []).append(one)
+    for connection in unauthenticated:
+        by_host.setdefault(host_of(connection), []).append(connection)
     return [max(by_host.values(), key=len).pop(0) for _ in range(len(unauthenticated) - most)]

@@ -55,7 +55,8 @@ class Authority:
 
 
 def write_pem(path: str, content: bytes) -> None:
-    disk, (directory, name) = OwnerPreservingDisk(), os.path.split(path)
+    disk = OwnerPreservingDisk()
+    directory, name = os.path.split(path)
     if not disk.exists(directory):
         disk.mkdir(directory)
         disk.fsync_directory(os.path.dirname(directory))

@@ -16,19 +16,19 @@ def private_pair() -> tuple[socket.socket, socket.socket]:
     Windows builds a pair through a short-lived loopback port. Before 3.11.10, Python accepts any
     program that connects there first (CVE-2024-3219).
     """
-    one, other = socket.socketpair()
+    first, second = socket.socketpair()
     try:
-        for end, peer in ((one, other), (other, one)):
+        for end, peer in ((first, second), (second, first)):
             end.setblocking(False)
             if end.family in (socket.AF_INET, socket.AF_INET6):
                 if end.getpeername() != peer.getsockname():
                     raise OSError(errno.ECONNREFUSED, "another program took a private connection")
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     except OSError:
-        one.close()
-        other.close()
+        first.close()
+        second.close()
         raise
-    return one, other
+    return first, second
 
 
 class InProcessListener(socket.socket):

@@ -55,7 +55,7 @@ class Resolver:
         answer = self._running
         await asyncio.wait((answer,), timeout=_FRESH_S if self._known else None)
         found = answer.result() if answer.done() else self._known
-        return sorted(found, key=lambda one: self._failed.get(one[1], 0))
+        return sorted(found, key=lambda resolved: self._failed.get(resolved[1], 0))
 
     def put_last(self, address: tuple[str, int]) -> None:
         """Try a failed address last: if it drops packets, it would delay every connection."""

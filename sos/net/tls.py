@@ -101,7 +101,7 @@ class Certificate:
     ) -> None:
         assert self._newest is not None
         candidates = (self, *self._others) if self._others else ()
-        matching = filter(None, (each.context_for(name or "") for each in candidates))
+        matching = filter(None, (candidate.context_for(name or "") for candidate in candidates))
         connection.context = next(matching, self._newest)
 
     def context_for(self, name: str) -> ssl.SSLContext | None:
@@ -197,7 +197,8 @@ class CertificateWarnings:
             self._check()
 
     def _check(self) -> None:
-        self._checked_at, stamp = self._clock.monotonic(), _stamps(self._paths)
+        self._checked_at = self._clock.monotonic()
+        stamp = _stamps(self._paths)
         if stamp == self._stamp and self._error is None:
             return
         try:

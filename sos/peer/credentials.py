@@ -90,7 +90,9 @@ class NodeCredentials:
         if self._state.certificates is not None:
             return self._state.certificates
         derived = [_derived(key) for key in self._state.keys]
-        return derived[0]._replace(authorities=b"".join(one.authorities for one in derived))
+        return derived[0]._replace(
+            authorities=b"".join(certificates.authorities for certificates in derived)
+        )
 
 
 def tls_off_refusal() -> StartRefused:

@@ -213,8 +213,9 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
                 self._send_outgoing()
 
     def close(self) -> None:
-        """Close after sending what was written. No ``close_notify`` is sent, because the frames
-        reveal a truncation.
+        """Close after sending what was written.
+
+        No ``close_notify`` is sent, because the frames reveal a truncation.
         """
         self._is_closed = True
         if self._socket is not None:

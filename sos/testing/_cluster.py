@@ -425,7 +425,8 @@ class Cluster:
         self._keeper = None
         self._nodes = []
         self._endpoint_ports = []
-        self._paused, self._groups = set(), [list(range(self._count))]
+        self._paused = set()
+        self._groups = [list(range(self._count))]
         self._keys.clear()
 
     def _require_running(self) -> None:

@@ -135,8 +135,10 @@ class SharedNode:
     def warn_about_earlier_clients(self) -> None:
         """Warn if boto3 clients of another S3 exist, because no variable can redirect them."""
         # ``isinstance`` would evaluate lazy proxies, such as Django's settings.
-        clients = [one for one in gc.get_objects() if type(one).__name__ == "S3"]
-        endpoints = {one.meta.endpoint_url for one in clients if issubclass(type(one), BaseClient)}
+        clients = [instance for instance in gc.get_objects() if type(instance).__name__ == "S3"]
+        endpoints = {
+            client.meta.endpoint_url for client in clients if issubclass(type(client), BaseClient)
+        }
         others = sorted(url for url in endpoints if not url.startswith(f"http://{HOST}:"))
         if not others:
             return

@@ -77,7 +77,7 @@ class CertifiedKey(NamedTuple):
         except (ValueError, InvalidSignature):
             return False
         names = x509.SubjectAlternativeName(map(_general_name, hosts))
-        has_names = any(each.value == names for each in self.certificate.extensions)
+        has_names = any(extension.value == names for extension in self.certificate.extensions)
         return has_names and self.is_valid(now, now + _RENEW_WITHIN)
 
     def issue(self, hosts: Sequence[str], now: datetime) -> CertifiedKey:

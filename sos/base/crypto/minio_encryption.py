@@ -80,7 +80,7 @@ def _decrypt_with_kms(path: str, data: bytes, kms_key: str) -> bytes:
 
 
 def _file_key(path: str, sealed: bytes, kms_key: str) -> bytes | None:
-    """Try each of the keys, whatever its name."""
+    """Unseal a file's key with any of the KMS keys, whatever their names. None if all fail."""
     context = json.dumps({_FOLDER: path}, separators=(",", ":"), ensure_ascii=False)
     for named_key in kms_key.split(","):
         with suppress(ValueError, InvalidTag):

@@ -13,7 +13,7 @@ REPORTED_MAX: Final = 10  # A damage report names this many snapshots of one obj
 _NAME: Final = re.compile(r"[a-z0-9]+([.-][a-z0-9]+)*")
 _WINDOW_ALIAS: Final = re.compile(r"past-([0-9a-f]{1,16})-([0-9a-f]{1,15})-[0-9a-f]{16}-s3alias")
 _CHARS_MAX: Final = 63
-_SEPARATOR: Final = "--"  # No snapshot's name has it, so the last one ends the bucket's name.
+_SEPARATOR: Final = "--"  # Snapshot names cannot contain this, so an alias splits at the last.
 
 
 def is_snapshot_name(name: str) -> bool:
@@ -47,7 +47,7 @@ def is_alias(name: str) -> bool:
 
 
 def split_alias(alias: str) -> tuple[str, str] | None:
-    """Return the bucket and the snapshot that an alias spells out. A digest spells out none."""
+    """Return the bucket and the snapshot in an alias, or None if the alias is a digest."""
     bucket, _, name = alias.removesuffix(ALIAS_SUFFIX).rpartition(_SEPARATOR)
     return (bucket, name) if bucket and is_alias(alias) else None
 

@@ -32,7 +32,7 @@ _announced: set[str] = set()  # Several requests of one command can report the s
 
 
 def last_release_lost(before: int, after: int) -> str:
-    """Return the newest release below ``after``, or "" unless an upgraded cluster has risen."""
+    """Return the newest release that a rise of the level rules out, or "" if there is none."""
     if not min(RELEASE_LEVELS.values()) <= before < after:
         return ""
     return [release for release, level in RELEASE_LEVELS.items() if level < after][-1]

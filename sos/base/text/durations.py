@@ -61,7 +61,7 @@ def describe_duration(seconds: float, *, units_max: int = len(_SHOWN)) -> str:
 
 def approximate_duration(seconds: float) -> str:
     """Return a measured or estimated duration in one unit, such as "90 min"."""
-    unit = next((each for each in _SHOWN if seconds >= 2 * each.seconds), _SECOND)
+    unit = next((shown for shown in _SHOWN if seconds >= 2 * shown.seconds), _SECOND)
     return f"{round(seconds) // unit.seconds} {'min' if unit is _MINUTE else unit.symbol}"
 
 

@@ -4,8 +4,8 @@ A thread that makes a disk call also waits for other things: for a CPU, for its 
 quota, for Python's interpreter lock, and for the end of a pause of its whole process. The length of
 a disk call is therefore measured in running time, which stands still while the process cannot run.
 
-``sos.host.cpu.cpu_wait`` measures the waits. This class alone knows of none, as tools and
-simulations need.
+``sos.host.cpu.cpu_wait`` measures the waits. A plain ``CpuWaits`` reports no waits, which suits
+tools and simulations.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ RUNNING_TIME_BYTES: Final = 2 * 8
 class RunningTime:
     """Monotonic time without the pauses of one process. Other processes may read its memory.
 
-    The process promises to show by some moment that it runs. If it is late, the time stands still
-    from that moment on. So a reader needs no message to learn of a pause, and it does not matter
-    which thread runs first afterwards.
+    Each call of ``promise`` sets a deadline for the next call. If the process misses the deadline,
+    the running time stands still from that moment on. So a reader needs no message to learn of a
+    pause, and it does not matter which thread runs first afterwards.
     """
 
     def __init__(self, clock: Clock, memory: memoryview | None = None) -> None:
@@ -46,7 +46,7 @@ class RunningTime:
         return min(running_s, limit_s) if limit_s else running_s
 
     def promise(self, within_s: float | None) -> None:
-        """Show that the process runs, and say when it will do so again. None promises nothing."""
+        """Record that the process runs, and set the deadline for the next call. None sets none."""
         running_s = self._clock.monotonic() - self._numbers[_PAUSED_S]
         if 0 < (limit_s := self._numbers[_RUNNING_S_MAX]) < running_s:
             self._numbers[_PAUSED_S] += running_s - limit_s

@@ -82,7 +82,8 @@ else:
         descriptor = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
         try:
             for folder in folders:
-                parent, descriptor = descriptor, _open_in(descriptor, folder, os.O_DIRECTORY)
+                parent = descriptor
+                descriptor = _open_in(parent, folder, os.O_DIRECTORY)
                 os.close(parent)
             yield descriptor
         finally:

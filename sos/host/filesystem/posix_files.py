@@ -126,7 +126,7 @@ def space(path: _Path) -> Space:
 
 
 def path_problem(path: str, inner_length: int) -> str:
-    """Continue a sentence about an absolute path that this system cannot use, or return "".
+    """Return why this system cannot use an absolute path, as a sentence's predicate, or "".
 
     ``inner_length`` is the length of the longest path below it.
     """

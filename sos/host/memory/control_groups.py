@@ -39,7 +39,7 @@ def read_counters(path: str) -> dict[str, int]:
 def _limits_up(
     root: str, path: str, limit_files: tuple[str, ...], usage_names: tuple[str, ...]
 ) -> Iterator[GroupLimit]:
-    """A container sees its own group as the root."""
+    """Yield the limits of a group and its ancestors. A container sees its own group as the root."""
     parts = path.strip("/").split("/")
     for count in range(len(parts) + 1):
         directory = "/".join([root, *parts[:count]])

@@ -47,7 +47,10 @@ class SharedUsage:
         return self._sum(_START, _STOP)
 
     def _sum(self, start: int, stop: int) -> int:
-        """The kernel reports any one lock of a range, so search both sides of that lock."""
+        """Return the number of locked bytes in a range.
+
+        The kernel reports only one of the range's locks, so this searches both sides of that lock.
+        """
         if sys.platform == "linux" and self._descriptor is not None and start < stop:
             query = FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, start, stop - start, 0)
             reply = fcntl.fcntl(self._descriptor, fcntl.F_OFD_GETLK, query)

@@ -84,7 +84,7 @@ class Forked:
 
 
 def can_fork() -> bool:
-    """Whether this is Linux, with one thread. Locks of others would never unlock in a fork."""
+    """Whether this is Linux, with one thread. A fork would never release other threads' locks."""
     return sys.platform == "linux" and threading.active_count() == 1
 
 

@@ -133,6 +133,6 @@ def is_alive(pid: int) -> bool:
 
 def signal_tree(pid: int, number: int) -> None:
     """Send a signal to a process and its children (SIGSTOP, SIGCONT)."""
-    for one in (pid, *child_pids(pid)):
+    for process_id in (pid, *child_pids(pid)):
         with suppress(ProcessLookupError):
-            os.kill(one, number)
+            os.kill(process_id, number)

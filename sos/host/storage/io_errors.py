@@ -86,7 +86,7 @@ def misplaced_path_refusal(error: BaseException) -> StartRefused | None:
     if not isinstance(met, IsADirectoryError | NotADirectoryError) or met.filename is None:
         return None
     named = Path(os.path.realpath(met.filename2 or met.filename))
-    path = next(one for one in (named, *named.parents) if os.path.lexists(one))
+    path = next(ancestor for ancestor in (named, *named.parents) if os.path.lexists(ancestor))
     what = "a directory, where a file" if os.path.isdir(path) else "a file, where a directory"
     return StartRefused(f"{path} is {what} belongs: move it away and restore the original")
 

@@ -99,13 +99,15 @@ def _mount_row(path: str) -> list[str] | None:
 
 def _disks(kind: str, source: str, number: str) -> tuple[str, ...]:
     known = _entries(_SYS / "class/block")  # Podman hides the index /sys/dev/block.
-    devices = [one for one in known if _read(one / "dev") == number]
-    if not devices and source.startswith("/dev/"):  # Btrfs has a number of no device.
+    devices = [device for device in known if _read(device / "dev") == number]
+    if not devices and source.startswith("/dev/"):  # Btrfs reports an anonymous device.
         name = os.path.basename(os.path.realpath(source))
-        devices = [one for one in known if name in (one.name, _read(one / "dm/name"))]
+        devices = [device for device in known if name in (device.name, _read(device / "dm/name"))]
     if kind == "btrfs" and devices:
-        pools = (one / "devices" for one in _entries(_SYS / "fs/btrfs"))
-        devices = next((_entries(p) for p in pools if (p / devices[0].name).exists()), devices)
+        pools = (pool / "devices" for pool in _entries(_SYS / "fs/btrfs"))
+        devices = next(
+            (_entries(pool) for pool in pools if (pool / devices[0].name).exists()), devices
+        )
     disks = {disk for device in devices for disk in _disks_below(device)}
     return tuple(sorted(disks))
 
@@ -120,7 +122,7 @@ def _disks_below(device: Path) -> set[str]:
 
 
 def _is_rotational(disks: tuple[str, ...]) -> bool | None:
-    """Virtual disks claim to rotate or not, whatever holds their data."""
+    """Whether one of the disks is a hard disk. None if unknown, as for a virtual disk."""
     flags = {
         ""
         if disk.startswith(_VIRTUAL_DISKS)
@@ -156,12 +158,12 @@ def unmounted_parent(path: str, fstab: str = "/etc/fstab") -> str | None:
     mounted = _mount_points()
     listed = {os.path.normpath(_unescape(row[1])) for row in _rows(Path(fstab))}
     # Mounted entries are not resolved, because another drive may hang.
-    points = {os.path.realpath(one) for one in listed - mounted if one.startswith("/")}
-    return min((one for one in points - mounted if own.is_relative_to(one)), default=None)
+    points = {os.path.realpath(point) for point in listed - mounted if point.startswith("/")}
+    return min((point for point in points - mounted if own.is_relative_to(point)), default=None)
 
 
 def missing_mount(path: str) -> str:
-    """Continue a sentence about a path that awaits its mount, or return an empty string."""
+    """Return "is not mounted, ..." if ``path`` is below an unmounted entry of fstab, or ""."""
     point = unmounted_parent(path)
     return f"is not mounted, though /etc/fstab lists {printable(point)}" if point else ""
 
@@ -174,7 +176,7 @@ def is_mounted(path: str) -> bool:
 def mount_point_of(path: str) -> str:
     """Return the mount point of the file system that holds ``path``."""
     real = Path(os.path.realpath(path))
-    return next(str(one) for one in (real, *real.parents) if is_mounted(str(one)))
+    return next(str(ancestor) for ancestor in (real, *real.parents) if is_mounted(str(ancestor)))
 
 
 def existing_parent(path: str) -> str:

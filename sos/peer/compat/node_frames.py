@@ -53,9 +53,7 @@ def _polynomial_mac(key: bytes) -> _Mac:
 
 
 def _hashed_mac(key: bytes) -> _Mac:
-    """Return the MAC of version 1: keyed BLAKE2b for small frames and HMAC-SHA-256 for large
-    ones.
-    """
+    """Return the MAC of version 1: keyed BLAKE2b for small frames, HMAC-SHA-256 for others."""
     small = hashlib.blake2b(key=key, digest_size=_MAC_BYTES)
     large = hmac.new(key, digestmod="sha256")
 

@@ -73,9 +73,7 @@ class Handshake:
         other_spellings: Sequence[bytes] = (),
         has_tls: bool = False,
     ) -> None:
-        """An acceptor adopts whichever of ``other_spellings`` of the key the dialer's claim
-        proves.
-        """
+        """An acceptor also tries ``other_spellings``, and adopts the one that the dialer proves."""
         assert len(nonce) == NONCE_BYTES
         self.key = key  # A dialer may replace the key until it sends its claim.
         self._other_spellings = other_spellings
@@ -91,8 +89,9 @@ class Handshake:
         return self._own_hello
 
     def take_hello(self, data: bytes) -> None:
-        """Read the peer's hello. Raises: HandshakeFailed if it is invalid or no version is
-        shared.
+        """Read the peer's hello.
+
+        Raises: HandshakeFailed if it is invalid or no version is shared.
         """
         magic, highest, lowest, flags, _ = _HELLO.unpack(data)
         if magic != _MAGIC:
@@ -140,7 +139,10 @@ class Handshake:
         """
         body = message[:_BODY_BYTES]
         mac = message[_BODY_BYTES:]
-        for key in (self.key, *(() if self._dialing else self._other_spellings)):
+        keys = [self.key]
+        if not self._dialing:
+            keys += self._other_spellings
+        for key in keys:
             if hmac.compare_digest(mac, self._mac(key, body, by_dialer=not self._dialing)):
                 self.key = key
                 self._other_spellings = ()
@@ -154,8 +156,9 @@ class Handshake:
             raise HandshakeFailed(RefusalCode.NOT_A_NODE) from error
 
     def session_keys(self) -> SessionKeys:
-        """Derive keys bound to both claims. Call this once the acceptor's claim is sent or
-        verified.
+        """Derive keys bound to both claims.
+
+        Call this once the acceptor's claim is sent or verified.
         """
         master = hmac.digest(self.key, b"sos node session" + self._transcript, "sha256")
         from_dialer = hmac.digest(master, b"dialer", "sha256")
