@@ -163,12 +163,18 @@ class CorruptRow(Corruption):
 
 
 class StartRefused(SosError):
-    """The node cannot start. The message is one line with the next step, shown without
-    traceback.
+    """The node cannot start. The message is one line, and is shown without a traceback.
+
+    The message is ``cause``, followed by ``separator`` and ``advice`` if there is advice. Pass the
+    next step as ``advice`` if some callers replace it with their own, as `sos recover` does.
     """
 
-    def __init__(self, message: str, *, exit_code: int = EXIT_USAGE) -> None:
-        super().__init__(message)
+    def __init__(
+        self, cause: str, *, exit_code: int = EXIT_USAGE, advice: str = "", separator: str = ": "
+    ) -> None:
+        super().__init__(f"{cause}{separator}{advice}" if advice else cause)
+        self.cause = cause
+        self.advice = advice
         self.exit_code = exit_code
 
 
@@ -186,6 +192,11 @@ class FatalStop(SosError):
     def __init__(self, message: str, *, exit_code: int) -> None:
         super().__init__(message)
         self.exit_code = exit_code
+
+
+def cause_of(error: BaseException) -> str:
+    """Return the message of ``error``, without the advice that a ``StartRefused`` carries."""
+    return error.cause if isinstance(error, StartRefused) else str(error)
 
 
 def is_shortage(error: BaseException | None) -> bool:
@@ -248,8 +259,8 @@ class NewerFormat(FatalStop):
 class JournalDamaged(StartRefused):
     """The journal or vote file is corrupt. The node may have lost a vote, so it must not vote."""
 
-    def __init__(self, message: str) -> None:
-        super().__init__(message, exit_code=EXIT_DAMAGE)
+    def __init__(self, cause: str) -> None:
+        super().__init__(cause, exit_code=EXIT_DAMAGE, advice=advice.REJOIN_ADVICE)
 
 
 class DiskFull(SosError, OSError):

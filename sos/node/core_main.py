@@ -19,11 +19,12 @@ from sos.base.errors import (
     NewerFormat,
     Shortage,
     StartRefused,
+    cause_of,
     is_shortage,
 )
 from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
-from sos.base.text.advice import LOST_DIRECTORY_ADVICE, has_advice, without_advice
+from sos.base.text.advice import LOST_DIRECTORY_ADVICE
 from sos.base.timing.clock import SystemIds
 from sos.base.timing.cpu_waits import CpuWaits
 from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
@@ -111,7 +112,8 @@ def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
             startup.undo_first_start(opened, config.node.data)
             if _note_damage(config, opened, error):
                 return error.exit_code
-            if error.exit_code == EXIT_DAMAGE and not has_advice(str(error)):
+            is_damage = error.exit_code == EXIT_DAMAGE
+            if is_damage and isinstance(error, StartRefused) and not error.advice:
                 advice = f": {LOST_DIRECTORY_ADVICE}"
         write_error(f"sos: {error}{advice}\n")
         return error.exit_code
@@ -131,12 +133,12 @@ def _note_damage(config: Config, opened: OpenDirectory, error: StartRefused | Fa
     if error.exit_code != EXIT_DAMAGE or opened.directory.damage is not None:
         return False
     identity = opened.directory.identity
-    why = str(error)
+    why = cause_of(error)
     is_noted = note_damage(
         config, disk=SystemDisk(), identity=identity, listed=opened.listed, why=why
     )
     if is_noted:
-        log.error("core.damaged", why=without_advice(why), exit_code=error.exit_code)
+        log.error("core.damaged", why=why, exit_code=error.exit_code)
     return is_noted
 
 

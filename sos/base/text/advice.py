@@ -32,12 +32,3 @@ KEEP_ADVICE: Final = (
     "keep this directory, it may have the only copy of acknowledged writes. What to do: "
     "`sos help rolled-back-disks`"
 )
-
-
-def has_advice(why: str) -> bool:
-    return REJOIN_ADVICE in why
-
-
-def without_advice(why: str) -> str:
-    """Strip ``REJOIN_ADVICE`` from a message, for callers whose next step is a different one."""
-    return why.removesuffix(REJOIN_ADVICE).rstrip(" :;")

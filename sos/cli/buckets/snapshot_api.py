@@ -114,7 +114,7 @@ class SnapshotApi:
         except S3Refused as error:
             if error.is_transient or error.code not in _NEXT_STEPS:
                 raise
-            fail(f"{error.without_advice}; {_NEXT_STEPS[error.code].format(bucket=self.bucket)}")
+            fail(f"{error.cause}; {_NEXT_STEPS[error.code].format(bucket=self.bucket)}")
         try:
             return {} if reply.status == 204 else dict(json.loads(reply.body))
         except (TypeError, ValueError):

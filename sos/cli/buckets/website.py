@@ -172,7 +172,7 @@ def _write(api: SnapshotApi, old: JsonObject, changes: JsonObject) -> None:
         if error.code != "NoSuchSnapshot":
             raise
         listing = command_line("snapshot", "list", api.bucket)
-        fail(f"{error.without_advice}; `{listing}` shows the snapshots")
+        fail(f"{error.cause}; `{listing}` shows the snapshots")
 
 
 def _report(api: SnapshotApi, undo: str | None, old_pin: str) -> Output:

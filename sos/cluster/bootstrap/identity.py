@@ -571,7 +571,7 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
         raise _io_error(path, error) from error
     parsed = parse_identity(data)
     if parsed is None:
-        raise StartRefused(f"{file_path} is damaged: {REJOIN_ADVICE}", exit_code=EXIT_DAMAGE)
+        raise StartRefused(f"{file_path} is damaged", exit_code=EXIT_DAMAGE, advice=REJOIN_ADVICE)
     identity, recorded = parsed
     is_original = recorded.matches(own) or (
         _is_in_place(path, recorded, own) and _is_self_contained(disk, path, identity)
@@ -610,8 +610,10 @@ def _refuse_foreign_content(disk: Disk, path: str) -> None:
     if left:
         raise StartRefused(
             f"{path} has {', '.join(left)} but no identity file: restore the file, or choose "
-            f"another --data; {REJOIN_ADVICE}",
+            "another --data",
             exit_code=EXIT_DAMAGE,
+            advice=REJOIN_ADVICE,
+            separator="; ",
         )
 
 

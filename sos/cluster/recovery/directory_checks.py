@@ -52,8 +52,9 @@ def check_parts(directory: DataDirectory) -> None:
     if wiped:
         raise StartRefused(
             f"{', '.join(map(directory.part, wiped))} is missing or of another incarnation, so "
-            f"this node has lost what it promised: {REJOIN_ADVICE}",
+            "this node has lost what it promised",
             exit_code=EXIT_DAMAGE,
+            advice=REJOIN_ADVICE,
         )
 
 

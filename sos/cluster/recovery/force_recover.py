@@ -24,7 +24,6 @@ from typing import Final
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
 from sos.base.names.node_id import NODE_ID, incarnation_of, name_of
 from sos.base.names.roles import Role
-from sos.base.text.advice import without_advice
 from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
@@ -339,7 +338,7 @@ def _own_directory(
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
-        return remake_identity(disk, path, clock), without_advice(str(error))
+        return remake_identity(disk, path, clock), error.cause
     if found is None or not isinstance(found.identity.formation, Formed):
         raise StartRefused(f"{path} belongs to no cluster: nothing can be recovered from it")
     if found.is_copy and not may_be_copy:
@@ -373,7 +372,7 @@ def _inspect(
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
-        damage = without_advice(str(error))
+        damage = error.cause
     return _survey(disk, directory, left(damage))
 
 

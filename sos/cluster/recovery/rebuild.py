@@ -22,7 +22,6 @@ from sos.base import failpoints
 from sos.base.errors import EXIT_DAMAGE, FatalStop, Shortage, StartRefused, is_shortage
 from sos.base.names.node_id import incarnation_of, name_of
 from sos.base.reporting.telemetry import log
-from sos.base.text.advice import without_advice
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import NodeId
@@ -75,11 +74,10 @@ def load_or_rebuild(
         if error.exit_code != EXIT_DAMAGE or not _may_have_peers(config, disk):
             raise
         directory = None
-        why = str(error)
+        why = error.cause
     if why is None:
         quarantine.remove_note(disk, path)
         return directory
-    why = without_advice(why)
     # Only an interrupted recovery leaves a note beside this marker.
     if OnlyMember(disk, path).is_marked:
         raise StartRefused(
@@ -161,7 +159,8 @@ def note_damage(
 
     Return False if there is no other member to rebuild from, or if the note cannot be written.
     ``listed`` holds the members according to the catalog or the log, and is None if neither is
-    readable. Raises: Shortage.
+    readable. ``why`` is the cause without advice, because later messages add their own.
+    Raises: Shortage.
     """
     if OnlyMember(disk, config.node.data).is_marked:
         return False
@@ -171,7 +170,7 @@ def note_damage(
     if not others:
         return False
     try:
-        note = DamageNote(incarnation=identity.incarnation, why=without_advice(why))
+        note = DamageNote(incarnation=identity.incarnation, why=why)
         quarantine.leave_note(disk, config.node.data, note)
     except (OSError, FatalStop) as error:
         log.error("core.note_failed", why=str(error))

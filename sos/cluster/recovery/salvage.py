@@ -26,7 +26,6 @@ from typing import Final
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
 from sos.base.names.node_id import incarnation_of
-from sos.base.text.advice import without_advice
 from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation, encode_formation
@@ -188,7 +187,7 @@ def examine(
         "only blob replicas can be salvaged, and `sos rejoin` keeps them: leave this "
         f"node out of --only; if there is no other, {last}"
     )
-    found = "; ".join(map(without_advice, problems))
+    found = "; ".join(problems)
     raise StartRefused(f"{found}: {advice}", exit_code=EXIT_DAMAGE)
 
 
@@ -354,7 +353,7 @@ def _try_catalog_repair(
                 "this without it"
             )
             raise StartRefused(why, exit_code=EXIT_DAMAGE) from error
-        problems.append(str(error))
+        problems.append(error.cause)
         return None
     finally:
         remove_generations(path, lambda other: other == generation + 1)
@@ -416,7 +415,7 @@ def _applied(directory: DataDirectory, problems: list[str]) -> tuple[int, int] |
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
-        problems.append(str(error))
+        problems.append(error.cause)
         return None
     store = CatalogStore.open(Path(directory.part("catalog")))
     try:
@@ -454,7 +453,7 @@ def _journal(
     except StartRefused as error:
         if error.exit_code != EXIT_DAMAGE:
             raise
-        problems.append(str(error))
+        problems.append(error.cause)
         return None
 
 

@@ -22,6 +22,7 @@ from sos.base.errors import (
     MajorityLostWrites,
     Shortage,
     StartRefused,
+    cause_of,
     is_shortage,
 )
 from sos.base.reporting.telemetry import log
@@ -447,7 +448,7 @@ class CoreProcess:
             if code in (EXIT_DAMAGE, EXIT_BUG):
                 suspect(self._catalog)
             if code == EXIT_DAMAGE:
-                self._note_damage(str(error))
+                self._note_damage(cause_of(error))
             if isinstance(error, MajorityLostWrites):
                 self._directory.write_knows_more()
         finally:  # If a marker could not be written, the next start detects the problem again.

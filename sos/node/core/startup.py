@@ -217,8 +217,8 @@ def open_catalog(
             raise StartRefused(f"{path} is damaged: {error}", exit_code=EXIT_DAMAGE) from error
     if not is_journal_unused(journal):
         raise StartRefused(
-            f"{path} is empty, but the journal beside it is not: this node has lost its "
-            f"catalog: {REJOIN_ADVICE}",
+            f"{path} is empty, but the journal beside it is not: this node has lost its catalog",
             exit_code=EXIT_DAMAGE,
+            advice=REJOIN_ADVICE,
         )
     return CatalogStore.create(path, record, dedupe_entries=dedupe_entries)

@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sos.base.errors import EXIT_DISK, FatalStop, JournalDamaged
-from sos.base.text.advice import REJOIN_ADVICE
 from sos.base.values import value
 from sos.host.storage.disk_interface import Disk, File
 from sos.raft.log.format import (
@@ -138,9 +137,7 @@ def segment_path(directory: str, segment_id: int) -> str:
 
 
 def damaged(directory: str, what: str) -> JournalDamaged:
-    return JournalDamaged(
-        f"journal {directory} is damaged ({what}), so this node must not vote: " + REJOIN_ADVICE
-    )
+    return JournalDamaged(f"journal {directory} is damaged ({what}), so this node must not vote")
 
 
 def stopped(directory: str, what: str, error: OSError) -> FatalStop:

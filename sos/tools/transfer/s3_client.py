@@ -231,13 +231,13 @@ class S3Client:
             except S3Refused as error:
                 if not await self._renew_keys(request, keys, error):
                     raise
-                refusal = error.without_advice
+                refusal = error.cause
         raise CredentialsExpired(refusal, "newer keys failed too", self._settings.keys.origin)
 
     async def _renew_keys(self, request: _Request, used: Keys, refusal: S3Refused) -> bool:
         """Replace the keys if they have expired, and return whether there are newer ones."""
         if refusal.is_expired or (refusal.is_unknown_key and self._has_succeeded):
-            await self._keys.replace(used, refusal.without_advice)
+            await self._keys.replace(used, refusal.cause)
             return True
         if request.method == "HEAD" and used.session_token and refusal.status in (400, 403):
             # The reply to a HEAD has no error code, so a GET has to test the token.

@@ -62,20 +62,21 @@ class S3Unreachable(S3ClientError):
 
 
 class S3Refused(S3ClientError):
-    """The store answered with an error. ``code`` is empty if the reply has no error document."""
+    """The store answered with an error. ``code`` is empty if the reply has no error document.
+
+    The message is ``cause``, followed by ``advice`` if the code has a known next step.
+    """
 
     def __init__(self, request: str, reply: Reply, keys: str = "the keys") -> None:
         self.status = reply.status
         self.headers = reply.headers
         self.code = _error_field(reply.body, "Code")
         self.region = reply.headers.get("x-amz-bucket-region") or _error_field(reply.body, "Region")
-        cause = _error_field(reply.body, "Message").rstrip(".") or "the request failed"
+        message = _error_field(reply.body, "Message").rstrip(".") or "the request failed"
         answer = f"{reply.status} {self.code}".rstrip()
-        text = f"{cause} ({answer} for {request})"
-        self.without_advice = text
-        if self.code in _NEXT_STEPS:
-            text += f"; {_NEXT_STEPS[self.code].format(keys=keys)}"
-        super().__init__(text)
+        self.cause = f"{message} ({answer} for {request})"
+        self.advice = _NEXT_STEPS.get(self.code, "").format(keys=keys)
+        super().__init__(f"{self.cause}; {self.advice}" if self.advice else self.cause)
 
     @property
     def is_full(self) -> bool:

@@ -18,9 +18,9 @@ from sos.base.errors import (
     NewerFormat,
     SosError,
     StartRefused,
+    cause_of,
     is_shortage,
 )
-from sos.base.text.advice import without_advice
 from sos.catalog.store.environment import has_pointer
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import (
@@ -220,7 +220,7 @@ class _Verification:
             found = read_identity(disk, str(self._path))
         except (StartRefused, FatalStop) as error:
             _raise_unless_damage(error)
-            self._damage("identity", "identity", without_advice(str(error)))
+            self._damage("identity", "identity", cause_of(error))
             self._note("identity", "identity", "unusable, so journal and catalog were not read")
             return None
         if found is None:
@@ -295,7 +295,7 @@ class _Verification:
             )
         except (StartRefused, FatalStop) as error:
             _raise_unless_damage(error)
-            self._damage("journal", "journal", without_advice(str(error)))
+            self._damage("journal", "journal", cause_of(error))
             return None
         facts = self._report.facts
         facts["journal_first"], facts["journal_last"] = journal.first_index, journal.last_index

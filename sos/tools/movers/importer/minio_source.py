@@ -123,7 +123,7 @@ async def read_export(source: S3Client, root_user: str) -> Export:
         info = _decode(await _get(source, "info", [("metrics", "false")]), _Info)
     except S3Refused as error:
         raise SosError(
-            f"cannot read the identities: {error.without_advice}; --identities needs a MinIO as"
+            f"cannot read the identities: {error.cause}; --identities needs a MinIO as"
             " the source, and the keys of its root user"
         ) from error
     if info.locks_out_local_keys:
