@@ -21,7 +21,7 @@ from sos.service.replicas.missing_blobs import MissingBlobs, affected_objects
 
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall, BulkServer
-    from sos.node.gateway_wiring.services import Gateway
+    from sos.node.gateway_wiring.components import Gateway
     from sos.service.services import Services
 
 # Each write takes a connection to every target. The four calls of a restore then fit in the pool.

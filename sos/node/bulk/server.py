@@ -26,8 +26,8 @@ from sos.host.storage.atomic_file import decode_document, read_file
 from sos.host.storage.disk import SystemDisk
 from sos.node.bulk.ingest_routes import IngestRoutes
 from sos.node.bulk.missing_routes import MissingRoutes
+from sos.node.gateway_wiring.components import Gateway
 from sos.node.gateway_wiring.jobs import run_in_background
-from sos.node.gateway_wiring.services import Gateway
 from sos.s3.imports import BucketImports
 from sos.service.ingest.messages import encode
 from sos.service.services import Services

@@ -21,8 +21,8 @@ from sos.cluster.bootstrap.quarantine import has_only_copy
 from sos.cluster.monitors.blob_probes import ProbeBlobPort
 from sos.config.disk_sizes import disk_sizes
 from sos.link.jobs import JobHandlers
+from sos.node.gateway_wiring.components import Gateway, memory_sizes
 from sos.node.gateway_wiring.leader_jobs import PullMirrors
-from sos.node.gateway_wiring.services import Gateway, memory_sizes
 from sos.node.supervision.disk_errors import SCRUB_NAME
 from sos.s3.documents.webhook_bodies import webhook_body
 from sos.s3.protocol.version_ids import version_id

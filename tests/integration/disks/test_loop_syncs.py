@@ -16,7 +16,7 @@ EXEMPT = {
     # These run before the process serves.
     "lifecycle._become_member",
     "formation._advance",
-    "gateway_services.open_gateway",
+    "components.open_gateway",
 }
 
 
