@@ -56,11 +56,11 @@ from sos.node.gateway_wiring.components import (
     Gateway,
     GatewayPlatform,
     memory_sizes,
-    open_app,
     open_gateway,
 )
 from sos.node.gateway_wiring.jobs import open_jobs, run_in_background
 from sos.node.gateway_wiring.s3_settings import s3_settings
+from sos.node.gateway_wiring.services import open_app
 from sos.node.startup.folder_buckets import FolderBuckets
 from sos.node.startup.inheritance import Inheritance, receive, until_signal
 from sos.node.supervision.device_probe import DeviceProbe

@@ -1,4 +1,5 @@
 """Builds the components of a gateway from the node's configuration.
 
-Read ``services`` first. ``jobs`` adds the background workers of gateway 0.
+Read ``components`` first: it opens the catalog, the blob storage and the blob port. ``services``
+builds the S3 handlers on top of those, and ``jobs`` adds the background workers of gateway 0.
 """

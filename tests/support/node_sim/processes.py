@@ -33,8 +33,9 @@ from sos.node.core import startup
 from sos.node.core.lifecycle import CoreProcess
 from sos.node.core.state import CoreState
 from sos.node.gateway import _watch_disk
-from sos.node.gateway_wiring.components import Gateway, GatewayPlatform, open_gateway, open_services
+from sos.node.gateway_wiring.components import Gateway, GatewayPlatform, open_gateway
 from sos.node.gateway_wiring.jobs import open_jobs
+from sos.node.gateway_wiring.services import open_services
 from sos.node.supervision.device_probe import DeviceProbe
 from sos.raft.api import NodeId
 from sos.service.services import Services
