@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import ssl
 import sys
 import traceback
 from collections.abc import Awaitable
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
@@ -33,12 +35,13 @@ from sos.base.limits import DRAIN_S_MAX, MIB
 from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log
-from sos.base.timing.clock import SystemIds
+from sos.base.timing.clock import Clock, SystemIds
 from sos.base.timing.cpu_waits import CpuWaits
 from sos.base.timing.slowdown import Slowdown
 from sos.blob.store.buffers import forget_unneeded
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.store.reader import CatalogReader, StoreReader
+from sos.config.model import Config
 from sos.host.cpu import event_loop
 from sos.host.cpu.cpu_wait import track_cpu_waits
 from sos.host.cpu.thread_pool import ThreadPool
@@ -66,6 +69,7 @@ from sos.node.startup.inheritance import Inheritance, receive, until_signal
 from sos.node.supervision.device_probe import DeviceProbe
 from sos.s3.app import S3App
 from sos.s3.http.server import HttpServer
+from sos.s3.settings import S3Settings
 from sos.s3.tracer import Tracer
 from sos.s3.upload_health import UploadHealth
 from sos.s3.website.port import WebsitePort
@@ -79,6 +83,18 @@ _DRAIN_S: Final = DRAIN_S_MAX / 2  # The other half of the supervisor's deadline
 _SWITCH_INTERVAL_S: Final = 0.0005
 # Reference cycles are rare here, and the default threshold of 700 objects costs 5% of the CPU time.
 _GC_THRESHOLD: Final = 50_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _FrontEnd:
+    """The HTTP side of a gateway, which accepts connections before the cluster is formed."""
+
+    settings: S3Settings
+    memory: MemoryMonitor
+    uploads: UploadHealth
+    app: S3App
+    server: HttpServer
+    website: WebsitePort
 
 
 def main() -> None:
@@ -131,11 +147,7 @@ async def serve(
 ) -> None:
     """Serve until ``stop`` is set, and drain. ``cpu`` is given if the core shares the process."""
     config = inheritance.config
-    sys.setswitchinterval(_SWITCH_INTERVAL_S)
-    # Otherwise the heap shrinks after each block of an upload. ``MemoryMonitor`` trims it later.
-    reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
-    asyncio.get_running_loop().set_default_executor(ThreadPool())
-    die = partial(_exit_on_disk_error, inheritance)
+    _tune_runtime()
     metrics = Metrics()
     clock = node_clock(config.test.clock_file)
     waits = DiskWaits(clock, inheritance.waits_memory)
@@ -153,89 +165,19 @@ async def serve(
         )
         stack.push_async_callback(link.close)
         link.on_metrics(metrics.samples)
-        settings = s3_settings(config)
-        sizes = memory_sizes(config)
-        memory = MemoryMonitor(sizes.short_at, forget_unneeded)
-        stack.callback(memory.close)
-        tracer = Tracer(
-            clock, SystemIds(), gateway=inheritance.gateway, gateway_count=config.node.gateways
-        )
-        link.on_trace(tracer.answer)
-        uploads = UploadHealth(clock, inheritance.gateway if config.node.gateways > 1 else None)
-        link.refused_uploads = uploads.report
-        app = S3App(
-            settings=settings,
-            ids=SystemIds(),
-            metrics=metrics,
-            clock=clock,
-            shows_index=config.test.enabled,
-            streamed_bytes_max=sizes.responses,
-            is_memory_short=memory.is_short,
-            tls_bytes_max=sizes.uploads,
-            other_domains=link.other_domains,
-            trusted_proxies=config.s3.trusted_proxies,
-            tracer=tracer,
-            upload_health=uploads,
-        )
-        tls = None
-        if config.s3.tls_cert:
-            certificate = Certificate(
-                config.s3.tls_cert,
-                config.s3.tls_key,
-                "s3",
-                config.secrets.tls_key_password,
-                config.other_certificates,
-            )
-            run_in_background(certificate.watch, stack)
-            tls = await _unless_stopped(certificate.context(), stop)
-            if tls is None:
-                return
-        server = HttpServer(
-            app,
-            is_memory_short=memory.is_short,
-            on_refused=app.count_refused,
-            track=health.guard.track if health else None,
-            tls_bytes_max=sizes.uploads,
-        )
-        metrics.gauge(
-            "sos_s3_waiting_requests",
-            "Long polls and listeners that wait for change feed events",
-            lambda: server.waiting.count,
-        )
-        if health:
-            run_in_background(partial(health.shed_clients_forever, server, link), stack)
-        website = WebsitePort(
-            app,
-            domains=config.s3.website_domains,
-            console_hosts=("localhost", config.admin.listen.host),
-            trusted_proxies=config.s3.trusted_proxies,
-        )
-        if not config.is_converting:
-            may_accept = health.may_accept if health else None
-            await server.listen(inheritance.sockets["s3"], tls, may_accept)
-            if config.s3.website:
-                await server.listen(inheritance.sockets["website"], tls, may_accept, website)
-        server.listen_privately(inheritance.sockets["private-s3"])
-        stack.push_async_callback(server.close, _DRAIN_S)
-        stack.callback(app.start_ended.set)
+        front = await _open_front_end(inheritance, link, health, stop, stack, clock, metrics)
+        if front is None:
+            return
         link.on_state(lambda state: stop.set() if state.is_removed else None)
         provisioned = asyncio.Event()
         link.on_state(lambda state: provisioned.set() if state.is_provisioned else None)
         link.start()
-        run_in_background(memory.trim_periodically, stack)
+        run_in_background(front.memory.trim_periodically, stack)
         state = await _unless_stopped(link.wait_formed(), stop)
         if state is None:
             _exit_if_removed(link)
             return
-        platform = GatewayPlatform(
-            clock=clock,
-            ids=SystemIds(),
-            disk=SystemDisk(),
-            open_reader=StoreReader if config.node.single_process else CatalogReader,
-            verify_copy=verify_in_child,
-            scan_catalog=scan_running,
-            die=die,
-        )
+        platform = _real_platform(inheritance, clock)
         gateway = await open_gateway(inheritance, link, state, stack, platform, metrics)
         run_in_background(gateway.files.retry_unlinks_forever, stack)
         run_in_background(gateway.files.follow_disks_forever, stack)
@@ -246,24 +188,146 @@ async def serve(
         if config.provisioning and not await _unless_stopped(provisioned.wait(), stop):
             _exit_if_removed(link)
             return
-        folders = None
-        if config.provisioning:
-            folders = FolderBuckets(config, gateway.access, clock)
-            await folders.scan()
-            if gateway.number == 0:
-                run_in_background(folders.watch, stack)
-        services = open_app(app, gateway, settings, stack, folders, website)
+        folders = await _open_folder_buckets(gateway, stack) if config.provisioning else None
+        services = open_app(front.app, gateway, front.settings, stack, folders, front.website)
         serving.set_result(services)
-        run_in_background(partial(uploads.check_forever, services.bodies.try_upload), stack)
+        run_in_background(partial(front.uploads.check_forever, services.bodies.try_upload), stack)
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
-        _watch_disk(gateway, DeviceProbe(config, clock, slowdown.cpu, die), link, health, stack)
+        _watch_disk(
+            gateway, DeviceProbe(config, clock, slowdown.cpu, platform.die), link, health, stack
+        )
         # The last callback runs first, so requests drain before the components close.
-        stack.push_async_callback(server.close, _DRAIN_S)
+        stack.push_async_callback(front.server.close, _DRAIN_S)
         log.info("gateway.ready", node_id=gateway.self_id)
         await stop.wait()
         log.info("gateway.draining")
         _exit_if_removed(link)
+
+
+def _tune_runtime() -> None:
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)
+    # Otherwise the heap shrinks after each block of an upload. ``MemoryMonitor`` trims it later.
+    reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=8 * MIB)
+    asyncio.get_running_loop().set_default_executor(ThreadPool())
+
+
+async def _open_front_end(
+    inheritance: Inheritance,
+    link: CoreLink,
+    health: GatewayHealth | None,
+    stop: asyncio.Event,
+    stack: AsyncExitStack,
+    clock: Clock,
+    metrics: Metrics,
+) -> _FrontEnd | None:
+    """Start the HTTP server. Return None if ``stop`` is set while its certificate is awaited."""
+    config = inheritance.config
+    settings = s3_settings(config)
+    sizes = memory_sizes(config)
+    memory = MemoryMonitor(sizes.short_at, forget_unneeded)
+    stack.callback(memory.close)
+    tracer = Tracer(
+        clock, SystemIds(), gateway=inheritance.gateway, gateway_count=config.node.gateways
+    )
+    link.on_trace(tracer.answer)
+    uploads = UploadHealth(clock, inheritance.gateway if config.node.gateways > 1 else None)
+    link.refused_uploads = uploads.report
+    app = S3App(
+        settings=settings,
+        ids=SystemIds(),
+        metrics=metrics,
+        clock=clock,
+        shows_index=config.test.enabled,
+        streamed_bytes_max=sizes.responses,
+        is_memory_short=memory.is_short,
+        tls_bytes_max=sizes.uploads,
+        other_domains=link.other_domains,
+        trusted_proxies=config.s3.trusted_proxies,
+        tracer=tracer,
+        upload_health=uploads,
+    )
+    tls = None
+    if config.s3.tls_cert:
+        certificate = _watch_certificate(config, stack)
+        tls = await _unless_stopped(certificate.context(), stop)
+        if tls is None:
+            return None
+    server = HttpServer(
+        app,
+        is_memory_short=memory.is_short,
+        on_refused=app.count_refused,
+        track=health.guard.track if health else None,
+        tls_bytes_max=sizes.uploads,
+    )
+    metrics.gauge(
+        "sos_s3_waiting_requests",
+        "Long polls and listeners that wait for change feed events",
+        lambda: server.waiting.count,
+    )
+    if health:
+        run_in_background(partial(health.shed_clients_forever, server, link), stack)
+    website = WebsitePort(
+        app,
+        domains=config.s3.website_domains,
+        console_hosts=("localhost", config.admin.listen.host),
+        trusted_proxies=config.s3.trusted_proxies,
+    )
+    await _listen(inheritance, server, website, tls, health)
+    stack.push_async_callback(server.close, _DRAIN_S)
+    stack.callback(app.start_ended.set)
+    return _FrontEnd(
+        settings=settings, memory=memory, uploads=uploads, app=app, server=server, website=website
+    )
+
+
+def _watch_certificate(config: Config, stack: AsyncExitStack) -> Certificate:
+    certificate = Certificate(
+        config.s3.tls_cert,
+        config.s3.tls_key,
+        "s3",
+        config.secrets.tls_key_password,
+        config.other_certificates,
+    )
+    run_in_background(certificate.watch, stack)
+    return certificate
+
+
+async def _listen(
+    inheritance: Inheritance,
+    server: HttpServer,
+    website: WebsitePort,
+    tls: ssl.SSLContext | None,
+    health: GatewayHealth | None,
+) -> None:
+    """Accept connections. During a MinIO conversion, only the private socket is served."""
+    config = inheritance.config
+    if not config.is_converting:
+        may_accept = health.may_accept if health else None
+        await server.listen(inheritance.sockets["s3"], tls, may_accept)
+        if config.s3.website:
+            await server.listen(inheritance.sockets["website"], tls, may_accept, website)
+    server.listen_privately(inheritance.sockets["private-s3"])
+
+
+def _real_platform(inheritance: Inheritance, clock: Clock) -> GatewayPlatform:
+    return GatewayPlatform(
+        clock=clock,
+        ids=SystemIds(),
+        disk=SystemDisk(),
+        open_reader=StoreReader if inheritance.config.node.single_process else CatalogReader,
+        verify_copy=verify_in_child,
+        scan_catalog=scan_running,
+        die=partial(_exit_on_disk_error, inheritance),
+    )
+
+
+async def _open_folder_buckets(gateway: Gateway, stack: AsyncExitStack) -> FolderBuckets:
+    folders = FolderBuckets(gateway.config, gateway.access, gateway.clock)
+    await folders.scan()
+    if gateway.number == 0:
+        run_in_background(folders.watch, stack)
+    return folders
 
 
 def _exit_if_removed(link: CoreLink) -> None:

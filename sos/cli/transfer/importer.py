@@ -163,40 +163,7 @@ def import_buckets(
     The listings of one bucket at a time are kept in TMPDIR. Files in a folder tree are compared by
     size and time, unless --deep is given.
     """
-    if "://" in sources[-1] and not any(map(os.path.isdir, sources)):
-        if delete and len({trim(source).rstrip("/") for source in sources}) > 1:
-            # The URLs are not shown, because they may hold a secret.
-            raise click.UsageError(
-                "--from is given different endpoints, and --delete would delete what the last one "
-                "lacks: give only one"
-            )
-        sources = sources[-1:]  # As with other options, the last endpoint wins.
-    sources += tuple(click.get_current_context().args)
-    if not all(map(trim, sources)):
-        raise click.UsageError(
-            "--from is empty: give a directory, or an endpoint as http://HOST:PORT"
-        )
-    if dry_run and version_map is not None:
-        raise click.UsageError("--dry-run writes no map: use --verify --version-map FILE")
-    if verify and skip_unreadable:
-        raise click.UsageError("--verify only compares: leave out --skip-unreadable")
-    if verify and (account is not None or decrypt or delete or dry_run):
-        raise click.UsageError(
-            "--verify only compares: leave out --account, --decrypt, --delete and --dry-run"
-        )
-    if verify and identities:
-        raise click.UsageError("--verify compares only objects: use --identities with --dry-run")
-    if deep and dry_run:
-        raise click.UsageError("--dry-run makes no comparison: use --verify --deep")
-    if strict and dry_run:
-        raise click.UsageError("--dry-run makes no comparison: use --verify --strict")
-    if verify and allow_namesakes:
-        raise click.UsageError("--verify only compares: leave out --allow-namesakes")
-    if into is not None and buckets:
-        raise click.UsageError("--into names the only bucket: leave out --bucket")
-    if allow_empty and (not delete or "://" in sources[0]):
-        raise click.UsageError("--allow-empty needs --delete, and a directory in --from")
-    store = _open_source(sources, into, has_identities=identities)
+    sources = _all_sources(sources, delete=delete)
     options = Options(
         buckets=buckets,
         account=account,
@@ -214,6 +181,8 @@ def import_buckets(
         skip_unreadable=skip_unreadable,
         version_map=None if version_map is None else Path(version_map),
     )
+    _refuse_conflicting_flags(options, sources, into, strict=strict)
+    store = _open_source(sources, into, has_identities=identities)
     secret = root_secret(data)
     accounts = list_all(admin, data, LIST_ACCOUNTS, by="number")
     if delete and not dry_run:
@@ -239,6 +208,51 @@ def import_buckets(
         report_differences(report.differences, strict=strict, as_json=as_json)
         if report.problem_count:
             raise SystemExit(1)
+
+
+def _all_sources(sources: tuple[str, ...], *, delete: bool) -> tuple[str, ...]:
+    """Return the values of --from and the extra arguments. Raises: UsageError."""
+    if "://" in sources[-1] and not any(map(os.path.isdir, sources)):
+        if delete and len({trim(source).rstrip("/") for source in sources}) > 1:
+            # The URLs are not shown, because they may hold a secret.
+            raise click.UsageError(
+                "--from is given different endpoints, and --delete would delete what the last one "
+                "lacks: give only one"
+            )
+        sources = sources[-1:]  # As with other options, the last endpoint wins.
+    sources += tuple(click.get_current_context().args)
+    if not all(map(trim, sources)):
+        raise click.UsageError(
+            "--from is empty: give a directory, or an endpoint as http://HOST:PORT"
+        )
+    return sources
+
+
+def _refuse_conflicting_flags(
+    options: Options, sources: tuple[str, ...], into: str | None, *, strict: bool
+) -> None:
+    if options.dry_run and options.version_map is not None:
+        raise click.UsageError("--dry-run writes no map: use --verify --version-map FILE")
+    if options.verify and options.skip_unreadable:
+        raise click.UsageError("--verify only compares: leave out --skip-unreadable")
+    if options.verify and (
+        options.account is not None or options.decrypt or options.delete or options.dry_run
+    ):
+        raise click.UsageError(
+            "--verify only compares: leave out --account, --decrypt, --delete and --dry-run"
+        )
+    if options.verify and options.identities:
+        raise click.UsageError("--verify compares only objects: use --identities with --dry-run")
+    if options.deep and options.dry_run:
+        raise click.UsageError("--dry-run makes no comparison: use --verify --deep")
+    if strict and options.dry_run:
+        raise click.UsageError("--dry-run makes no comparison: use --verify --strict")
+    if options.verify and options.allow_namesakes:
+        raise click.UsageError("--verify only compares: leave out --allow-namesakes")
+    if into is not None and options.buckets:
+        raise click.UsageError("--into names the only bucket: leave out --bucket")
+    if options.allow_empty and (not options.delete or "://" in sources[0]):
+        raise click.UsageError("--allow-empty needs --delete, and a directory in --from")
 
 
 def _open_source(

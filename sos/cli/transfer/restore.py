@@ -213,12 +213,14 @@ def restore(
     """
     work: _Restore
     minio_user = None
+    scrub = None
     if missing:
         if bucket is not None:
             raise click.UsageError("--missing covers all buckets: leave out --bucket")
         _refuse_other_options(_MISSING)
         secret = _target_secret(data)
         work = partial(restore_missing, admin=admin, root_secret=secret)
+        scrub = partial(scrub_reachable, admin, secret)
     elif bucket is None:
         paths = expand_paths(data_flags)
         _refuse_other_options(_DRIVES if len(paths) > 1 else _NODE)
@@ -229,8 +231,7 @@ def restore(
         from sos.tools.movers.restore.node import NodeRequest, restore_node
 
         minio = Variables(os.environ)
-        if (user := root_login(minio)[0]) or any("KMS_SECRET_KEY" in one for one in minio.unused):
-            minio_user = user
+        minio_user = _minio_root_user(minio)
         master_key = _read_master_keys(master_key_file, minio)
         node = NodeRequest(
             data=paths[0],
@@ -262,6 +263,34 @@ def restore(
         work = partial(restore_bucket, request=request)
         click.get_current_context().with_resource(watching_level(admin))
     passphrase = read_passphrase(passphrase_file)
+    report = _run_restore(
+        work,
+        source,
+        endpoint=endpoint,
+        passphrase=passphrase,
+        backup_id=backup_id,
+        scrub=scrub,
+        minio_user=minio_user,
+        as_json=as_json,
+    )
+    _conclude(report, skips_damaged=skip_damaged, strict=strict, as_json=as_json)
+
+
+def _run_restore(
+    work: _Restore,
+    source: str,
+    *,
+    endpoint: str | None,
+    passphrase: str | None,
+    backup_id: str | None,
+    scrub: Callable[[], list[str]] | None,
+    minio_user: str | None,
+    as_json: bool,
+) -> RestoreReport:
+    """Run ``work`` on the backup in ``source``, and print the report.
+
+    With ``scrub``, which only --missing passes, ``work`` runs again after the scrub.
+    """
 
     async def run(on_omission: OnOmission | None) -> _Result:
         async with (
@@ -279,8 +308,8 @@ def restore(
     with tempfile.TemporaryFile("w+", encoding="ascii") as spool:
         report = RestoreReport(spool, as_json=as_json, minio_user=minio_user)
         try:
-            if missing:
-                _restore_and_scrub(run_once, partial(scrub_reachable, admin, secret), report)
+            if scrub is not None:
+                _restore_and_scrub(run_once, scrub, report)
             else:
                 report.result = run_once(report.add)
         except DamagedBackup:
@@ -290,7 +319,13 @@ def restore(
             where = f"{error.filename}: " if error.filename else ""
             fail(f"the restore is unfinished: {where}{error.strerror or error}; run it again")
         report.show()
-    _conclude(report, skips_damaged=skip_damaged, strict=strict, as_json=as_json)
+    return report
+
+
+def _minio_root_user(minio: Variables) -> str | None:
+    """Return the root user, which may be empty. Return None if MinIO's variables are not in use."""
+    user = root_login(minio)[0]
+    return user if user or any("KMS_SECRET_KEY" in name for name in minio.unused) else None
 
 
 def _onto_drives(

@@ -156,17 +156,7 @@ def prove(
         parsed = cluster.endpoints()
         credentials = cluster.credentials
     else:
-        secret_key = (secret_key or "").strip("\r\n\t")  # The key may come from a CRLF file.
-        if not access_key or not secret_key:
-            raise click.UsageError(
-                "--access-key and --secret-key are needed (or AWS_ACCESS_KEY_ID, "
-                "AWS_SECRET_ACCESS_KEY)"
-            )
-        if _is_from_environment("session_token") and not _is_from_environment("access_key"):
-            session_token = ""  # The token belongs to the keys in the environment.
-        credentials = Credentials(
-            access_key=access_key, secret_key=secret_key, region=region, session_token=session_token
-        )
+        credentials = _credentials(access_key, secret_key, session_token, region)
         parsed = _parse(endpoints, client_tls_context(ca, insecure))
         _truncate(files)
     extras = frozenset() if local else EXTRAS  # SOS guarantees the optional properties.
@@ -184,12 +174,39 @@ def prove(
         requires_extensions=local,
         is_enough_evidence=lambda evidence: first and bool(evidence.violations),
     )
+    _run_and_exit(plan, cluster, faults or FAULTS, json_file, html_file)
+
+
+def _credentials(
+    access_key: str | None, secret_key: str | None, session_token: str, region: str
+) -> Credentials:
+    """Return the credentials for a remote store. Raises: UsageError."""
+    secret_key = (secret_key or "").strip("\r\n\t")  # The key may come from a CRLF file.
+    if not access_key or not secret_key:
+        raise click.UsageError(
+            "--access-key and --secret-key are needed (or AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY)"
+        )
+    if _is_from_environment("session_token") and not _is_from_environment("access_key"):
+        session_token = ""  # The token belongs to the keys in the environment.
+    return Credentials(
+        access_key=access_key, secret_key=secret_key, region=region, session_token=session_token
+    )
+
+
+def _run_and_exit(
+    plan: Plan,
+    cluster: LocalCluster | None,
+    faults: Sequence[str],
+    json_file: Path | None,
+    html_file: Path | None,
+) -> NoReturn:
+    """Run the check, print and write its report, and exit with the code of its verdict."""
     output = cast(TextIO, PipeSafeOutput(sys.stdout))
     console = Console(file=output, width=None if output.isatty() else _PIPE_WIDTH)
     run = Run(plan)
     click.get_current_context().call_on_close(announce_raised_levels)
     try:
-        report, is_interrupted = asyncio.run(_run(run, console, cluster, faults or FAULTS))
+        report, is_interrupted = asyncio.run(_run(run, console, cluster, faults))
         print_report(console, report)
         for status in _write(report, json_file, html_file):
             console.print(status, markup=False, highlight=False, soft_wrap=True)

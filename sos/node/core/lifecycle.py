@@ -64,6 +64,7 @@ from sos.node.core.clean_start import check_clean_start
 from sos.node.core.epoch_fencing import stop_left_behind
 from sos.node.core.link_handler import CoreLinkHandler
 from sos.node.core.listed_hosts import LastLogin
+from sos.node.core.replica import Replica
 from sos.node.core.state import CoreState
 from sos.node.core.wiring import CoreResources, build_replica
 from sos.node.startup.inheritance import Inheritance
@@ -285,7 +286,27 @@ class CoreProcess:
             stop=self.stop_now,
         )
         replica = build_replica(resources)
-        single_node.check_members(config.node, directory, replica.member.raft.members.nodes)
+        self._start_replica(replica, disks, record)
+        if kept_comparison is not None:
+            self._start_check = asyncio.create_task(check_clean_start(replica.member))
+            # A bug or corruption reaches the event loop's handler, which stops the process.
+            self._start_check.add_done_callback(lambda task: task.cancelled() or task.result())
+        # The transport starts only once it knows the current and the removed members, so that no
+        # other node can make this one stop.
+        if was_formed:
+            await self._transport.start()
+        log.info(
+            "core.started",
+            applied=store.applied()[0],
+            journal_first=journal.first_index,
+            journal_last=journal.last_index,
+            boot=directory.identity.boot,
+        )
+
+    def _start_replica(self, replica: Replica, disks: DiskMonitor, record: FormationRecord) -> None:
+        """Run the last checks, give the admin backend and the link the replica, and start it."""
+        config = self._config
+        single_node.check_members(config.node, self._directory, replica.member.raft.members.nodes)
         if config.node.single_process:
             record_crashes(self._catalog)
         replica.master_key.check_at_start()
@@ -305,21 +326,6 @@ class CoreProcess:
         self._state.disks.start()
         replica.start()
         self._state.has_started.set()
-        if kept_comparison is not None:
-            self._start_check = asyncio.create_task(check_clean_start(replica.member))
-            # A bug or corruption reaches the event loop's handler, which stops the process.
-            self._start_check.add_done_callback(lambda task: task.cancelled() or task.result())
-        # The transport starts only once it knows the current and the removed members, so that no
-        # other node can make this one stop.
-        if was_formed:
-            await self._transport.start()
-        log.info(
-            "core.started",
-            applied=store.applied()[0],
-            journal_first=journal.first_index,
-            journal_last=journal.last_index,
-            boot=directory.identity.boot,
-        )
 
     async def _quarantine_when_safe(self) -> None:
         """Wait until a majority runs without this node, then quarantine the damaged directory."""

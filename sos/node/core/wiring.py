@@ -193,23 +193,18 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
     )
 
 
-def _build_consensus(
-    given: CoreResources, events: _Events, formation: Formed, floor_bytes: int
-) -> Consensus:
+def _build_raft(given: CoreResources, events: _Events, floor_bytes: int) -> RaftNode:
     identity = given.directory.identity
-    node = identity.node
     store = given.store
-    transport = given.transport
-    clock = given.clock
     listed = store.members()
-    raft = RaftNode(
-        self_id=node,
+    return RaftNode(
+        self_id=identity.node,
         members=MemberList.of(listed.members, epoch=listed.epoch),
         recovered=decode_members(identity.recovered) if identity.recovered else None,
         journal=given.journal,
         machine=store,
-        links=transport,
-        clock=clock,
+        links=given.transport,
+        clock=given.clock,
         slowdown=given.slowdown,
         ids=given.ids,
         settings=RaftSettings(
@@ -225,6 +220,16 @@ def _build_consensus(
         if store.must_grow_map
         else given.disk.worker("apply", events.schedule_tick),
     )
+
+
+def _build_consensus(
+    given: CoreResources, events: _Events, formation: Formed, floor_bytes: int
+) -> Consensus:
+    node = given.directory.identity.node
+    store = given.store
+    transport = given.transport
+    clock = given.clock
+    raft = _build_raft(given, events, floor_bytes)
     peers = PeerState(clock=clock, slowdown=given.slowdown)
     feature_gate = FeatureGate(
         node=node,

@@ -24,7 +24,7 @@ from sos.base.timing.cpu_waits import CpuWaits
 from sos.blob.disks.attached import AttachedDisks
 from sos.blob.ids import BlobIds
 from sos.blob.location import Location
-from sos.blob.rate_limit import DiskBudget, TokenBucket, resync_throttle
+from sos.blob.rate_limit import DiskBudget, Throttle, TokenBucket, resync_throttle
 from sos.blob.reader import BlobReader
 from sos.blob.replica_pull import ReplicaPuller
 from sos.blob.rpc.batch_fetch import BatchReader, BatchServer
@@ -118,6 +118,28 @@ class Gateway:
         return self.platform.clock
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Base:
+    """The parts that the other components are built on: the catalog, the files and the peers."""
+
+    config: Config
+    platform: GatewayPlatform
+    link: CoreLink
+    metrics: Metrics
+    self_id: NodeId
+    reader: ViewSource
+    siblings: GatewayLocks
+    members: MemberAddresses
+    files: BlobFiles
+    throttle: Throttle  # Limits the rate of resync traffic.
+    identity: PeerIdentity
+    peers: PeerClient
+    peer_rows: PeerRows
+    position_streams: OpenStreams
+    quorum_reads: QuorumReads
+    access: CatalogClient
+
+
 def memory_sizes(config: Config) -> MemorySizes:
     return sizes_for(config.node.memory_bytes, config.node.gateways)
 
@@ -140,7 +162,80 @@ async def open_gateway(
     platform: GatewayPlatform,
     metrics: Metrics,
 ) -> Gateway:
-    """Build the catalog client and the blob components, and start serving the blob port."""
+    """Build the catalog client and the blob components, and start serving the blob port.
+
+    ``stack`` closes the components in the reverse order, so the blob port closes first.
+    """
+    config = inheritance.config
+    base = await _open_base(inheritance, link, state, stack, platform, metrics)
+    notices = _open_replica_reporter(base, stack)
+    blob_reader = _open_blob_reader(base, notices, stack)
+    sent = metrics.counter(
+        "sos_resync_sent_bytes", "Bytes that other members pulled from this node"
+    )
+    upload_memory = _open_upload_memory(inheritance, stack)
+    peer_server = _build_peer_server(base, notices, upload_memory, on_sent=sent.add)
+    snapshots = _build_snapshot_server(base)
+    snapshots.serve(peer_server)
+    if inheritance.gateway == 0:
+        snapshots.remove_leftovers()
+    dropped = _build_dropped_collector(base, notices)
+    puller = _build_puller(base, blob_reader, notices, dropped)
+    BatchServer(base.files, throttle=base.throttle, on_sent=sent.add).serve(peer_server)
+    puller.serve(peer_server)
+    disk_budget = DiskBudget(platform.clock, base.files.is_behind)
+    inventory = _build_inventory(base, puller, disk_budget)
+    orders = _build_orders(base, blob_reader, notices, puller, inventory)
+    orders.serve(peer_server)
+    if listener := inheritance.sockets.get("blob"):
+        await peer_server.start(listener, inheritance.sockets.get("local-blob"))
+    stack.push_async_callback(peer_server.close)
+    master_keys = MasterKeys(config.secrets.master_key, config.secrets.master_key_file)
+    return Gateway(
+        config=config,
+        platform=platform,
+        master_keys=master_keys,
+        identities=IdentityServices(
+            base.access,
+            master_keys,
+            clock=base.access.dating_clock(platform.clock),
+            ids=platform.ids,
+            metrics=metrics,
+            minio_compat=config.s3.compat == "minio",
+        ),
+        number=inheritance.gateway,
+        link=link,
+        reader=base.reader,
+        siblings=base.siblings,
+        upload_memory=upload_memory,
+        access=base.access,
+        members=base.members,
+        files=base.files,
+        peers=base.peers,
+        peer_server=peer_server,
+        blob_reader=blob_reader,
+        peer_rows=base.peer_rows,
+        notices=notices,
+        dropped=dropped,
+        puller=puller,
+        disk_budget=disk_budget,
+        inventory=inventory,
+        orders=orders,
+        metrics=metrics,
+        snapshots=snapshots,
+        self_id=base.self_id,
+    )
+
+
+async def _open_base(
+    inheritance: Inheritance,
+    link: CoreLink,
+    state: NodeState,
+    stack: AsyncExitStack,
+    platform: GatewayPlatform,
+    metrics: Metrics,
+) -> _Base:
+    """Open the catalog, the blob files and the client for the other members' blob ports."""
     config = inheritance.config
     data = Path(config.node.data)
     reader = _open_reader(data / "catalog", link, platform)
@@ -151,7 +246,7 @@ async def open_gateway(
     members = MemberAddresses(link, overrides)
 
     def read_room() -> EncodingRoom:
-        return access.peek(encoding_room)
+        return access.peek(encoding_room)  # ``access`` is built below, before the first upload.
 
     files = await _open_files(
         inheritance, f"{data}/blobs", platform, siblings, read_room, link.slowdown.cpu
@@ -192,166 +287,190 @@ async def open_gateway(
         on_fatal=platform.die,
     )
     link.on_state(access.follow_generation)
-    notices = ReplicaReporter(
-        link,
-        self_id=state.node,
-        members=members,
-        peers=peers,
-        files=files,
+    return _Base(
+        config=config,
+        platform=platform,
+        link=link,
         metrics=metrics,
-        holders_of=lambda blob: access.peek(lambda view: view.holders(blob)),
-        fences_of=lambda blobs: access.peek(lambda view: read_fences(view, state.node, blobs)),
+        self_id=state.node,
+        reader=reader,
+        siblings=siblings,
+        members=members,
+        files=files,
+        throttle=throttle,
+        identity=identity,
+        peers=peers,
+        peer_rows=peer_rows,
+        position_streams=position_streams,
+        quorum_reads=quorum_reads,
+        access=access,
+    )
+
+
+def _open_replica_reporter(base: _Base, stack: AsyncExitStack) -> ReplicaReporter:
+    notices = ReplicaReporter(
+        base.link,
+        self_id=base.self_id,
+        members=base.members,
+        peers=base.peers,
+        files=base.files,
+        metrics=base.metrics,
+        holders_of=lambda blob: base.access.peek(lambda view: view.holders(blob)),
+        fences_of=lambda blobs: base.access.peek(
+            lambda view: read_fences(view, base.self_id, blobs)
+        ),
     )
     stack.push_async_callback(notices.close)
-    decoded = metrics.counter(
+    return notices
+
+
+def _open_blob_reader(base: _Base, notices: ReplicaReporter, stack: AsyncExitStack) -> BlobReader:
+    decoded = base.metrics.counter(
         "sos_erasure_decoded_bytes",
         "Bytes of fragments that this node computed from other fragments",
     )
     blob_reader = BlobReader(
-        files,
-        peers,
-        self_id=state.node,
-        members=members.all,
+        base.files,
+        base.peers,
+        self_id=base.self_id,
+        members=base.members.all,
         on_lost=notices.lost,
-        locate=partial(_locate, access, members),
-        unreachable=members.unreachable,
-        read_ahead_bytes=memory_sizes(config).read_ahead,
+        locate=partial(_locate, base.access, base.members),
+        unreachable=base.members.unreachable,
+        read_ahead_bytes=memory_sizes(base.config).read_ahead,
         on_decoded=decoded.add,
     )
     stack.push_async_callback(blob_reader.close)
-    sent = metrics.counter(
-        "sos_resync_sent_bytes", "Bytes that other members pulled from this node"
-    )
-    upload_memory = _open_upload_memory(inheritance, stack)
+    return blob_reader
+
+
+def _build_peer_server(
+    base: _Base,
+    notices: ReplicaReporter,
+    upload_memory: UploadMemory,
+    *,
+    on_sent: Callable[[int], None],
+) -> PeerServer:
+    """Build the blob port's server. It also answers requests for log positions and catalog rows."""
     peer_server = PeerServer(
-        files,
-        identity,
-        is_named=access.is_named,
-        was_deleted=access.was_deleted,
+        base.files,
+        base.identity,
+        is_named=base.access.is_named,
+        was_deleted=base.access.was_deleted,
         on_lost=notices.lost,
-        throttle=throttle,
-        on_sent=sent.add,
+        throttle=base.throttle,
+        on_sent=on_sent,
         ledger=upload_memory.ledger,
-        held_bytes_max=memory_sizes(config).uploads,
-        ids=platform.ids,
-        clock=platform.clock,
-        slowdown=link.slowdown,
+        held_bytes_max=memory_sizes(base.config).uploads,
+        ids=base.platform.ids,
+        clock=base.platform.clock,
+        slowdown=base.link.slowdown,
     )
     notices.serve(peer_server)
-    serve_positions(peer_server, position_streams, quorum_reads.position)
-    serve_rows(peer_server, access)
-    snapshots = SnapshotServer(
-        data / "catalog",
-        floor_bytes=disk_sizes(config).floor,
-        reader=reader,
-        clock=platform.clock,
-        throttle=throttle,
-        siblings=siblings,
-        repair_inline_bodies=access.repair_inline_bodies,
-        on_fatal=platform.die,
+    serve_positions(peer_server, base.position_streams, base.quorum_reads.position)
+    serve_rows(peer_server, base.access)
+    return peer_server
+
+
+def _build_snapshot_server(base: _Base) -> SnapshotServer:
+    return SnapshotServer(
+        Path(base.config.node.data) / "catalog",
+        floor_bytes=disk_sizes(base.config).floor,
+        reader=base.reader,
+        clock=base.platform.clock,
+        throttle=base.throttle,
+        siblings=base.siblings,
+        repair_inline_bodies=base.access.repair_inline_bodies,
+        on_fatal=base.platform.die,
     )
-    snapshots.serve(peer_server)
-    if inheritance.gateway == 0:
-        snapshots.remove_leftovers()
-    dropped = DroppedReplicaCollector(
-        access=access,
-        files=files,
-        siblings=siblings,
-        clock=platform.clock,
-        self_id=state.node,
-        unlink_delay_s=config.test.unlink_delay_s,
-        on_kept=lambda blob: notices.late(blob, state.node),
+
+
+def _build_dropped_collector(base: _Base, notices: ReplicaReporter) -> DroppedReplicaCollector:
+    return DroppedReplicaCollector(
+        access=base.access,
+        files=base.files,
+        siblings=base.siblings,
+        clock=base.platform.clock,
+        self_id=base.self_id,
+        unlink_delay_s=base.config.test.unlink_delay_s,
+        on_kept=lambda blob: notices.late(blob, base.self_id),
     )
-    puller = Puller(
-        access=access,
-        members=members,
-        files=files,
-        replicas=ReplicaPuller(files, blob_reader.blocks, self_id=state.node),
-        bundles=BatchReader(files, peers, self_id=state.node),
-        link=link,
-        throttle=throttle,
-        metrics=metrics,
-        self_id=state.node,
+
+
+def _build_puller(
+    base: _Base, blob_reader: BlobReader, notices: ReplicaReporter, dropped: DroppedReplicaCollector
+) -> Puller:
+    return Puller(
+        access=base.access,
+        members=base.members,
+        files=base.files,
+        replicas=ReplicaPuller(base.files, blob_reader.blocks, self_id=base.self_id),
+        bundles=BatchReader(base.files, base.peers, self_id=base.self_id),
+        link=base.link,
+        throttle=base.throttle,
+        metrics=base.metrics,
+        self_id=base.self_id,
         on_missed=notices.missed,
         take_back=dropped.take_back,
     )
-    BatchServer(files, throttle=throttle, on_sent=sent.add).serve(peer_server)
-    puller.serve(peer_server)
-    dropper = ReplicaDropper(
-        access=access, members=members, peers=peers, puller=puller, self_id=state.node
-    )
-    recoder = Recoder(
-        access=access,
-        members=members,
-        reader=blob_reader,
-        writer=FileWriter(
-            members=members, files=files, peers=peers, throttle=throttle, self_id=state.node
-        ),
-        ids=BlobIds(platform.ids),
-        notify=notices.late,
-        metrics=metrics,
-    )
-    disk_budget = DiskBudget(platform.clock, files.is_behind)
+
+
+def _build_inventory(base: _Base, puller: Puller, disk_budget: DiskBudget) -> Inventory:
+    """Build the comparison of this node's files with the catalog, which reports to the core."""
     inventory = Inventory(
-        access=access,
-        files=files,
+        access=base.access,
+        files=base.files,
         verify=partial(puller.pull, download=False),
         budget=disk_budget,
-        clock=platform.clock,
-        self_id=state.node,
-        position_path=data / "blobs" / "inventory",
+        clock=base.platform.clock,
+        self_id=base.self_id,
+        position_path=Path(base.config.node.data) / "blobs" / "inventory",
     )
-    inventory.on_completed(lambda completed: link.send(InventoryTaken(completed.began_ms)))
-    inventory.on_incomplete(lambda: link.send(LossesUnknown()))
-    orders = Orders(
-        access=access,
-        members=members,
+    inventory.on_completed(lambda completed: base.link.send(InventoryTaken(completed.began_ms)))
+    inventory.on_incomplete(lambda: base.link.send(LossesUnknown()))
+    return inventory
+
+
+def _build_orders(
+    base: _Base,
+    blob_reader: BlobReader,
+    notices: ReplicaReporter,
+    puller: Puller,
+    inventory: Inventory,
+) -> Orders:
+    """Build the executor of the leader's orders to pull, drop and recode replicas."""
+    dropper = ReplicaDropper(
+        access=base.access,
+        members=base.members,
+        peers=base.peers,
+        puller=puller,
+        self_id=base.self_id,
+    )
+    recoder = Recoder(
+        access=base.access,
+        members=base.members,
+        reader=blob_reader,
+        writer=FileWriter(
+            members=base.members,
+            files=base.files,
+            peers=base.peers,
+            throttle=base.throttle,
+            self_id=base.self_id,
+        ),
+        ids=BlobIds(base.platform.ids),
+        notify=notices.late,
+        metrics=base.metrics,
+    )
+    return Orders(
+        access=base.access,
+        members=base.members,
         inventory=inventory,
-        peers=peers,
+        peers=base.peers,
         puller=puller,
         dropper=dropper,
         recoder=recoder,
-        ids=platform.ids,
-        self_id=state.node,
-    )
-    orders.serve(peer_server)
-    if listener := inheritance.sockets.get("blob"):
-        await peer_server.start(listener, inheritance.sockets.get("local-blob"))
-    stack.push_async_callback(peer_server.close)
-    master_keys = MasterKeys(config.secrets.master_key, config.secrets.master_key_file)
-    return Gateway(
-        config=config,
-        platform=platform,
-        master_keys=master_keys,
-        identities=IdentityServices(
-            access,
-            master_keys,
-            clock=access.dating_clock(platform.clock),
-            ids=platform.ids,
-            metrics=metrics,
-            minio_compat=config.s3.compat == "minio",
-        ),
-        number=inheritance.gateway,
-        link=link,
-        reader=reader,
-        siblings=siblings,
-        upload_memory=upload_memory,
-        access=access,
-        members=members,
-        files=files,
-        peers=peers,
-        peer_server=peer_server,
-        blob_reader=blob_reader,
-        peer_rows=peer_rows,
-        notices=notices,
-        dropped=dropped,
-        puller=puller,
-        disk_budget=disk_budget,
-        inventory=inventory,
-        orders=orders,
-        metrics=metrics,
-        snapshots=snapshots,
-        self_id=state.node,
+        ids=base.platform.ids,
+        self_id=base.self_id,
     )
 
 
