@@ -13,8 +13,18 @@ from pathlib import Path
 import pytest
 
 from sos.host.platform import can_supervise
-from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.faults import points
+
+# A failed assertion in a helper shows its values, as in a test. pytest can rewrite only modules
+# that nothing has imported yet. The simulators are left out because their assertions run in hot
+# loops, and `scripts/check.py` imports its own package and `faults` before this file.
+_REWRITTEN = (
+    *("blob_directory", "catalog", "cluster", "console", "fakes", "moves", "oidc", "platforms"),
+    *("node_sim.erasure_scenario", "release", "s3", "samples", "user_project", "waiting"),
+)
+pytest.register_assert_rewrite(*(f"tests.support.{name}" for name in _REWRITTEN))
+
+from tests.support.cluster.fork_server import FORK_SERVERS  # noqa: E402
 
 # Container images often disable bytecode caching. Nodes that compile their modules at every start
 # use more than twice the CPU.

@@ -13,7 +13,7 @@ from tests.support.cluster.webhooks import Receiver
 from tests.support.s3.conversion import Server, fill_small, sos, stopped_volume
 from tests.support.s3.minio import outcome, request, run_script, serve_minio
 from tests.support.s3.minio_volumes import NEWEST, RELEASES, program, put_system_files
-from tests.unit.tools.test_minio_system import KEY, account, bucket, config
+from tests.support.samples.minio_system import KEY, account, bucket, config
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -24,7 +24,7 @@ from tests.support.s3.directory import serve_directory
 from tests.support.s3.imports import import_report
 from tests.support.s3.minio import request
 from tests.support.s3.minio_volumes import NEWEST, RELEASES, put_system_files
-from tests.unit.tools.test_minio_settings import stored_config
+from tests.support.samples.minio_system import stored_config
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -8,13 +8,13 @@ import pytest
 
 from sos.catalog.schema.codec import command_level, encode_command, encode_formation
 from sos.catalog.schema.commands import RotateRootKey
+from tests.support.catalog.full_bucket import FullBucket
+from tests.support.catalog.master_keys import NEW, OLD
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0, checkout
 from tests.support.samples.catalog import create_bucket, formation
+from tests.support.samples.codec_cases import ALL_COMMANDS
 from tests.support.samples.uploads import open_catalog
-from tests.unit.catalog.test_codec import ALL_COMMANDS
-from tests.unit.catalog.test_master_keys import NEW, OLD
-from tests.unit.catalog.test_table_lives import FullBucket
 
 REPLAY = """
 import sys

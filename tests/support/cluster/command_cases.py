@@ -4,6 +4,10 @@ Each line is a command with its arguments. ``{name}`` is a bucket, user or other
 ``SEEDS`` has created for the case. The other fields are those of ``test_two_clusters.py``.
 """
 
+import click
+
+from sos.cli.commands import sos
+
 WITHOUT_CLUSTER = {
     *("serve", "demo", "minio server", "config check"),  # They configure a node.
     *("recover", "rejoin", "verify"),  # They open a stopped node's directory.
@@ -220,3 +224,18 @@ SEEDS = {
     "watch": [_BUCKET, "bucket changes enable {name}"],
     "webhook": ["webhook create {name} http://127.0.0.1:{closed_port}"],
 }
+
+
+def find(line):
+    command = sos
+    for word in line.split():
+        _, command, _ = command.resolve_command(click.Context(command), [word])
+    return command
+
+
+def visible(path=""):
+    command = find(path)
+    yield path, command
+    if isinstance(command, click.Group):
+        for name in command.list_commands(click.Context(command)):
+            yield from visible(f"{path} {name}".strip())

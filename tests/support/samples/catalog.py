@@ -5,6 +5,7 @@ from __future__ import annotations
 import cProfile
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import TypeVar
 
 from sos.base.crypto.key_wrapping import WrappedKey
@@ -801,3 +802,21 @@ def with_calls(work: Callable[[], T]) -> tuple[T, int]:
 
 
 TENTH_COMMANDS: dict[str, Command] = {"raise_level_10": RaiseLevel(level=10)}
+
+
+class Catalog:
+    """A store with its log, for tests that run a sequence of commands."""
+
+    def __init__(self, path: Path, members: int = 3) -> None:
+        self.log = Log()
+        self.store = CatalogStore.create(path, formation(members))
+        self.do(create_bucket())
+
+    def do(self, command: Command) -> Result:
+        return run(self.store, self.log, command)[0]
+
+    def object(self, key: str) -> ObjectRecord | None:
+        with self.store.view() as view:
+            bucket = view.bucket("bucket")
+            assert bucket is not None
+            return view.object(bucket.bucket_id, key)

@@ -1,7 +1,8 @@
-"""Sample commands of erasure coding."""
+"""Sample commands of erasure coding, and queries of a catalog's holder sets and dropped blobs."""
 
 from dataclasses import replace
 
+from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import (
     Idempotent,
     NewBytes,
@@ -24,6 +25,8 @@ from sos.catalog.schema.replicas.erasure import (
     Swap,
 )
 from sos.catalog.schema.replicas.placement import SetRetiring
+from sos.catalog.store.drops import list_dropped
+from sos.catalog.store.views import View
 from tests.support.samples.catalog import (
     CHECKSUM,
     EIGHTH_COMMANDS,
@@ -34,6 +37,7 @@ from tests.support.samples.catalog import (
     blob_id,
     copy,
     inline_body,
+    member,
     put,
     put_key,
     transact,
@@ -94,3 +98,24 @@ SIXTEENTH_COMMANDS = {
     **{f"encoded_{kind}": write for kind, write in writes_of(encoded_body()).items()},
 }
 ORPHAN_COMMANDS = {"abandon_fragments": AbandonFragments(blobs=(blob_id(1),))}
+
+
+def set_members(catalog, *nodes):
+    catalog.store.apply([catalog.log.payload(encode_members(tuple(map(member, nodes))))])
+
+
+def read(catalog, query, *arguments):
+    with catalog.store.view() as view:
+        return query(view, *arguments)
+
+
+def sets(catalog):
+    return read(catalog, lambda view: [(one.scheme, one.holders) for one in view.holder_sets()])
+
+
+def dropping(catalog):
+    return read(catalog, lambda view: [n for n in NODES if list_dropped(view, n, limit=1)])
+
+
+def forgotten(catalog):
+    return [one.blob for one in read(catalog, View.forgotten)]

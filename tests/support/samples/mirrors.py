@@ -1,10 +1,12 @@
 """Commands and rows of a mirror's target, and a driver for its catalog."""
 
+import json
 from dataclasses import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.history.reads import histories
-from sos.catalog.schema.commands import ImportVersion, RaiseLevel, WholeContent
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.commands import CopyObject, ImportVersion, RaiseLevel, WholeContent
 from sos.catalog.schema.mirroring.mirror_tables import (
     HELD_BODIES,
     INHERITED_DENIES,
@@ -40,7 +42,10 @@ from sos.catalog.schema.security.identity_tables import (
 )
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask
 from sos.catalog.schema.snapshots.history import TrimHistory
-from tests.support.samples.catalog import CHECKSUM, MD5, PLAIN
+from sos.mirror.source_state import state_of
+from sos.s3.access.policy.parser import with_bindings
+from sos.service.mirror.messages import Description, Round
+from tests.support.samples.catalog import CHECKSUM, MD5, PLAIN, ROOT
 from tests.support.samples.uploads import NOW
 
 SOURCE = MirrorSource(
@@ -48,6 +53,10 @@ SOURCE = MirrorSource(
 )
 ADOPT = AddMirror(bucket="bucket", source=SOURCE, now_ms=NOW, adopts=True)
 PROMOTE = EndMirror(bucket="bucket", promotes=True)
+ARN = "arn:aws:iam::123456789012:user/alice"
+ROW = {"Principal": {"AWS": ARN}, "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/*"}
+TEXT = json.dumps({"Statement": [ROW | {"Effect": each} for each in ("Deny", "Allow")]}).encode()
+POLICY = (BucketSetting.POLICY.value, with_bindings(TEXT, {ARN: "id"}))
 
 
 def identity(number):
@@ -181,3 +190,34 @@ MIRROR_ROWS = {
     "mirror_body": (HELD_BODIES, _HELD, _HELD),
     "mirror_leftover": (LEFTOVERS, 9, Leftover(9, _RECORD.staging)),
 }
+
+
+def packed(**fields):
+    return BucketProtection(**{"bucket": "bucket", "settings": (POLICY,)} | fields).pack()
+
+
+def receive(target, protection):
+    offer = Round(
+        lineage="first",
+        snapshot=1,
+        time_ms=1,
+        changes=None,
+        versioning=Versioning.NEVER,
+        settings=(),
+        revision="r",
+        description=protection and Description(protection=protection, users=(), omitted=("new",)),
+    )
+    return state_of(offer, target.record, now_ms=1)
+
+
+def copy_object(source_bucket, bucket):
+    return CopyObject(
+        access_key=ROOT,
+        source_bucket=source_bucket,
+        source_key="a",
+        bucket=bucket,
+        key="z",
+        modified_ms=NOW,
+        headers=None,
+        checksum=None,
+    )

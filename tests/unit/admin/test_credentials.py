@@ -16,7 +16,10 @@ from sos.base.reporting.telemetry import log
 from sos.cli.commands import sos
 from sos.config import root_keys_file
 from sos.config.root_keys_file import RootPair
-from tests.unit.admin.test_server import _NEW, _ROOT, Core, Node, _at
+from tests.support.fakes.admin_server import NEW_SECRET as _NEW
+from tests.support.fakes.admin_server import ROOT_SECRET as _ROOT
+from tests.support.fakes.admin_server import Core, Node
+from tests.support.fakes.admin_server import run_against as _at
 
 CLUSTER_KEY = "a cluster key of some length"
 MEMBER = {"action": "remove", "name": "n2"}

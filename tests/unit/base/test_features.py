@@ -65,6 +65,7 @@ from sos.raft.member_list import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.transport.boot_numbers import decode_boots, encode_boots
 from tests.support.clock import ManualClock, ManualIds
+from tests.support.fakes.consensus import FakeConsensus, FakeOrigin
 from tests.support.faults.simdisk import SimDisk
 from tests.support.samples.catalog import (
     COMMANDS,
@@ -81,7 +82,6 @@ from tests.support.samples.catalog import (
     formation,
     put,
 )
-from tests.unit.cluster.test_components import FakeConsensus, FakeOrigin
 
 N1, N2 = NodeId("n1@0000000000000001"), NodeId("n2@0000000000000002")
 NEW = pack((99, 1, "bucket"))  # the command of the next release

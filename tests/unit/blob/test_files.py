@@ -6,11 +6,10 @@ import asyncio
 import errno
 import os
 import shutil
-from collections.abc import Coroutine
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -28,54 +27,16 @@ from sos.blob.store.layout import QUARANTINE, TEMPORARY
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk
+from tests.support.blob_directory import Bed, blob
 from tests.support.clock import ManualClock
 from tests.support.faults.calls import failing
 from tests.support.faults.threads import no_new_threads
-
-T = TypeVar("T")
-
-
-def blob(number: int) -> BlobId:
-    return BlobId(number.to_bytes(8, "big") + number.to_bytes(8, "little"))
 
 
 def body(size: int, seed: int = 1) -> bytes:
     """Return bytes that differ from block to block."""
     unit = b"".join((seed * 7919 + i).to_bytes(8, "big") for i in range(4099))
     return (unit * (size // len(unit) + 1))[:size]
-
-
-class Bed:
-    """One process's view of a blob directory."""
-
-    def __init__(self, path: Path, **options: Any) -> None:
-        self.path = path
-        prepare_directories(str(path))
-        self.fatal: list[FatalStop] = []
-        options.setdefault("reserve_bytes", 0)
-        self.files = BlobFiles(str(path), on_fatal=self.fatal.append, **options)
-
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
-        return asyncio.run(work)
-
-    def file(self, blob_id: BlobId) -> Path:
-        return self.path / f"{blob_id[-1]:02x}" / blob_id.hex()
-
-    def temporary(self) -> list[Path]:
-        return [
-            p for p in (self.path / TEMPORARY).rglob("*") if p.is_file() and p.suffix != ".lock"
-        ]
-
-    async def put(self, blob_id: BlobId, data: bytes, step: int = 200 * KIB) -> StoredBlob:
-        async with self.files.create(blob_id) as sink:
-            for start in range(0, len(data), step):
-                await sink.write(data[start : start + step])
-            return await sink.commit()
-
-    async def get(self, blob_id: BlobId, start: int = 0, stop: int | None = None) -> bytes:
-        async with await self.files.open(blob_id) as file:
-            stop = file.size_bytes if stop is None else stop
-            return b"".join([bytes(view) async for view in file.read(start, stop)])
 
 
 @pytest.fixture

@@ -26,8 +26,7 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.results import Done, Rejection
-from tests.support.samples.catalog import ROOT, copy, delete, inline_body, put
-from tests.unit.catalog.test_rules import Catalog
+from tests.support.samples.catalog import ROOT, Catalog, copy, delete, inline_body, put
 
 TEAM = AccountId("0a" * 32)
 KEY = AccessKeyId("TEAMKEY")

@@ -9,7 +9,6 @@ import pytest
 
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_PAGED_INLINE
-from sos.catalog.integrity.audit import audit
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.commands import (
     CompleteUpload,
@@ -26,6 +25,7 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import Transaction, begin, open_writer
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.views import View
+from tests.support.catalog.integrity import audit_after as _audit
 from tests.support.samples.catalog import (
     CHECKSUM,
     MD5,
@@ -57,26 +57,6 @@ def environment_path(tmp_path: Path) -> Path:
     run(store, log, put("gone", blob_body(52)), delete("gone"))
     store.close()
     return tmp_path / "catalog" / "1"
-
-
-def _audit(path: Path, change: Callable[[Transaction], object] | None = None) -> list[str]:
-    """Apply ``change`` to the catalog and return the audit's findings."""
-    environment = open_writer(path)
-    found: list[str] = []
-    try:
-        if change is not None:
-            transaction = begin(environment, write=True)
-            change(transaction)
-            transaction.commit()
-        transaction = begin(environment)
-        is_intact = audit(
-            transaction, lambda where, what: found.append(f"{where}: {what}"), lambda _: None
-        )
-        transaction.abort()
-    finally:
-        environment.close()
-    assert is_intact == (not found)
-    return found
 
 
 def test_intact_catalog_passes_the_audit(environment_path: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 from sos.base.features import LEVEL_TEAMS, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.history import schedules, task_steps, tasks
 from sos.catalog.rules.history.reads import find_snapshot, histories, snapshots_of
-from sos.catalog.rules.task_state import find_task, running_tasks
+from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
 from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
@@ -50,7 +50,6 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     RunSchedule,
     SetSnapshotSchedule,
     StartFork,
-    StartRollback,
     TaskEffect,
     TaskOptions,
     TaskPhase,
@@ -64,14 +63,25 @@ from sos.catalog.schema.snapshots.history import (
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
 from sos.catalog.store import list_versions
 from sos.catalog.store.changes import read_changes
-from tests.support.samples.catalog import NODES, ROOT, create_bucket, delete, put, put_key, transact
+from tests.support.catalog.tasks import (
+    LOCK,
+    OWN,
+    PROTECTING,
+    ROLLBACK,
+    configure,
+    finish,
+    record_of,
+    remove,
+    sizes,
+    snapshot,
+    steps,
+    task_of,
+    versions,
+)
+from tests.support.samples.catalog import NODES, create_bucket, delete, put, put_key, transact
 from tests.support.samples.uploads import NOW, open_catalog
 
-OWN = {"access_key": ROOT, "bucket": "bucket"}
-ROLLBACK = StartRollback(**OWN, snapshot="good", undo_snapshot="undo", now_ms=NOW + 5000)
 FORK = StartFork(**OWN, target="fork", snapshot="good", now_ms=NOW + 5000)
-PROTECTING = replace(ROLLBACK, options=TaskOptions(pauses_lifecycle=True))
-LOCK = ObjectLock(LockMode.GOVERNANCE, NOW + 99 * DAY_MS, legal_hold=True)
 LONG_KEY = "a/" + "x" * 900
 GOOD = {"a/changed": 10, "a/same": 11, LONG_KEY: 12, "b/1": 13, "b/2": 14, "c": 15}
 BAD = {"a/added": 21, "a/changed": 22, "a/same": 11}
@@ -82,18 +92,6 @@ def catalog(tmp_path, monkeypatch):
     monkeypatch.setattr(task_steps, "STEP_ROWS_MAX", 2)
     with open_catalog(tmp_path) as opened:
         yield opened
-
-
-def snapshot(catalog, name, **more):
-    return catalog.do(CreateSnapshot(**OWN, name=name, **{"now_ms": NOW} | more))
-
-
-def remove(catalog, key, **more):
-    return catalog.do(replace(delete(key), modified_ms=NOW, **more))
-
-
-def configure(catalog, setting, document):
-    return catalog.do(PutBucketSetting(**OWN, setting=setting, document=document))
 
 
 def have_accident(catalog):
@@ -107,60 +105,6 @@ def have_accident(catalog):
         remove(catalog, key, version=versions[key])
     for key in ("a/added", "a/changed"):
         catalog.put(key, BAD[key])
-
-
-def steps(catalog, target="bucket", now_ms=NOW):
-    """Yield before each step, until the task has ended."""
-    yield
-    while catalog.do(AdvanceTask(target=target, now_ms=now_ms)).existed:
-        yield
-
-
-def task_of(catalog, started):
-    with catalog.store.view() as view:
-        return find_task(view, started.task_id)
-
-
-def finish(catalog, command):
-    started = catalog.do(command)
-    list(steps(catalog, getattr(command, "target", "bucket")))
-    return task_of(catalog, started)
-
-
-def sizes(catalog, name="bucket"):
-    with catalog.store.view() as view:
-        bucket = view.bucket(name)
-        page = view.list_keys(bucket.bucket_id, limit=100, switch=bucket.switch)
-        for one in page.objects:
-            assert view.visible_object(bucket, one.key).size_bytes == one.size_bytes
-    return {one.key: one.size_bytes for one in page.objects}
-
-
-def versions(catalog, limit=100, delimiter=""):
-    bucket, found, after = catalog.bucket(), set(), None
-    with catalog.store.view() as view:
-        while True:
-            page = view.list_versions(
-                bucket.bucket_id,
-                delimiter=delimiter,
-                after=after,
-                limit=limit,
-                switch=bucket.switch,
-            )
-            for one, is_latest in zip(page.versions, page.is_latest, strict=True):
-                record = view.visible_version(bucket, one.key, one.version)
-                entry = (one.key, one.version, record.size_bytes, is_latest)
-                assert entry not in found
-                found.add(entry)
-            found.update(page.common_prefixes)
-            if not page.truncated:
-                return found
-            after = page.last
-
-
-def record_of(catalog, key, name="bucket"):
-    with catalog.store.view() as view:
-        return view.object(view.bucket(name).bucket_id, key)
 
 
 def snapshot_names(catalog):

@@ -11,16 +11,6 @@ import pytest
 
 from sos.base.limits import RESYNC_BUNDLE_BLOBS
 from sos.base.packing import PackingError, pack, unpack
-from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
-from sos.catalog.schema.buckets.website import (
-    DeployWebsite,
-    Pin,
-    Redirect,
-    RoutingRule,
-    SetWebsite,
-    Website,
-    pack_website,
-)
 from sos.catalog.schema.codec import (
     OPERATIONS_MAX,
     decode_command,
@@ -41,114 +31,27 @@ from sos.catalog.schema.commands import (
     Command,
     Idempotent,
     Operation,
-    PutBucketSetting,
-    RaiseLevel,
-    RecordConversion,
-    RenewHold,
     ReportHolders,
-    SetLifecycleProgress,
 )
-from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
-from sos.catalog.schema.fields import ORIGIN_BYTES
-from sos.catalog.schema.mirroring.mirrors import SharedObject, StageChanges
-from sos.catalog.schema.model import BucketSetting, Member, NodeId, RequestId, StoredHeaders
+from sos.catalog.schema.model import Member, NodeId, RequestId
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.snapshots.history import RepairMarks
-from sos.catalog.schema.trusted_time import ClockJump, RecordTime, TrustedTime
+from tests.support.samples import encryption
 from tests.support.samples.catalog import (
-    COMMANDS,
-    EIGHTH_COMMANDS,
-    NINTH_COMMANDS,
     NODES,
     RESULTS,
-    SECOND_COMMANDS,
-    SEVENTH_COMMANDS,
-    TENTH_COMMANDS,
-    THIRD_COMMANDS,
     blob_id,
     formation,
     inline_body,
     put,
 )
-from tests.support.samples.erasure import ORPHAN_COMMANDS, SIXTEENTH_COMMANDS, THIRTEENTH_COMMANDS
-from tests.support.samples.history import LEASE_COMMANDS, TASK_COMMANDS, TWELFTH_COMMANDS
-from tests.support.samples.identities import ELEVENTH_COMMANDS
-from tests.support.samples.mirrors import MIRROR_COMMANDS
-from tests.unit.catalog import test_encryption
+from tests.support.samples.codec_cases import (
+    ALL_COMMANDS,
+)
 
 GOLDEN: dict[str, dict[str, Any]] = json.loads(
     (Path(__file__).parents[1] / "golden" / "catalog.json").read_text()
 )
 OPERATION = Operation(request_id=RequestId(b"r" * 16), first_index=4, command=b"command")
-
-
-def _notify(**fields: str) -> Command:
-    rule = NotificationRule(
-        rule_id="id", webhook="hook", event_types=("s3:ObjectCreated:*",), prefix="p", **fields
-    )
-    return PutBucketSetting(
-        access_key="KEY",
-        bucket="bucket",
-        setting=BucketSetting.NOTIFICATION,
-        document=pack_notifications((rule,)),
-    )
-
-
-_RULE = RoutingRule(Redirect("host", "https", 302, key_prefix=""), "old/", 404)
-_WEBSITE = Website("index", "error", "app", rules=(_RULE,), pin=Pin("v1", 7))
-_DEPLOY_POLICY = '{"Statement":{"Effect":"Allow","Action":"sos:DeployWebsite","Resource":"*"}}'
-_CHANGE = ELEVENTH_COMMANDS["change_identities"]
-_PUT_WEBHOOK = NINTH_COMMANDS["put_webhook"]
-ALL_COMMANDS = COMMANDS | SECOND_COMMANDS | THIRD_COMMANDS | SEVENTH_COMMANDS | EIGHTH_COMMANDS
-ALL_COMMANDS |= NINTH_COMMANDS | TENTH_COMMANDS | ELEVENTH_COMMANDS | TWELFTH_COMMANDS
-ALL_COMMANDS |= THIRTEENTH_COMMANDS | MIRROR_COMMANDS | LEASE_COMMANDS | TASK_COMMANDS
-ALL_COMMANDS |= ORPHAN_COMMANDS | SIXTEENTH_COMMANDS
-ALL_COMMANDS |= {
-    "copy_from_window": replace(COMMANDS["copy"], reads_window=True),
-    "purge": replace(ALL_COMMANDS["bypassing_delete_objects"], if_deleted=True),
-    "set_website": SetWebsite(access_key="KEY", bucket="bucket", website=_WEBSITE, keeps_pin=True),
-    "deploy_website": DeployWebsite(access_key="KEY", bucket="bucket", snapshot="v1"),
-    "deploy_policy": replace(_CHANGE, keys=(replace(_CHANGE.keys[0], policy=_DEPLOY_POLICY),)),
-    "website_setting": replace(
-        _notify(), setting=BucketSetting.WEBSITE, document=pack_website(_WEBSITE)
-    ),
-    "slash_setting": replace(_notify(), setting=BucketSetting.LEADING_SLASH, document=b"Drop"),
-    "raise_level_17": RaiseLevel(level=17),
-    "raise_level_18": RaiseLevel(level=18),
-    "raise_level_19": RaiseLevel(level=19),
-    "raise_level_20": RaiseLevel(level=20),
-    "raise_level_21": RaiseLevel(level=21),
-    "set_lifecycle_progress": SetLifecycleProgress(
-        bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
-    ),
-    "record_time": RecordTime(
-        time=TrustedTime(trusted_ms=9, revision=2, jumps=(ClockJump(8, -7, 6),)), if_revision=1
-    ),
-    "repair_marks": RepairMarks(bucket_id=2, now_ms=9),
-    "record_conversion": RecordConversion(bucket="bucket"),
-    "key_with_creator": replace(ALL_COMMANDS["create_sealed_key"], creator="user ann"),
-    "user_key_with_creator": replace(_CHANGE, keys=(replace(_CHANGE.keys[0], creator="root"),)),
-    "narrow_hold": RenewHold(hold=b"h" * 16, snapshot_index=7),
-    "raise_level_5": RaiseLevel(level=5),
-    "report_holders_2": replace(COMMANDS["report_holders"], lists_lost_as_missing=True),
-    "notification_rule": _notify(),
-    "minio_notification_rule": _notify(minio_arn="arn:minio:sqs::hook:webhook"),
-    "record_delivery_2": replace(NINTH_COMMANDS["record_delivery"], is_skip=True),
-    "put_webhook_2": replace(
-        _PUT_WEBHOOK, record=replace(_PUT_WEBHOOK.record, has_auth_token=True)
-    ),
-}
-_REDIRECT = StoredHeaders(redirect_location="/new")
-_PUT_REDIRECT = replace(put("k"), headers=_REDIRECT)
-_SHARED = SharedObject(
-    key="k", identity=bytes(ORIGIN_BYTES), modified_ms=1, etag="e", headers=_REDIRECT
-)
-ALL_COMMANDS |= {
-    "redirect_put": _PUT_REDIRECT,
-    "redirect_copy": replace(COMMANDS["copy"], redirect_location="/new"),
-    "redirect_once": Idempotent(fingerprint=bytes(32), now_ms=1, write=_PUT_REDIRECT),
-    "redirect_staged": StageChanges(bucket="bucket", round_id=1, shared=(_SHARED,)),
-}
 
 
 @pytest.mark.parametrize("name", sorted(ALL_COMMANDS))
@@ -168,7 +71,7 @@ def test_retried_restore_or_purge_keeps_its_level(name: str) -> None:
 
 
 def test_every_command_version_has_pinned_bytes() -> None:
-    samples = (*ALL_COMMANDS.values(), *test_encryption.COMMANDS.values())
+    samples = (*ALL_COMMANDS.values(), *encryption.COMMANDS.values())
     pinned = {tuple(unpack(encode_command(sample))[:2]) for sample in samples}
 
     assert pinned == COMMAND_REGISTRY.levels.keys()

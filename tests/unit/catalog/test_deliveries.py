@@ -14,8 +14,9 @@ from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import DELIVERIES
 from sos.catalog.store.changes import newest_position
 from sos.cluster.monitors.webhooks import DELIVERIES_EXAMINED_MAX, WebhookMonitor
+from tests.support.catalog.lifecycle import Harness
 from tests.support.clock import ManualClock
-from tests.unit.catalog.test_lifecycle import ROOT, Harness, create_bucket
+from tests.support.samples.catalog import ROOT, create_bucket
 
 IGNORED = Done(existed=False)
 

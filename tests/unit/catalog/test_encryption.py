@@ -15,51 +15,29 @@ from sos.catalog.schema.codec import (
     encode_command,
     encode_result,
 )
-from sos.catalog.schema.commands import CreateUpload, Idempotent, NewBytes, UploadPart
+from sos.catalog.schema.commands import NewBytes
 from sos.catalog.schema.model import (
-    Encryption,
     EncryptionMode,
-    LockMode,
-    ObjectLock,
     Origin,
     PartRecord,
     Stored,
     StoredHeaders,
-    UploadId,
     UploadRecord,
 )
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.encryption import body_size, stored_size
-from tests.support.samples.catalog import MD5, ROOT, copy, inline_body, object_record, put
-from tests.support.samples.uploads import CRC, NOW, open_catalog
+from tests.support.samples.catalog import MD5, copy, object_record, put
+from tests.support.samples.encryption import (
+    COMMANDS,
+    CREATE,
+    PART,
+    PUT,
+    SSE_C,
+    SSE_S3,
+    UPLOAD,
+)
+from tests.support.samples.uploads import CRC, open_catalog
 
-SSE_C = Encryption(EncryptionMode.SSE_C, "", b"w" * 48, b"s" * 16)
-SSE_S3 = Encryption(EncryptionMode.SSE_S3, "0123456789abcdef", b"w" * 48, b"t" * 16)
-UPLOAD = UploadId(b"u" * 16)
-TARGET = {"access_key": ROOT, "bucket": "bucket", "key": "k"}
-CREATE = CreateUpload(
-    **TARGET, random=b"r" * 8, initiated_ms=NOW, headers=StoredHeaders(), encryption=SSE_C
-)
-PART = UploadPart(
-    **TARGET,
-    upload=UPLOAD,
-    number=1,
-    body=inline_body(1, bytes(21)),
-    md5=(1).to_bytes(16, "big"),
-    modified_ms=NOW,
-    sent=None,
-    whole=CRC,
-    salt=b"p" * 16,
-)
-PUT = replace(put("k", inline_body(1, bytes(21))), encryption=SSE_S3)
-COMMANDS = {
-    "put": PUT,
-    "locked put": replace(PUT, lock=ObjectLock(LockMode.GOVERNANCE, 5)),
-    "idempotent put": Idempotent(fingerprint=b"f" * 32, now_ms=1, write=PUT),
-    "copy": replace(copy("a", "b"), encryption=SSE_S3),
-    "create upload": CREATE,
-    "part": PART,
-}
 ROW_KEY = UPLOAD[:-2] + b"\x00\x01"
 OBJECT = (records.encode_object, records.decode_object)
 RECORDS = {

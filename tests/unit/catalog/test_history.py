@@ -13,7 +13,6 @@ from sos.catalog.rules.history.last_tags import last_tags
 from sos.catalog.schema import keys
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
-    DeleteBucket,
     PauseLifecycle,
     PutObjectTags,
     RaiseLevel,
@@ -26,6 +25,14 @@ from sos.catalog.schema.snapshots.history import TrimHistory
 from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store import list_objects, list_past
 from sos.catalog.store.past_rows import merge_past
+from tests.support.catalog.history import (
+    BUCKET_ID,
+    DELETE_BUCKET,
+    assert_no_history,
+    number_of,
+    sizes,
+    trim,
+)
 from tests.support.samples.catalog import (
     ROOT,
     copy,
@@ -41,32 +48,11 @@ from tests.support.samples.feed import timed_delete
 from tests.support.samples.history import create_snapshot, delete_snapshot, set_window
 from tests.support.samples.uploads import NOW, open_catalog
 
-BUCKET_ID = 2 << 16
-DELETE_BUCKET = DeleteBucket(access_key=ROOT, bucket="bucket")
-
 
 @pytest.fixture
 def catalog(tmp_path):
     with open_catalog(tmp_path) as catalog:
         yield catalog
-
-
-def number_of(view, name):
-    return reads.find_snapshot(view, view.bucket("bucket"), name).number
-
-
-def sizes(catalog, name=None):
-    """List a snapshot or the bucket in pages of two keys."""
-    found, after = {}, ""
-    with catalog.store.view() as view:
-        switch = name and Switch("", number_of(view, name))
-        while True:
-            page = view.list_keys(BUCKET_ID, after=after, limit=2, switch=switch)
-            found |= {listed.key: listed.size_bytes for listed in page.objects}
-            if not page.truncated:
-                assert list(found) == sorted(found)
-                return found
-            after = page.last
 
 
 def differences(catalog, old, new=None, **more):
@@ -79,21 +65,6 @@ def differences(catalog, old, new=None, **more):
             )
             found += [(key, a and a.size_bytes, b and b.size_bytes) for key, a, b in page]
     return sorted(found)
-
-
-def trim(catalog, now_ms=NOW):
-    for _ in range(1000):
-        if not catalog.do(TrimHistory(bucket_id=BUCKET_ID, now_ms=now_ms)).existed:
-            return
-    pytest.fail("trimming does not end")
-
-
-def assert_no_history(catalog):
-    assert catalog.bucket().history is None
-    with catalog.store.view() as view:
-        assert [
-            keys.TABLES[n] for n in (*range(0xA0, 0xA9), 0xAF) if view.has_rows(bytes([n]))
-        ] == []
 
 
 def put_at(catalog, offset_ms, size):

@@ -20,10 +20,9 @@ from sos.catalog.schema.snapshots.history_tables import (
     SNAPSHOTS,
 )
 from sos.catalog.schema.tables import RUNNING_TASKS
-from sos.catalog.store.row_reader import RowReader
+from tests.support.catalog.integrity import audit_after, last_row
+from tests.support.catalog.master_keys import NEW, OLD, Catalog, encrypted
 from tests.support.samples.catalog import ROOT, blob_body, inline_body
-from tests.unit.catalog.test_audit import _audit as audit_after
-from tests.unit.catalog.test_master_keys import NEW, OLD, Catalog, encrypted
 
 SNAPSHOT = CreateSnapshot(access_key=ROOT, bucket="bucket", name="then", now_ms=1)
 ROLLBACK = StartRollback(
@@ -52,10 +51,6 @@ def closed(tmp_path):
         catalog.delete("l" * 900)
         catalog.do(ROLLBACK)
     return tmp_path / "catalog" / "1"
-
-
-def last_row(transaction, table):
-    return list(RowReader(transaction).scan_rows(table, table))[-1]
 
 
 @pytest.mark.parametrize(

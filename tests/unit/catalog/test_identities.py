@@ -7,7 +7,6 @@ import pytest
 
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.rules.identity_reader import IdentityReader, identity_state
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
     CreateAccessKey,
@@ -25,8 +24,12 @@ from sos.catalog.schema.security.identity_tables import (
     secret_of,
 )
 from sos.catalog.schema.security.master_keys import plain_secret
-from sos.catalog.schema.security.signers import identity_id, operator_id, revised_id
-from tests.support.samples.catalog import ROOT, inline_body, put
+from sos.catalog.schema.security.signers import revised_id
+from tests.support.catalog.identities import Identities
+from tests.support.catalog.integrity import audit_after as _audit
+from tests.support.catalog.master_keys import BOTH, NEW, OLD, ONLY_NEW
+from tests.support.samples.catalog import ROOT
+from tests.support.samples.codec_cases import ALL_COMMANDS
 from tests.support.samples.identities import (
     GROUP,
     KEY,
@@ -38,42 +41,9 @@ from tests.support.samples.identities import (
     USER,
     identity,
 )
-from tests.unit.catalog.test_audit import _audit
-from tests.unit.catalog.test_codec import ALL_COMMANDS
-from tests.unit.catalog.test_master_keys import BOTH, NEW, OLD, ONLY_NEW, Catalog
 
 CHANGED, INVALID = Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY
 BOB = identity("bob")
-
-
-class Identities(Catalog):
-    def draft(self, *stored, deleted=(), read=None):
-        with self.store.view() as view:
-            draft = IdentityDraft(view)
-            if read is not None:
-                read(draft)
-            for record in deleted:
-                draft.delete(record)
-            for record in stored:
-                draft.put(record)
-            return draft.command(operator_id(""))
-
-    def change(self, *stored, deleted=()):
-        assert self.do(self.draft(*stored, deleted=deleted)) == Done()
-
-    def read(self, query):
-        with self.store.view() as view:
-            return query(IdentityReader(view))
-
-    def signer(self, access_key=KEY.access_key):
-        with self.store.view() as view:
-            reader = IdentityReader(view)
-            identities = [reader.identity(record.unique_id) for record in (USER, ROLE)]
-            key = access_key and reader.access_key(access_key)
-            return identity_id("", key, identities, identity_state(view).epoch)
-
-    def write_as(self, signer, number=1):
-        return self.do(replace(put("key", inline_body(number)), access_key=signer))
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 from sos.catalog.store.environment import reading_processes
 from sos.catalog.store.idle_readers import QUIET_CHECKS, IdleReaders
 from sos.catalog.store.reader import CatalogReader
-from tests.unit.catalog.test_map import new_store, puts, write_in_another_process
+from tests.support.catalog.writers import new_store, puts, write_in_another_process
 
 
 def rest(catalog):

@@ -16,12 +16,18 @@ from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.snapshots.history import DeleteSnapshot
 from sos.mirror.protection import plan_promotion
+from tests.support.catalog.tasks import OWN, ROLLBACK, remove, sizes, snapshot
 from tests.support.samples.catalog import PLAIN, delete, put, put_key, transact
-from tests.support.samples.mirrors import ADOPT, PROMOTE, Target, imported
+from tests.support.samples.mirrors import (
+    ADOPT,
+    PROMOTE,
+    Target,
+    copy_object,
+    imported,
+    packed,
+    receive,
+)
 from tests.support.samples.uploads import NOW, open_catalog
-from tests.unit.catalog.test_bucket_tasks import OWN, ROLLBACK, remove, sizes, snapshot
-from tests.unit.catalog.test_mirror_descriptions import packed, receive
-from tests.unit.catalog.test_mirrors import copy_object
 
 SETTING = BucketSetting.LEADING_SLASH
 ARN = "arn:aws:s3:::bucket"

@@ -11,8 +11,8 @@ from sos.catalog.schema.commands import PauseLifecycle, RaiseLevel, ResumeLifecy
 from sos.catalog.schema.model import Versioning
 from sos.catalog.store.views import View
 from sos.workers import lifecycle
+from tests.support.catalog.lifecycle import Harness, rule
 from tests.support.clock import ManualClock
-from tests.unit.catalog.test_lifecycle import Harness, rule
 
 KEYS = [f"{folder}/{number}" for folder in "abc" for number in range(8)]
 

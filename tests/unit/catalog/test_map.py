@@ -20,7 +20,7 @@ from sos.catalog.store import environment
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.environment import DATA_FILE, map_bytes
 from sos.catalog.store.reader import CatalogReader, StoreReader, ViewBehind
-from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put, run
+from tests.support.catalog.writers import new_store, puts, write_in_another_process
 
 _MAPS = Path("/proc/self/maps")
 
@@ -47,30 +47,6 @@ def space(monkeypatch):
     monkeypatch.setattr(environment, "HEADROOM_BYTES", MIB)
     monkeypatch.setattr(environment, "HEADROOM_BYTES_MIN", MIB)
     return space
-
-
-def puts(log, count):
-    """Entries of about 16 KiB each."""
-    numbers = range(log.index, log.index + count)
-    return [log.entry(put(f"key-{n}", inline_body(n, b"x" * 16_000))) for n in numbers]
-
-
-def new_store(path):
-    store, log = CatalogStore.create(path, formation()), Log()
-    run(store, log, create_bucket())
-    return store, log
-
-
-def write_in_another_process(path, count):
-    """Returns the applied index. That process has a map of 1 TiB, and records it in the file."""
-    script = (
-        "import sys\n"
-        "from tests.unit.catalog.test_map import CatalogStore, Log, puts\n"
-        "store = CatalogStore.open(sys.argv[1])\n"
-        "log = Log(index=store.applied()[0], requests=store.applied()[0])\n"
-        "store.apply(puts(log, int(sys.argv[2]))); store.close(); print(log.index)\n"
-    )
-    return int(subprocess.check_output([sys.executable, "-c", script, path, str(count)]))
 
 
 def test_transaction_that_outgrows_the_map_equals_one_that_fits(path, request):
@@ -206,7 +182,7 @@ def test_real_limit_lets_the_catalog_grow_until_it_is_exhausted(path):
     script = (
         "import resource, sys\n"
         "from sos.host.memory import address_space\n"
-        "from tests.unit.catalog.test_map import CatalogStore, Log, puts\n"
+        "from tests.support.catalog.writers import CatalogStore, Log, puts\n"
         "limit = address_space._mapped_bytes() + address_space.RESERVE_BYTES + (60 << 20)\n"
         "resource.setrlimit(resource.RLIMIT_AS, (limit, limit))\n"
         "store, log = CatalogStore.open(sys.argv[1]), Log(index=2, requests=2)\n"
@@ -225,7 +201,7 @@ def test_real_limit_lets_the_catalog_grow_until_it_is_exhausted(path):
 
 def test_new_catalog_has_the_checked_layout_whatever_the_default_is(path, monkeypatch):
     monkeypatch.setenv("LMDB_DEFAULT_LIB_VERSION", "1")
-    script = "import sys, tests.unit.catalog.test_map as t; t.new_store(sys.argv[1])[0].close()"
+    script = "import sys, tests.support.catalog.writers as t; t.new_store(sys.argv[1])[0].close()"
 
     subprocess.run([sys.executable, "-c", script, path], check=True)
 

@@ -1,29 +1,26 @@
 """No description that a target accepts from its source can hold up a promotion."""
 
-import json
 from dataclasses import replace
 
 import pytest
 
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
-from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.buckets.website import Pin, Website, pack_website, unpack_website
 from sos.catalog.schema.mirroring.mirrors import MirrorAccess
-from sos.catalog.schema.model import BucketSetting, Quota, Versioning
+from sos.catalog.schema.model import BucketSetting, Quota
 from sos.catalog.schema.results import Done
 from sos.mirror.client import MirrorError
 from sos.mirror.protection import current_differences, plan_promotion
-from sos.mirror.source_state import state_of
-from sos.s3.access.policy.parser import with_bindings
-from sos.service.mirror.messages import Description, Round
 from sos.service.mirror.source import _revision_of
-from tests.support.samples.mirrors import ADOPT, PROMOTE, Target
+from tests.support.samples.mirrors import (
+    ADOPT,
+    POLICY,
+    PROMOTE,
+    Target,
+    packed,
+    receive,
+)
 from tests.support.samples.uploads import open_catalog
-
-ARN = "arn:aws:iam::123456789012:user/alice"
-ROW = {"Principal": {"AWS": ARN}, "Action": "s3:*", "Resource": "arn:aws:s3:::bucket/*"}
-TEXT = json.dumps({"Statement": [ROW | {"Effect": each} for each in ("Deny", "Allow")]}).encode()
-POLICY = (BucketSetting.POLICY.value, with_bindings(TEXT, {ARN: "id"}))
 
 
 @pytest.fixture
@@ -31,24 +28,6 @@ def target(tmp_path):
     with open_catalog(tmp_path) as catalog:
         catalog.do(replace(ADOPT, access=MirrorAccess.SOURCE))
         yield Target(catalog)
-
-
-def packed(**fields):
-    return BucketProtection(**{"bucket": "bucket", "settings": (POLICY,)} | fields).pack()
-
-
-def receive(target, protection):
-    offer = Round(
-        lineage="first",
-        snapshot=1,
-        time_ms=1,
-        changes=None,
-        versioning=Versioning.NEVER,
-        settings=(),
-        revision="r",
-        description=protection and Description(protection=protection, users=(), omitted=("new",)),
-    )
-    return state_of(offer, target.record, now_ms=1)
 
 
 @pytest.mark.parametrize(

@@ -5,39 +5,29 @@ import random
 import pytest
 
 from sos.catalog.rules.history.leased_snapshots import leases_of
-from sos.catalog.rules.history.reads import histories, snapshots_of
-from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX, EndMirrorLeases, SetMirrorLease
+from sos.catalog.rules.history.reads import histories
+from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, StartFork
+from tests.support.catalog.history import (
+    DELETE_BUCKET,
+    assert_no_history,
+    expire,
+    lease,
+    sizes,
+    snapshots,
+    take,
+    trim,
+)
 from tests.support.samples.catalog import ROOT, delete, put
 from tests.support.samples.history import create_snapshot, delete_snapshot
 from tests.support.samples.uploads import open_catalog
-from tests.unit.catalog.test_history import BUCKET_ID, DELETE_BUCKET, assert_no_history, sizes, trim
 
 
 @pytest.fixture
 def catalog(tmp_path):
     with open_catalog(tmp_path) as catalog:
         yield catalog
-
-
-def lease(**fields):
-    defaults = {"mirror": "m", "holder": "h", "now_ms": 0, "lease_s": 10}
-    return SetMirrorLease(access_key=ROOT, bucket="bucket", **defaults | fields)
-
-
-def snapshots(catalog):
-    with catalog.store.view() as view:
-        return {one.number: one.name for one in snapshots_of(view, BUCKET_ID)}
-
-
-def take(catalog, **fields):
-    assert catalog.do(lease(takes_snapshot=True, **fields)) == Done()
-    return max(snapshots(catalog))
-
-
-def expire(catalog, now_ms):
-    return catalog.do(EndMirrorLeases(bucket="bucket", now_ms=now_ms)).existed
 
 
 def test_retries_keep_the_base_and_two_newer_snapshots(catalog):

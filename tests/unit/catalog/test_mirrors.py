@@ -12,7 +12,6 @@ from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rul
 from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
-    CopyObject,
     CreateUpload,
     DeleteBucket,
     DeleteEntry,
@@ -51,23 +50,9 @@ from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
 from sos.service.catalog_access.lookups import Lookups
-from tests.support.samples.catalog import (
-    MD5,
-    PLAIN,
-    ROOT,
-    create_bucket,
-    delete,
-    inline_body,
-    put,
-    put_key,
-    transact,
-)
-from tests.support.samples.history import create_snapshot, set_window
-from tests.support.samples.mirrors import ADOPT, PROMOTE, SOURCE, Target, identity, imported, shared
-from tests.support.samples.uploads import CRC, NOW, open_catalog
-from tests.unit.catalog import test_master_keys as master_keys
-from tests.unit.catalog.test_audit import _audit as audit_after
-from tests.unit.catalog.test_bucket_tasks import (
+from tests.support.catalog import master_keys
+from tests.support.catalog.integrity import audit_after, last_row
+from tests.support.catalog.tasks import (
     LOCK,
     OWN,
     PROTECTING,
@@ -77,7 +62,28 @@ from tests.unit.catalog.test_bucket_tasks import (
     sizes,
     versions,
 )
-from tests.unit.catalog.test_history_integrity import last_row
+from tests.support.samples.catalog import (
+    MD5,
+    PLAIN,
+    create_bucket,
+    delete,
+    inline_body,
+    put,
+    put_key,
+    transact,
+)
+from tests.support.samples.history import create_snapshot, set_window
+from tests.support.samples.mirrors import (
+    ADOPT,
+    PROMOTE,
+    SOURCE,
+    Target,
+    copy_object,
+    identity,
+    imported,
+    shared,
+)
+from tests.support.samples.uploads import CRC, NOW, open_catalog
 
 THREE = {"a": 1, "b": 2, "c": 3}
 EXPIRY = pack_rules([LifecycleRule(name="all", is_enabled=True, days=1)])
@@ -96,19 +102,6 @@ def target(catalog):
     catalog.do(DeleteBucket(**OWN))
     assert catalog.do(replace(ADOPT, adopts=False)) == Done()
     return Target(catalog)
-
-
-def copy_object(source_bucket, bucket):
-    return CopyObject(
-        access_key=ROOT,
-        source_bucket=source_bucket,
-        source_key="a",
-        bucket=bucket,
-        key="z",
-        modified_ms=NOW,
-        headers=None,
-        checksum=None,
-    )
 
 
 def expire(catalog, key):

@@ -33,19 +33,17 @@ from sos.catalog.schema.model import (
     BlobId,
     CopySourceCondition,
     NodeId,
-    ObjectRecord,
     Stored,
     WriteCondition,
 )
-from sos.catalog.schema.results import DeletedMany, Done, Rejection, Result
-from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.schema.results import DeletedMany, Done, Rejection
 from tests.support.samples.catalog import (
     CHECKSUM,
     COMMANDS,
     MD5,
     NODES,
     ROOT,
-    Log,
+    Catalog,
     blob_body,
     blob_id,
     copy,
@@ -112,24 +110,6 @@ MODIFIED_S = PRESENT.modified_ms // 1000
 def test_conditions_on_copy_sources(condition: CopySourceCondition, allowed: bool) -> None:
     """The steps of RFC 9110, 13.2.2, in whole seconds and with 412 for every failure."""
     assert source_allows(condition, PRESENT) == allowed
-
-
-class Catalog:
-    """A store with its log, for tests that run a sequence of commands."""
-
-    def __init__(self, path: Path, members: int = 3) -> None:
-        self.log = Log()
-        self.store = CatalogStore.create(path, formation(members))
-        self.do(create_bucket())
-
-    def do(self, command: Command) -> Result:
-        return run(self.store, self.log, command)[0]
-
-    def object(self, key: str) -> ObjectRecord | None:
-        with self.store.view() as view:
-            bucket = view.bucket("bucket")
-            assert bucket is not None
-            return view.object(bucket.bucket_id, key)
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from sos.catalog.schema.feed.webhooks import (
 )
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import WEBHOOKS
-from tests.unit.catalog.test_master_keys import BOTH, NEW, OLD, ONLY_NEW, UNCHANGED, Catalog
+from tests.support.catalog.master_keys import BOTH, NEW, OLD, ONLY_NEW, UNCHANGED, Catalog
 
 
 @pytest.fixture

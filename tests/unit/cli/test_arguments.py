@@ -15,8 +15,8 @@ from sos.cli.commands import sos
 from sos.cli.options import NodeCommand
 from sos.cli.repetition import OneValueOption
 from sos.config.parsers import BUCKET_LIST
+from tests.support.cluster.command_cases import find, visible
 from tests.support.cluster.nodes import REPOSITORY
-from tests.unit.cli.test_verbs import find, visible
 
 # A node's flags are settings, which tests/unit/config covers. Two commands have MinIO's flags.
 COMMANDS = {

@@ -9,44 +9,10 @@ import pytest
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
 from sos.peer.refusals import Refusal, RefusalCode
+from tests.support.samples.cluster_status import cluster_status as _status
+from tests.support.samples.cluster_status import member_row as _row
 
 REMOVED = Refusal(code=RefusalCode.REMOVED).text_for_refused
-
-
-def _row(name: str, **changes: object) -> dict[str, Any]:
-    return {
-        "name": name,
-        "address": f"10.0.0.{name[1:]}:7000",
-        "s3": "",
-        "reachable": True,
-        "voter": True,
-        "applied_index": 10,
-        "in_sync": True,
-        "blobs_owed": 0,
-        "bytes_owed": 0,
-        "eta_s": None,
-        "disk_low": False,
-        "free_bytes": 10**12,
-        "version": "0.1.0",
-        **changes,
-    }
-
-
-def _status(*rows: dict[str, Any], **changes: object) -> dict[str, Any]:
-    return {
-        "cluster_id": "00",
-        "node": "n1@0000000000000000",
-        "leader": "n1@0000000000000000",
-        "ready": True,
-        "members": [*rows] or [_row("n1"), _row("n2"), _row("n3")],
-        "blobs_at_risk": 0,
-        "unreachable_blobs": 0,
-        "quorum_impossible": None,
-        "version": "0.1.0",
-        "disk": {"free_bytes": 10**12, "total_bytes": 2 * 10**12, "low": False},
-        "warnings": [],
-        **changes,
-    }
 
 
 def test_advises_cancelling_a_removal_that_blocks_blob_writes() -> None:

@@ -5,7 +5,8 @@ import pytest
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.doctor.runbooks import Runbook
-from tests.unit.cli.test_doctor import _row, _status
+from tests.support.samples.cluster_status import cluster_status as _status
+from tests.support.samples.cluster_status import member_row as _row
 
 TEXT = "n2 has refused every upload for 40 s"
 

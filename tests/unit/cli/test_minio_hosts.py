@@ -9,11 +9,11 @@ from click.testing import CliRunner
 from sos.base.errors import ConfigProblems
 from sos.cli.commands import sos
 from tests.support.cluster.nodes import free_ports
+from tests.support.s3 import minio_configuration
 from tests.support.s3.tls import make_certificate
-from tests.unit.cli import test_minio_server
 
-configure = test_minio_server.configure
-_no_inherited_settings = test_minio_server._no_inherited_settings
+configure = minio_configuration.configure
+_no_inherited_settings = minio_configuration.no_inherited_settings
 
 
 @pytest.fixture(autouse=True)
@@ -58,7 +58,7 @@ def test_a_plan_does_not_wait_for_its_name(tmp_path, has_volume):
     if has_volume:
         (tmp_path / "d/.minio.sys").mkdir(parents=True)
     ports = free_ports(3)
-    variables = {f"MINIO_{name}": text for name, text in test_minio_server.ROOT.items()}
+    variables = {f"MINIO_{name}": text for name, text in minio_configuration.ROOT.items()}
     variables |= {"SOS_ADMIN": f"127.0.0.2:{ports[0]}", "SOS_LISTEN": f"127.0.0.2:{ports[1]}"}
     line = f"minio plan http://late{{1...4}}:{ports[2]}{tmp_path}/d --address 127.0.0.2:{ports[2]}"
     result = CliRunner().invoke(sos, line, env=variables, catch_exceptions=False)

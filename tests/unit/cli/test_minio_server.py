@@ -1,49 +1,26 @@
 """The translation of MinIO's command line and variables, and secrets from files."""
 
 import base64
-import os
 import re
 import subprocess
 import sys
 from dataclasses import replace
 
 import pytest
-from click.testing import CliRunner
 
 from sos.base.errors import ConfigProblems
-from sos.cli.commands import sos
 from sos.cli.credentials import root_secret
 from sos.cli.minio.variables import Variables, master_keys, root_login
 from sos.cli.transfer.backup_options import read_passphrase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
-from sos.node.startup.inheritance import from_plain, to_plain
+from tests.support.s3 import minio_configuration
 from tests.support.s3.minio import PROGRAM, serve_minio
+from tests.support.s3.minio_configuration import ROOT
 from tests.support.s3.tls import make_certificate
 
-ROOT = {"ROOT_USER": "minio", "ROOT_PASSWORD": "minio123"}
-
-
-@pytest.fixture(autouse=True)
-def _no_inherited_settings(monkeypatch):
-    for name in [name for name in os.environ if name.startswith(("SOS_", "MINIO_"))]:
-        monkeypatch.delenv(name)
-
-
-@pytest.fixture
-def configure(tmp_path, monkeypatch):
-    """Return the configuration with which `sos minio` would start a node."""
-    started = []
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("sos.node.supervisor.serve", lambda config, _: started.append(config))
-
-    def run(line="server data", **variables):
-        environment = {f"MINIO_{name}": text for name, text in (ROOT | variables).items()}
-        result = CliRunner().invoke(sos, f"minio {line}", env=environment, catch_exceptions=False)
-        assert result.exit_code == 0, result.output
-        return from_plain(to_plain(started.pop()))
-
-    return run
+_no_inherited_settings = minio_configuration.no_inherited_settings
+configure = minio_configuration.configure
 
 
 def test_variables_become_settings(configure):

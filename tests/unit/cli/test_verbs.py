@@ -5,30 +5,15 @@ import re
 import click
 import pytest
 
-from sos.cli.commands import sos
 from sos.cli.verbs import RELEASED, Verbs
 from tests.support.cluster import shell
+from tests.support.cluster.command_cases import find, visible
 from tests.support.cluster.nodes import REPOSITORY
 
 PINNED = REPOSITORY / "tests/support/release/interface/pinned/commands.txt"
 SYNONYMS = {"add", "remove", "revoke", "rm", "info", "status", "get", "ls", "update", "on", "off"}
 # A node or a disk exists before it is added, and after it is removed.
 EXCEPTIONS = {"status", "member add", "member remove", "disk add", "disk remove"}
-
-
-def find(line):
-    command = sos
-    for word in line.split():
-        _, command, _ = command.resolve_command(click.Context(command), [word])
-    return command
-
-
-def visible(path=""):
-    command = find(path)
-    yield path, command
-    if isinstance(command, click.Group):
-        for name in command.list_commands(click.Context(command)):
-            yield from visible(f"{path} {name}".strip())
 
 
 def test_every_released_command_accepts_its_released_flags():

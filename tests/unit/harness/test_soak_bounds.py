@@ -18,6 +18,7 @@ from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
 from sos.raft.log.journal import open_journal
 from sos.raft.log.load import Positions
+from tests.support.catalog.lifecycle import Harness, rule
 from tests.support.clock import ManualClock
 from tests.support.faults.simdisk import SimDisk
 from tests.support.samples.catalog import (
@@ -29,7 +30,6 @@ from tests.support.samples.catalog import (
     put,
     run,
 )
-from tests.unit.catalog.test_lifecycle import Harness, rule
 
 sys.path.insert(0, "scripts")
 

@@ -12,8 +12,8 @@ import pytest
 
 from sos.host.gateway_locks import GatewayLocks
 from sos.host.memory.memory_file import new_memory_file
-from tests.unit.blob.test_files import Bed, blob
-from tests.unit.workers.test_snapshot_transfer import COPY, N2, FakeExchange, Served
+from tests.support.blob_directory import Bed, blob
+from tests.support.fakes.snapshot_server import COPY, N2, FakeExchange, Served
 
 Pair = tuple[GatewayLocks, GatewayLocks]
 

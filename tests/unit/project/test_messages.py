@@ -10,8 +10,8 @@ from sos.admin.routing import Route
 from sos.cluster.doctor.runbooks import Runbook
 from sos.tools.transfer.s3_replies import Reply, S3Refused
 from tests.support.cluster import shell
+from tests.support.cluster.command_cases import visible
 from tests.support.cluster.nodes import REPOSITORY
-from tests.unit.cli.test_verbs import visible
 
 PACKAGE = REPOSITORY / "sos"
 

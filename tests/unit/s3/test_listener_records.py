@@ -7,7 +7,7 @@ import pytest
 from sos.catalog.schema.feed.changes import Cause, CurrentVersion, Event, EventPosition, FeedEntry
 from sos.catalog.schema.feed.minio_rules import is_selected
 from sos.s3.documents.listener_records import parse_event_types, render_lines
-from tests.unit.s3.test_notifications import SOURCE
+from tests.support.samples.notifications import SOURCE
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from sos.catalog.schema.model import BucketSetting, StoredHeaders
 from sos.s3.documents.notification import parse_notification, render_notification
 from sos.s3.errors import InvalidArgument
 from tests.support.samples.catalog import NINTH_COMMANDS
-from tests.unit.s3.test_notifications import CREATED, event, parse, rule
+from tests.support.samples.notifications import CREATED, event, parse, rule
 
 ARN = "arn:minio:sqs:eu-west-1:hook:webhook"
 

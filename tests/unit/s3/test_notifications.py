@@ -1,12 +1,9 @@
 """Notification configurations are validated as in AWS, and events become AWS's records."""
 
-from types import SimpleNamespace
-
 import pytest
 
-from sos.catalog.schema.feed.changes import Cause, Event, EventPosition, FeedEntry
+from sos.catalog.schema.feed.changes import Cause, EventPosition, FeedEntry
 from sos.catalog.schema.feed.notifications import (
-    EventSource,
     event_name,
     matching_rule,
     pack_notifications,
@@ -16,33 +13,7 @@ from sos.s3.documents.event_records import event_record
 from sos.s3.documents.notification import parse_notification, render_notification
 from sos.s3.errors import S3Error
 from sos.s3.protocol.version_ids import version_id
-
-CREATED = "s3:ObjectCreated:*"
-SOURCE = EventSource(
-    bucket=SimpleNamespace(name="photos", owner=""),
-    formation=SimpleNamespace(region="eu-west-1", owner_id="root-id", token_secret=bytes(32)),
-)
-
-
-def rule(*events, arn="arn:sos:sqs::hook:webhook", rule_id="", filters=()):
-    pairs = "".join(
-        f"<FilterRule><Name>{name}</Name><Value>{text}</Value></FilterRule>"
-        for name, text in filters
-    )
-    types = "".join(f"<Event>{each}</Event>" for each in events)
-    return (
-        f"<QueueConfiguration><Id>{rule_id}</Id><Queue>{arn}</Queue>{types}"
-        f"<Filter><S3Key>{pairs}</S3Key></Filter></QueueConfiguration>"
-    )
-
-
-def parse(*rules, minio_compat=False):
-    data = f"<NotificationConfiguration>{''.join(rules)}</NotificationConfiguration>"
-    return parse_notification(data.encode(), minio_compat=minio_compat)
-
-
-def event(cause=Cause.PUT, key="key", version=None, **more):
-    return Event(cause=cause, key=key, version=version, etag="ab", size_bytes=3, time_ms=5, **more)
+from tests.support.samples.notifications import CREATED, SOURCE, event, parse, rule
 
 
 @pytest.mark.parametrize(

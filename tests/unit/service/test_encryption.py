@@ -24,8 +24,8 @@ from sos.service.objects.requests import FoundObject
 from sos.service.replicas.peers import MemberAddresses
 from sos.service.services import Services
 from tests.support.clock import ManualClock
+from tests.support.fakes.object_service import PUT, STORED, Body, RecordingWriter, ScriptedLink
 from tests.support.samples.catalog import object_record
-from tests.unit.service.test_objects import PUT, STORED, Body, RecordingWriter, ScriptedLink
 
 MASTER_KEYS = MasterKeys(f"{'11' * 32},{'22' * 32}")
 OLD, NEW = MASTER_KEYS.key_ids()

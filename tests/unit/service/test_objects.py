@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
@@ -15,135 +15,44 @@ from sos.base import failpoints
 from sos.base.errors import Corruption, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL
 from sos.base.limits import INLINE_BYTES_MAX
-from sos.base.timing.slowdown import Slowdown
-from sos.blob.fanout import WrittenBlob
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
-from sos.blob.rpc.handshake import PeerAddress
 from sos.catalog.schema.commands import Command, CopyObject, DeleteObject, PutObject
 from sos.catalog.schema.model import (
     ALWAYS,
-    AccessKeyId,
     BlobBody,
     BlobId,
-    Checksum,
-    ChecksumAlgorithm,
     InlineBody,
     NodeId,
     ObjectRecord,
-    Stored,
     StoredHeaders,
 )
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.catalog.store.views import View
-from sos.link.protocol import Barrier, NodeState
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.objects.requests import (
     CopyRequest,
     FoundObject,
     ObjectRef,
-    PutRequest,
-    UploadDigests,
 )
 from sos.service.objects.server_side_copy import Copier
 from sos.service.replicas.peers import MemberAddresses
 from sos.service.services import Services
 from tests.support.clock import ManualClock, ManualIds
+from tests.support.fakes.object_service import (
+    CHECKSUM,
+    PUT,
+    STORED,
+    TARGET,
+    Body,
+    RecordingWriter,
+    ScriptedLink,
+    Stream,
+)
 from tests.support.faults.points import armed
-from tests.support.samples.members import member
 
-CHECKSUM = Checksum(algorithm=ChecksumAlgorithm.CRC32, digest=b"crc.")
-TARGET = ObjectRef(access_key=AccessKeyId("key"), bucket="bucket", key="k")
-PUT = PutRequest(target=TARGET, headers=StoredHeaders())
-STORED = Stored(etag="e", modified_ms=1, checksum=CHECKSUM, commit_index=7)
 LARGE = b"x" * (INLINE_BYTES_MAX + 1)
-
-
-class ScriptedLink:
-    """Answers proposals from a script."""
-
-    def __init__(self, *answers: Result | Exception) -> None:
-        self.answers = list(answers)
-        self.commands: list[Command] = []
-        self.state = NodeState(
-            members=tuple(member(NodeId(f"n{number}@0")) for number in (1, 2, 3)),
-            write_quorum=2,
-            is_formed=True,
-        )
-        self.applied_index = 41
-        self.slowdown = Slowdown()
-
-    async def propose(self, command: Command, *, deadline_s: float = 1.0) -> Result:
-        self.commands.append(command)
-        answer = self.answers.pop(0)
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
-
-    async def barrier(self) -> Barrier:
-        raise AssertionError("no write needs a barrier")
-
-    def report_damage(self, text: str) -> None:
-        raise AssertionError(text)
-
-    def restore_row(self, row_key: bytes, original: bytes) -> None:
-        raise AssertionError("there is no other member")
-
-
-@dataclass
-class RecordingWriter:
-    """A ``BlobWriter`` that records its writes and drops."""
-
-    written: list[bytes] = field(default_factory=list)
-    dropped: list[BlobId] = field(default_factory=list)
-    failure: Exception | None = None
-
-    async def write(
-        self,
-        chunks: AsyncIterator[bytes],
-        *,
-        blob_id: BlobId,
-        members: Sequence[PeerAddress],
-        quorum: int,
-        size_bytes: int | None = None,
-    ) -> WrittenBlob:
-        data = b"".join([bytes(chunk) async for chunk in chunks])
-        assert size_bytes in (None, len(data))
-        if self.failure is not None:
-            raise self.failure
-        self.written.append(data)
-        return WrittenBlob(
-            blob_id=blob_id,
-            size_bytes=len(data),
-            crc64=b"8 bytes.",
-            holders=tuple(address.node for address in members[:quorum]),
-        )
-
-    async def drop(self, blob_id, members, unconfirmed):
-        assert len(members) == 3
-        self.dropped.append(blob_id)
-
-
-class Stream:
-    """``BlobStream`` over bytes."""
-
-    def __init__(self, data: bytes) -> None:
-        self._left = [memoryview(data)]
-
-    def __aiter__(self) -> Stream:
-        return self
-
-    async def __anext__(self) -> memoryview:
-        if not self._left:
-            raise StopAsyncIteration
-        return self._left.pop()
-
-    async def __aenter__(self) -> Stream:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        return
 
 
 @dataclass
@@ -157,31 +66,6 @@ class ScriptedReader:
         if self.failure is not None:
             raise self.failure
         return Stream(self.data)
-
-
-class Body:
-    """An upload in two pieces."""
-
-    def __init__(
-        self, data: bytes, *, failure: Exception | None = None, announced: bool = True
-    ) -> None:
-        self._data = data
-        self._failure = failure
-        self.expected_bytes = len(data) if announced else None
-
-    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
-        middle = len(self._data) // 2
-        for piece in (self._data[:middle], self._data[middle:]):
-            if piece:
-                yield piece
-        if self._failure is not None:
-            raise self._failure
-
-    async def read_whole(self) -> bytes:
-        return b"".join([piece async for piece in self])
-
-    def digests(self) -> UploadDigests:
-        return UploadDigests(md5=b"m" * 16, checksum=CHECKSUM)
 
 
 class CatalogWithoutQuotas(CatalogClient):

@@ -17,8 +17,8 @@ from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.link.protocol import NodeState
 from sos.service.replicas.peers import MemberAddresses
 from sos.service.replicas.placed_writer import PlacedWriter
+from tests.support.fakes.object_service import Stream
 from tests.support.samples.members import member
-from tests.unit.service.test_objects import Stream
 
 NODES = [f"n{number}@0" for number in range(5)]
 BLOB = b"b" * 16

@@ -5,21 +5,13 @@ import pytest
 from sos.minio.settings import MinioSettings, Target
 from sos.tools.movers.importer.minio_iam import read_identities
 from sos.tools.movers.importer.minio_system import server_settings
-from tests.unit.tools.test_minio_system import ANN, EVERYONE, FILES, config, system
+from tests.support.samples.minio_system import ANN, EVERYONE, FILES, config, stored_config, system
 
 LOCAL = {*ANN, "bob"}
 LDAP = Target("identity_ldap")
 HOOK = Target("notify_webhook", "App")
 ISSUER = Target("identity_openid")
 URL = "http://127.0.0.1:1"
-
-
-def stored_config(stored):
-    found = {}
-    for (subsystem, name), values in stored.items():
-        pairs = [{"key": key, "value": text} for key, text in values.items()]
-        found.setdefault(subsystem, {})[name] = pairs
-    return {"config.json": found}
 
 
 def withheld(stored, variables):

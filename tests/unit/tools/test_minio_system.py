@@ -1,56 +1,27 @@
 """What cannot be understood in a MinIO volume's settings and identities grants nothing."""
 
 import asyncio
-import base64
-import json
 from collections import defaultdict
 from unittest.mock import Mock
 
-import msgspec
 import pytest
 
 from sos.base.errors import SosError
 from sos.tools.movers.importer.minio_iam import read_identities
 from sos.tools.movers.importer.minio_identities import IdentityImport
-from sos.tools.movers.importer.minio_system import SystemFiles, bucket_documents, server_settings
+from sos.tools.movers.importer.minio_system import bucket_documents, server_settings
 from sos.tools.movers.importer.report import IdentityCounts
-
-DAMAGED = SosError("damaged")
-KEY = {"secretKey": "the-secret", "status": "on", "expiration": "0001-01-01T00:00:00Z"}
-OF_ANN = "iam/service-accounts/of-ann/identity.json"
-ANN = {"ann", "of-ann"}
-EVERYONE = {*ANN, "bob", "of-root"}
-
-
-def account(parent="ann", claims=None, **fields):
-    claims = {"parent": parent, "sa-policy": "inherited-policy", **(claims or {})}
-    payload = base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip("=")
-    return {"credentials": KEY | {"parentUser": parent, "sessionToken": f"a.{payload}.c"} | fields}
-
-
-def config(subsystem, key, value, target="_"):
-    return {subsystem: {target: [{"key": key, "value": value}]}}
-
-
-FILES = {
-    "iam/users/ann/identity.json": {"credentials": KEY},
-    "iam/users/bob/identity.json": {"credentials": KEY},
-    "iam/groups/team/members.json": {"status": "enabled", "members": ["ann"]},
-    "iam/policydb/groups/team.json": {"policy": "readwrite"},
-    "iam/service-accounts/of-root/identity.json": account("root"),
-    OF_ANN: account(),
-}
-
-
-def system(files, folder="config/"):
-    files = {folder + path: content for path, content in files.items()}
-
-    def read(path):
-        if (content := files.get(path)) is DAMAGED:
-            raise DAMAGED
-        return json.dumps(content).encode() if isinstance(content, dict) else content
-
-    return SystemFiles(read=read, list=lambda start: [p for p in files if p.startswith(start)])
+from tests.support.samples.minio_system import (
+    ANN,
+    DAMAGED,
+    EVERYONE,
+    FILES,
+    OF_ANN,
+    account,
+    bucket,
+    config,
+    system,
+)
 
 
 def run_import(changes):
@@ -106,10 +77,6 @@ def test_keys_that_a_file_could_restrict_are_left_out_and_named(path, content, l
     assert keys == EVERYONE - lost
     assert all(repr(name) in report for name in lost)
     assert "the-secret" not in report
-
-
-def bucket(**fields):
-    return b"\1\0\1\0" + msgspec.msgpack.encode(fields)
 
 
 @pytest.mark.parametrize(

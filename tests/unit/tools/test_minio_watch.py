@@ -11,7 +11,7 @@ import pytest
 from sos.tools.movers.conversion.request import Request
 from sos.tools.movers.conversion.watch import MinioWatch
 from sos.tools.transfer.meter import Meter
-from tests.unit.tools.test_minio_system import config
+from tests.support.samples.minio_system import config
 
 
 def watch(drive, *, wrote_s_ago, stopped_s_ago=None, variables=(), stored=()):

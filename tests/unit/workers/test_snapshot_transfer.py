@@ -7,7 +7,7 @@ import errno
 import os
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -16,7 +16,6 @@ import pytest
 
 from sos.base.errors import EXIT_DISK, FatalStop, Unavailable
 from sos.base.limits import COPY_SYNC_BYTES, SNAPSHOT_KEPT_S
-from sos.blob.rate_limit import unthrottled
 from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import NotHere, PeerUnreachable
 from sos.blob.rpc.handshake import PeerAddress
@@ -25,98 +24,21 @@ from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import LmdbError, copy_environment
-from sos.catalog.store.reader import CatalogReader
-from sos.host.gateway_locks import GatewayLocks
 from sos.service.replicas.peers import MemberAddresses
 from sos.workers.resync import snapshot_transfer
-from sos.workers.resync.snapshot_transfer import SnapshotFetcher, SnapshotServer, verify_in_child
-from tests.support.clock import ManualClock, ManualIds
+from sos.workers.resync.snapshot_transfer import SnapshotFetcher, verify_in_child
+from tests.support.clock import ManualIds
+from tests.support.fakes.snapshot_server import (
+    COPY,
+    FLOOR,
+    N2,
+    N3,
+    FakeExchange,
+    FakeReader,
+    Served,
+    _die,
+)
 from tests.support.samples.catalog import ROOT, Log, formation, run
-
-N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")
-COPY = os.urandom(3_000_000)
-FLOOR = 1_000_000
-
-
-class FakeReader:
-    """Writes constant bytes as its snapshot."""
-
-    def __init__(self) -> None:
-        self.copies = 0
-        self.refreshed = 0
-
-    def refresh(self) -> bool:
-        self.refreshed += 1
-        return False
-
-    def live_bytes(self) -> int:
-        return len(COPY)
-
-    def copy_snapshot(self, file: Path) -> None:
-        with file.open("xb") as copy:
-            copy.write(COPY)
-        self.copies += 1
-
-
-class FakeExchange:
-    """One request from a member, with the response that it received."""
-
-    def __init__(
-        self, sender: NodeId, token: str, offset: int = 0, cut_after: int = 1 << 40
-    ) -> None:
-        self.sender = sender
-        self.path = f"/snapshot/{token}"
-        self.query = {"offset": str(offset)}
-        self.status: Status | None = None
-        self.size_bytes = 0
-        self.body = b""
-        self._cut_after = cut_after
-
-    def reporting_progress(self, position):
-        return nullcontext()
-
-    async def answer(self, status: Status, text: str = "") -> None:
-        self.status = status
-
-    async def answer_body(
-        self, pieces: AsyncIterator[tuple[bytes, int]], *, size_bytes: int
-    ) -> None:
-        self.status, self.size_bytes = Status.OK, size_bytes
-        async for piece, _ in pieces:
-            if len(self.body) + len(piece) > self._cut_after:
-                raise PeerUnreachable("cut")
-            self.body += piece
-
-
-def _die(error: FatalStop) -> None:
-    raise error
-
-
-class Served:
-    """A gateway that serves snapshots. ``ask`` calls its route."""
-
-    def __init__(self, directory: Path, siblings: GatewayLocks | None = None) -> None:
-        self.clock, self.reader = ManualClock(wall_ms=10_000_000_000_000), FakeReader()
-        self.server = SnapshotServer(
-            directory,
-            floor_bytes=FLOOR,
-            reader=cast(CatalogReader, self.reader),
-            clock=self.clock,
-            throttle=unthrottled,
-            siblings=siblings or GatewayLocks(),
-            repair_inline_bodies=lambda _: asyncio.sleep(0),
-            on_fatal=_die,
-        )
-        self.directory = directory / "outgoing"
-        self.server.serve(cast(Any, self))
-
-    def add_route(self, method: str, prefix: str, handler: Any) -> None:
-        assert (method, prefix) == ("GET", "/snapshot/")
-        self.handler = handler
-
-    async def ask(self, exchange: FakeExchange) -> FakeExchange:
-        await self.handler(exchange)
-        return exchange
 
 
 def _space(free_bytes: int) -> SimpleNamespace:

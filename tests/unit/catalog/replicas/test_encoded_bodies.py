@@ -29,9 +29,18 @@ from tests.support.samples.catalog import (
     put_key,
     transact,
 )
-from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoded_body, writes_of
+from tests.support.samples.erasure import (
+    SCHEME,
+    SIZE_BYTES,
+    dropping,
+    encoded_body,
+    forgotten,
+    read,
+    set_members,
+    sets,
+    writes_of,
+)
 from tests.support.samples.uploads import open_catalog
-from tests.unit.catalog.replicas.test_erasure import dropping, forgotten, read, set_members, sets
 
 A, B, C, D = NODES
 BODY = encoded_body()

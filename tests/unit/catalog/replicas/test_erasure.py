@@ -11,7 +11,6 @@ from sos.base.packing import unpack
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.drops import drop_progress
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import DeleteBucket, RaiseGcWatermark, ReportHolders, SetVersioning
 from sos.catalog.schema.model import Scheme, Versioning
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
@@ -26,7 +25,6 @@ from sos.catalog.schema.replicas.erasure_tables import ENCODABLE_BLOBS
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.drops import list_dropped
 from sos.catalog.store.environment import begin, open_writer
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
@@ -41,11 +39,20 @@ from tests.support.samples.catalog import (
     create_bucket,
     delete,
     formation,
-    member,
     put,
     run,
 )
-from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoding, replacement
+from tests.support.samples.erasure import (
+    SCHEME,
+    SIZE_BYTES,
+    dropping,
+    encoding,
+    forgotten,
+    read,
+    replacement,
+    set_members,
+    sets,
+)
 from tests.support.samples.history import TWELFTH_COMMANDS
 from tests.support.samples.uploads import open_catalog
 
@@ -74,32 +81,11 @@ def large(number):
     return blob_body(number, size=SIZE_BYTES)
 
 
-def set_members(catalog, *nodes):
-    catalog.store.apply([catalog.log.payload(encode_members(tuple(map(member, nodes))))])
-
-
-def read(catalog, query, *arguments):
-    with catalog.store.view() as view:
-        return query(view, *arguments)
-
-
 def report(catalog, node, gained=(), lost=()):
     index = catalog.log.index
     catalog.do(
         ReportHolders(node=node, sequence=index, gained=gained, lost=lost, checked_index=index)
     )
-
-
-def sets(catalog):
-    return read(catalog, lambda view: [(one.scheme, one.holders) for one in view.holder_sets()])
-
-
-def dropping(catalog):
-    return read(catalog, lambda view: [n for n in NODES if list_dropped(view, n, limit=1)])
-
-
-def forgotten(catalog):
-    return [one.blob for one in read(catalog, View.forgotten)]
 
 
 def test_encoding_drops_the_replicas_and_indexes_the_parent(encoded):

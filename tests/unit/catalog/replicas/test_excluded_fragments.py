@@ -14,10 +14,10 @@ from tests.support.samples.erasure import (
     encoded_body,
     encoding,
     replacement,
+    set_members,
     writes_of,
 )
 from tests.support.samples.uploads import open_catalog
-from tests.unit.catalog.replicas.test_erasure import set_members
 
 A, B, C, D = NODES
 ON_A = encoding().fragments[0]

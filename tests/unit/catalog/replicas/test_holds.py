@@ -8,8 +8,8 @@ from sos.catalog.schema.backups import HOLDS_MAX, CompletedBackup, GcHold
 from sos.catalog.schema.commands import BeginHold, EndHold, RenewHold
 from sos.catalog.schema.results import Done
 from sos.cluster.schedulers.gc_watermark import HoldLeases
+from tests.support.catalog.lifecycle import Harness
 from tests.support.clock import ManualClock
-from tests.unit.catalog.test_lifecycle import Harness
 
 FIRST, SECOND = b"1" * 16, b"2" * 16
 UNCHANGED = Done(existed=False)

@@ -19,8 +19,8 @@ from sos.catalog.schema.replicas.placement import (
 from sos.catalog.schema.results import Done, Rejection, Stored
 from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.schedulers.capacities import changed_capacities
+from tests.support.catalog.master_keys import UNCHANGED, Catalog
 from tests.support.samples.catalog import NODES, blob_body, blob_id, member, put
-from tests.unit.catalog.test_master_keys import UNCHANGED, Catalog
 
 
 @pytest.fixture

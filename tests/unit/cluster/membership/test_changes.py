@@ -11,7 +11,7 @@ import pytest
 
 from sos.catalog.census import Census, Departure
 from sos.catalog.schema import model
-from sos.catalog.schema.model import Member, NodeId, Removal
+from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
@@ -28,38 +28,12 @@ from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.membership.rules import evaluate_change
 from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList
-
-
-def _node(name: str) -> NodeId:
-    return NodeId(f"{name}@{name.encode().hex():0>16}")
-
-
-def _member(name: str, *, leaving: bool = False) -> Member:
-    number = int(name[1:])
-    return Member(
-        node=_node(name),
-        address=f"10.0.0.{number}:7000",
-        blob_address=f"10.0.0.{number}:7001",
-        s3_address=f"10.0.0.{number}:9000",
-        leaving=leaving,
-    )
-
-
-def _list(*names: str, leaving: str = "") -> MemberList:
-    return MemberList(members=tuple(_member(name, leaving=name == leaving) for name in names))
-
-
-def _situation(*names: str, leader: str = "n1", leaving: str = "", **more: Any) -> LeaderView:
-    nodes = frozenset(map(_node, names))
-    given: dict[str, Any] = {
-        "leader": _node(leader),
-        "members": _list(*names, leaving=leaving),
-        "may_change": True,
-        "commit_index": 100,
-        "connected": nodes,
-        "in_sync": nodes,
-    }
-    return LeaderView(**given | more)
+from tests.support.samples.membership import leader_view as _situation
+from tests.support.samples.membership import learner as _candidate
+from tests.support.samples.membership import member_list as _list
+from tests.support.samples.membership import named_member as _member
+from tests.support.samples.membership import node_id as _node
+from tests.support.samples.membership import replacement as _replace
 
 
 def _census(name: str, *, held: int = 0, short: int = 0) -> Census:
@@ -100,37 +74,12 @@ def test_stuck_addition_reports_that_writes_have_stopped() -> None:
     assert "writes are refused" not in alone.step
 
 
-def _candidate(name: str, *, asks: bool = False) -> dict[str, Any]:
-    """Return a learner that has the whole log."""
-    member = _member(name)
-    candidate = JoinCandidate(
-        node=_node(name),
-        address=member.address,
-        blob_address=member.blob_address,
-        s3_address=member.s3_address,
-        asks=asks,
-        version="1",
-    )
-    connected = frozenset(map(_node, ("n1", "n2", "n3", name)))
-    return {
-        "candidates": {candidate.node: candidate},
-        "learners": frozenset({candidate.node}),
-        "match_index": {candidate.node: 100},
-        "connected": connected,
-        "in_sync": connected,
-    }
-
-
 def _add(name: str) -> Change:
     return Change(action=Action.ADD, name=name, address=_member(name).address)
 
 
 def _remove(name: str, *, lost: int = 0) -> Change:
     return Change(action=Action.REMOVE, name=name, lost=lost)
-
-
-def _replace(old: str, new: str, *, lost: int = 0) -> Change:
-    return Change(action=Action.REPLACE, name=old, new=new, address=_member(new).address, lost=lost)
 
 
 async def _nobody(_: object) -> None:

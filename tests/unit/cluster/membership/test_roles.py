@@ -16,13 +16,11 @@ from sos.cluster.peers import messages
 from sos.cluster.recovery.force_recover import Survey, plan
 from sos.raft.member_list import ChangeRefusal, MemberList, check_change
 from sos.raft.messages import MEMBERS_MAX, MessageRefused, decode_members, encode_members
-from tests.unit.cluster.membership.test_changes import (
-    _candidate,
-    _member,
-    _node,
-    _replace,
-    _situation,
-)
+from tests.support.samples.membership import leader_view as _situation
+from tests.support.samples.membership import learner as _candidate
+from tests.support.samples.membership import named_member as _member
+from tests.support.samples.membership import node_id as _node
+from tests.support.samples.membership import replacement as _replace
 
 ROLES = {"v": Role.VOTER, "s": Role.STORAGE, "t": Role.TEMPORARY_VOTER}
 

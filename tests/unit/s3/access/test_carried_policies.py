@@ -29,10 +29,10 @@ from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare, has_same_statements
 from sos.s3.protection.description import describe
 from sos.tools.movers.importer.policy import readable_policy
+from tests.support.catalog.identities import Policies
 from tests.support.samples.catalog import Log, create_bucket, formation, run
 from tests.support.samples.identities import identity
 from tests.support.samples.policies import S3, allow, deny, document
-from tests.unit.s3.access.test_policy_binding import Policies
 
 POLICY = BucketSetting.POLICY
 READ = ("s3:GetObject", f"{S3}bucket/*")

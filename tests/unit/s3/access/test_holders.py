@@ -11,10 +11,10 @@ from sos.catalog.schema.security.identities import AnyRecord, PolicyVersion
 from sos.catalog.schema.security.identity_tables import TABLE_OF
 from sos.s3.access.decisions import decide
 from sos.s3.access.holders import SignOnHolder, holders_in, holders_of, record_page
+from tests.support.catalog.identities import Identities
 from tests.support.samples import identities as samples
 from tests.support.samples.catalog import ROOT
 from tests.support.samples.policies import allow, document
-from tests.unit.catalog.test_identities import Identities
 
 RIGHTS = document(allow("s3:GetObject", "*"), allow("sos:AdminCluster", "*")).decode()
 POLICY = replace(samples.POLICY, versions=(PolicyVersion(number=1, document=RIGHTS, created_ms=1),))

@@ -20,7 +20,7 @@ from sos.s3.access.principal import principal_of
 from sos.s3.errors import S3Error
 from tests.support.s3.requests import find_operation, refusal
 from tests.support.samples.catalog import object_record
-from tests.unit.s3.access.test_limited_keys import REQUESTS
+from tests.support.samples.limited_keys import REQUESTS
 
 ROOT_ID = "0a" * 32
 ROOT, ALICE = AccountId(""), AccountId("0b" * 32)

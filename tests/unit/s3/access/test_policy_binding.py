@@ -6,24 +6,20 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.model import BucketSetting, account_number
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access import public_read
 from sos.s3.access.bucket_settings import BLOCKED
-from sos.s3.access.explain import explain
-from sos.s3.access.policy.binding import bind_principals, bind_trust_policy, shown_policy
+from sos.s3.access.policy.binding import bind_trust_policy, shown_policy
 from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy, with_bindings
-from sos.s3.access.policy.text import normalize_policy
 from sos.s3.errors import MalformedPolicy
 from sos.s3.handlers.bucket_config import stored_setting
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import lacking_restriction
-from sos.s3.protection.description import describe
-from tests.support.samples.catalog import ROOT, formation
+from tests.support.catalog.identities import Policies
+from tests.support.samples.catalog import formation
 from tests.support.samples.identities import PROVIDER, identity
 from tests.support.samples.policies import S3, allow, deny, document
-from tests.unit.catalog.test_identities import Identities
 
 IAM = f"arn:aws:iam::{account_number(formation().owner_id)}"
 ANN, ANN_ARN = identity("ann", path="/staff/"), f"{IAM}:user/staff/ann"
@@ -31,28 +27,6 @@ ANN, ANN_ARN = identity("ann", path="/staff/"), f"{IAM}:user/staff/ann"
 
 def grant(arn=ANN_ARN, **more):
     return document(allow("s3:GetObject", f"{S3}bucket/*", Principal={"AWS": [arn]}, **more))
-
-
-class Policies(Identities):
-    def call(self, function, *arguments, **options):
-        with self.store.view() as view:
-            return function(view, *arguments, **options)
-
-    def put_policy(self, text):
-        data = normalize_policy(text, "bucket", minio_compat=False)
-        stored = self.call(bind_principals, data, parse_bucket_policy(data, "bucket"))
-        self.do(
-            PutBucketSetting(
-                access_key=ROOT, bucket="bucket", setting=BucketSetting.POLICY, document=stored
-            )
-        )
-        return stored
-
-    def protection(self):
-        return self.call(lambda view: describe(view, view.bucket("bucket")))
-
-    def explain(self, record, action="s3:GetObject", resource="bucket/k", context=()):
-        return self.call(explain, record, action, resource, dict(context), now_ms=1)
 
 
 @pytest.fixture

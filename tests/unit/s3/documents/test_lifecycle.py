@@ -13,7 +13,7 @@ from sos.s3.documents.lifecycle import (
     render_lifecycle,
 )
 from sos.s3.errors import S3Error
-from tests.unit.s3.protocol.test_xml import read
+from tests.support.s3.boto3_calls import parse_response as read
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 

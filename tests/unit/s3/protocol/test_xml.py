@@ -6,9 +6,6 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from botocore.loaders import Loader
-from botocore.model import ServiceModel
-from botocore.parsers import RestXMLParser
 
 from sos.catalog.schema.commands import DeleteEntry
 from sos.catalog.schema.model import NULL_VERSION, BucketRecord, Checksum, ChecksumAlgorithm
@@ -49,23 +46,12 @@ from sos.s3.routing.operations import (
     ListObjectVersions,
 )
 from sos.s3.routing.operations.bucket_config import SUBRESOURCES
+from tests.support.s3.boto3_calls import DECLARATION
+from tests.support.s3.boto3_calls import parse_response as read
 from tests.support.s3.requests import find_operation, refusal
 
 OWNER = "a" * 64
-MODEL = ServiceModel(Loader().load_service_model("s3", "service-2"))
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
-DECLARATION = b'<?xml version="1.0" encoding="UTF-8"?>'
-
-
-def read(operation: str, body: bytes, status: int = 200) -> dict[str, Any]:
-    """Parse a response as an SDK does."""
-    assert body.startswith(DECLARATION)
-    shape = MODEL.operation_model(operation).output_shape
-    found: dict[str, Any] = RestXMLParser().parse(
-        {"body": body, "headers": {}, "status_code": status}, shape
-    )
-    found.pop("ResponseMetadata", None)
-    return found
 
 
 def order(body: bytes) -> list[str]:

@@ -1,0 +1,1 @@
+"""Fake collaborators, with which unit tests run one real component alone."""
