@@ -32,7 +32,8 @@ from sos.tools.movers.importer.minio_events import carried_rules
 from sos.tools.movers.importer.protection import SourceProtection, describe_protection
 from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport, Kind, Report
 from sos.tools.movers.importer.scan import Scan
-from sos.tools.movers.importer.settings import SettingsImport, SourceSettings, report_event_rules
+from sos.tools.movers.importer.settings import SourceSettings, report_event_rules
+from sos.tools.movers.importer.settings_import import SettingsImport
 from sos.tools.movers.importer.source import SourceBucket, SourceStore
 from sos.tools.movers.importer.version_map import VersionMap
 from sos.tools.transfer.ingest_client import IngestClient

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
 from sos.base.packing import PackingError
@@ -17,11 +17,9 @@ from sos.tools.movers.importer.acls import stored_acl
 from sos.tools.movers.importer.minio_policy import translate_policy
 from sos.tools.movers.importer.policy import readable_policy
 from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport
+from sos.tools.movers.importer.settings import SourceSettings
+from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3Refused
-
-if TYPE_CHECKING:
-    from sos.tools.movers.importer.settings import SourceSettings
-    from sos.tools.transfer.s3_client import S3Client
 
 _IN_MIRROR: Final = "Not copied: the source is a mirror, which shows this only after a promotion."
 
