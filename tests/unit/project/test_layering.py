@@ -146,15 +146,24 @@ def test_servers_read_the_wall_clock_only_through_the_injected_clock() -> None:
     assert [name for name in found if not name.startswith(exempt)] == []
 
 
-@pytest.mark.parametrize("package", ["sos.s3", "sos.admin", "sos.console", "sos.service"])
-def test_files_of_a_front_end_form_no_import_cycle(package):
-    """Type imports count too. import-linter finds only cycles between whole packages."""
-    imports = {name: set() for name in MODULES if name.startswith(package)}
+PACKAGES = sorted(_name_of(path) for path in SOS.glob("*/__init__.py"))
+# An error of the client holds a ``Task``, and the module of that type raises these errors.
+PACKAGES_WITH_A_CYCLE = frozenset({"sos.client"})
+
+
+@pytest.mark.parametrize("package", sorted(set(PACKAGES) - PACKAGES_WITH_A_CYCLE))
+def test_files_of_a_package_form_no_import_cycle(package):
+    """Type imports and imports inside functions count too.
+
+    import-linter finds only cycles between whole packages.
+    """
+    imports = {name: set() for name in MODULES if f"{name}.".startswith(f"{package}.")}
     for name, imported in imports.items():
         for node in ast.walk(MODULES[name]):
             if isinstance(node, ast.ImportFrom):
                 whole = [f"{node.module}.{alias.name}" for alias in node.names]
                 imported.update(one if one in MODULES else node.module for one in whole)
+        imported.discard(name)  # A program may import its own module, to run outside __main__.
 
     assert any(imports.values())
     TopologicalSorter(imports).prepare()  # Its error names the cycle.
