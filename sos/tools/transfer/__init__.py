@@ -3,5 +3,6 @@
 ``s3_client`` talks to any S3 store, and ``destination`` stores a backup's files in a directory or a
 bucket, which ``locks`` guards. The export, ingest and missing-blob clients reach a cluster through
 ``bulk_client``. ``version_copier`` writes versions in order, and ``meter`` counts the progress.
-``protection_writer`` stores a bucket's settings.
+``settings_order`` decides when each setting of a bucket is written, and ``protection_writer``
+writes it.
 """

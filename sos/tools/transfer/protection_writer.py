@@ -17,37 +17,48 @@ _BLOCK: Final = BucketSetting.PUBLIC_ACCESS_BLOCK
 
 
 def _suspending_policy(block: PublicAccessBlock) -> PublicAccessBlock:
+    """Return a block that accepts a public policy, and disables its public grants."""
     return block._replace(block_policy=False, restrict=True)
 
 
 def _suspending_acls(block: PublicAccessBlock) -> PublicAccessBlock:
+    """Return a block that accepts a public ACL, and ignores it."""
     return block._replace(block_acls=False, ignore_acls=True)
 
 
 class ProtectionWriter:
-    """Takes the settings in the order of ``SETTINGS``, in which restrictions precede grants.
+    """Writes settings, which the caller passes in the order of ``SettingsOrder``.
 
-    The original's public access block may be newer than a public policy or ACL, which it would
-    refuse. For that one write, the block suspends such grants instead, so an interruption exposes
-    nothing. A block that no writer has stored is never changed.
+    The original may have a public policy or ACL that is older than its public access block. The
+    copy gets the block first, and the block then refuses that grant. For that one write, the writer
+    therefore replaces the flag that refuses such grants with the flag that disables them. If the
+    run is interrupted in between, the grant is stored but has no effect.
+
+    The writer changes a block only if an import or a restore has stored it.
     """
 
     def __init__(self, ingest: IngestClient, original: BucketProtection, bucket: str) -> None:
         self._ingest = ingest
         self._original = original
         self._bucket = bucket
-        self.block: PublicAccessBlock | None = None  # Set once the bucket has the original's.
+        # The original's public access block, once this writer has stored it.
+        self.block: PublicAccessBlock | None = None
 
     async def resume(self) -> None:
-        """Put back the original's block, if an interrupted writer has left its temporary one."""
+        """Restore the original's block, if an interrupted run has left a temporary block."""
         block = block_of(self._original.documents.get(_BLOCK))
         present = block_of((await self._ingest.protection(self._bucket)).documents.get(_BLOCK))
-        if (block.block_policy and present == _suspending_policy(block)) or (
-            block.block_acls and present == _suspending_acls(block)
-        ):
+        is_policy_suspended = block.block_policy and present == _suspending_policy(block)
+        are_acls_suspended = block.block_acls and present == _suspending_acls(block)
+        if is_policy_suspended or are_acls_suspended:
             await self._replace_block(block)
 
     async def put(self, new: Setting, *, replaces: bool = True) -> Outcome:
+        """Write one setting. Without ``replaces``, the bucket keeps a different document.
+
+        An ACL that grants access to others is refused while the bucket lacks a restriction of the
+        original, because the ACL would grant more here than it does there.
+        """
         if new.setting is BucketSetting.ACL and new.document.decode() not in OWNER_ONLY_ACLS:
             present = await self._ingest.protection(self._bucket)
             if lacking := lacking_restriction(self._original, present):
@@ -58,6 +69,7 @@ class ProtectionWriter:
             self.block = block_of(new.document if new.is_stored else parse_block(new.document))
         if outcome.status is not Status.INVALID or self.block is None:
             return outcome
+        # The block may have caused the refusal, so try again under a temporary block.
         if new.setting is BucketSetting.POLICY and self.block.block_policy:
             await self._replace_block(_suspending_policy(self.block))
         elif new.setting is BucketSetting.ACL and self.block.block_acls:

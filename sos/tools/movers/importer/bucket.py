@@ -7,7 +7,7 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, assert_never
 
 from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE, Pause, Resumption
 from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota
@@ -40,6 +40,7 @@ from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.protection_writer import ProtectionWriter
 from sos.tools.transfer.s3_replies import S3ClientError
+from sos.tools.transfer.settings_order import LateStep, SettingsOrder
 
 
 # Sends a signed request to an admin route, given its method, path and body.
@@ -116,12 +117,15 @@ class BucketImport:
             raise SosError(f"the bucket exists in SOS, and {options.account} does not own it")
         source, protection = await self._open_source(self._report)
         event_rules = await self._event_rules(source.settings)
+        order = SettingsOrder.for_import(
+            adds_leading_slash=options.drops_leading_slash, has_event_rules=bool(event_rules)
+        )
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=before is not None)
             count, size_bytes = await self._plan(inventory)
             if not options.dry_run:
                 source.may_be_public = await self._prepare(
-                    source.settings, protection, before, scan
+                    order, source.settings, protection, before, scan
                 )
             copier = VersionImport(
                 source,
@@ -141,15 +145,9 @@ class BucketImport:
             await self._delete(source, scan)
             if options.dry_run:
                 return
-            if options.drops_leading_slash:
-                await self._drop_leading_slash()
+            await self._finish_settings(order, protection.description, event_rules, inventory)
             # Lifecycle rules are still paused, so they cannot remove what is compared.
             is_confirmed = await self._compare(source, scan)
-            if not inventory.has_client_objects:
-                await self._set_quota(protection.description)
-        if event_rules and not (outcome := await self._put_event_rules(event_rules)).is_ok:
-            message = f"its event rules were not stored ({outcome.reason}): {SETTING_REMEDY}"
-            self._report.problem(Kind.SETTING, message)
         has_rules = BucketSetting.LIFECYCLE in source.settings.documents
         if has_rules and not (copier.is_complete and scan.is_complete and is_confirmed):
             self._report.note(
@@ -183,6 +181,29 @@ class BucketImport:
             self._name, settings, described, report, minio_policies=self._job.options.minio_policies
         )
 
+    async def _finish_settings(
+        self,
+        order: SettingsOrder,
+        original: BucketProtection,
+        event_rules: tuple[NotificationRule, ...],
+        inventory: Inventory,
+    ) -> None:
+        """Write the settings that follow the objects."""
+        for step in order.after_objects(original):
+            match step:
+                case LateStep.DROP_LEADING_SLASH:
+                    await self._drop_leading_slash()
+                case LateStep.SET_QUOTA:
+                    # The source's quota does not allow for objects that clients wrote to SOS.
+                    if not inventory.has_client_objects:
+                        await self._set_quota(original)
+                case LateStep.STORE_EVENT_RULES:
+                    await self._store_event_rules(event_rules)
+                case LateStep.BLOCK_CUSTOMER_KEYS | LateStep.ENABLE_FEED:
+                    raise AssertionError(f"an import has no step {step.name}")
+                case _:
+                    assert_never(step)
+
     async def _event_rules(self, settings: SourceSettings) -> tuple[NotificationRule, ...]:
         """Return the rules to store after the copy, which must cause no events."""
         if not self._job.options.event_rules or settings.event_rules is None:
@@ -190,13 +211,18 @@ class BucketImport:
         webhooks = (await self._job.admin(LIST_WEBHOOKS, NoArguments())).webhooks
         return carried_rules(settings.event_rules, [row.name for row in webhooks], self._report)
 
+    async def _store_event_rules(self, rules: tuple[NotificationRule, ...]) -> None:
+        outcome = await self._put_event_rules(rules)
+        if not outcome.is_ok:
+            message = f"its event rules were not stored ({outcome.reason}): {SETTING_REMEDY}"
+            self._report.problem(Kind.SETTING, message)
+
     async def _put_event_rules(self, rules: tuple[NotificationRule, ...]) -> Outcome:
         document = pack_notifications(rules)
         setting = Setting(setting=BucketSetting.NOTIFICATION, document=document, is_stored=True)
         return await self._job.ingest.put_setting(self._name, setting, replaces=True)
 
     async def _drop_leading_slash(self) -> None:
-        """This follows the policy and the copy, so that it cannot keep out a Deny or a key."""
         setting = Setting(setting=BucketSetting.LEADING_SLASH, document=DROP, is_stored=True)
         outcome = await self._job.ingest.put_setting(self._name, setting)
         if not outcome.is_ok:
@@ -206,9 +232,9 @@ class BucketImport:
             )
 
     async def _set_quota(self, original: BucketProtection) -> None:
-        """Set the quota unless the bucket has one. It follows the copy, which it could refuse."""
-        if (quota := original.quota) is None:
-            return
+        """Set the original's quota, unless the bucket already has a quota."""
+        quota = original.quota
+        assert quota is not None
         info = await self._job.admin(DESCRIBE_BUCKET, ExistingBucket(self._name))
         if info.quota.bytes is None and info.quota.objects is None:
             body = NewQuota(self._name, quota.size_bytes, objects=quota.object_count)
@@ -306,6 +332,7 @@ class BucketImport:
 
     async def _prepare(
         self,
+        order: SettingsOrder,
         settings: SourceSettings,
         protection: SourceProtection,
         before: BucketInfo | None,
@@ -353,6 +380,7 @@ class BucketImport:
             )
         return await SettingsImport(
             ingest=job.ingest,
+            order=order,
             writer=writer,
             source=settings,
             protection=protection,

@@ -30,7 +30,12 @@ from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport, Kind
 from sos.tools.movers.importer.settings import SELECTORS, SourceSettings
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.protection_writer import ProtectionWriter
+from sos.tools.transfer.settings_order import SettingsOrder
 
+# The configurations that can take away what a public ACL grants.
+_RESTRICTS_ACLS: Final = frozenset(
+    {BucketSetting.PUBLIC_ACCESS_BLOCK, BucketSetting.OWNERSHIP, BucketSetting.POLICY}
+)
 # The configurations that cannot expire objects or grant access to them.
 _HARMLESS: Final = {
     each
@@ -46,6 +51,7 @@ class SettingsImport:
     """Stores the configuration. ``before`` is the bucket as it was, or None if it is new."""
 
     ingest: IngestClient
+    order: SettingsOrder
     writer: ProtectionWriter
     source: SourceSettings
     protection: SourceProtection
@@ -57,35 +63,45 @@ class SettingsImport:
     allows_namesakes: bool
 
     async def run(self) -> bool:
-        """Return whether public ACLs may be stored.
+        """Store the settings that precede the objects. Return whether ACLs may be public.
 
-        They may not without the source's policy and public access block, because either can
-        restrict them.
+        ACLs stay private if the bucket lacks one of the source's ``_RESTRICTS_ACLS``.
         """
-        source = self.source
         carried = await self.ingest.carry(
             self.protection.description, self.present.bucket, allows_namesakes=self.allows_namesakes
         )
-        missing = set(source.unreadable)
-        # GetBucketPolicy omits the Denies that a mirror has from its own source.
-        described = self.protection.description.documents.keys() & {BucketSetting.POLICY}
-        for setting, selector in SELECTORS.items():
-            is_wanted = self.keeps_encryption or setting is not BucketSetting.ENCRYPTION
-            if setting not in (*source.documents, *described) or not is_wanted:
+        may_be_public = all(
+            SELECTORS[setting] not in self.source.unreadable for setting in _RESTRICTS_ACLS
+        )
+        for setting in self.order.before_objects():
+            if setting is BucketSetting.ACL:
+                await self._put_acl(carried, may_be_public=may_be_public)
+            elif not self._takes_from_source(setting):
                 await self._handle_absent(setting)
-                continue
-            if setting is BucketSetting.POLICY:
-                is_stored = await self._put_policy(carried)
-            elif setting in self.protection.description.documents.keys() - carried.documents.keys():
-                self.report.problem(Kind.SETTING, f"the node's release has no {selector} setting")
-                is_stored = False
             else:
-                is_stored = await self._put(setting, source.documents[setting], is_xml=True)
-            if not is_stored:
-                missing.add(selector)
-        may_be_public = missing.isdisjoint({"policy", "publicAccessBlock", "ownershipControls"})
-        await self._put_acl(carried, may_be_public=may_be_public)
+                is_stored = await self._put_document(setting, carried)
+                if not is_stored and setting in _RESTRICTS_ACLS:
+                    may_be_public = False
         return may_be_public
+
+    def _takes_from_source(self, setting: BucketSetting) -> bool:
+        """Whether the source has the setting, and the import is to copy it."""
+        if setting is BucketSetting.ENCRYPTION and not self.keeps_encryption:
+            return False
+        # GetBucketPolicy omits the Denies that a mirror has from its own source.
+        if setting is BucketSetting.POLICY and setting in self.protection.description.documents:
+            return True
+        return setting in self.source.documents
+
+    async def _put_document(self, setting: BucketSetting, carried: BucketProtection) -> bool:
+        """Store one of the source's settings. Return whether all of it was stored."""
+        if setting is BucketSetting.POLICY:
+            return await self._put_policy(carried)
+        if setting in self.protection.description.documents and setting not in carried.documents:
+            message = f"the node's release has no {SELECTORS[setting]} setting"
+            self.report.problem(Kind.SETTING, message)
+            return False
+        return await self._put(setting, self.source.documents[setting], is_xml=True)
 
     async def _handle_absent(self, setting: BucketSetting) -> None:
         selector = SELECTORS[setting]

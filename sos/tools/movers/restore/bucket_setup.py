@@ -7,7 +7,7 @@ backup's time as the creation date, by which a repeated run recognizes the bucke
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from typing import Any, Final, assert_never
 
 from sos.admin.client import perform
 from sos.admin.messages import JsonObject
@@ -29,13 +29,15 @@ from sos.catalog.schema.buckets.bucket_aspects import RESTORED_SETTINGS, SETTING
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
-from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.net.address import Address
 from sos.s3.protocol.dates import format_iso_ms
 from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
 from sos.tools.movers.restore.staging import Omission, OnOmission, decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.protection_writer import ProtectionWriter
+from sos.tools.transfer.settings_order import LateStep, SettingsOrder
+
+_ORDER: Final = SettingsOrder.for_restore()
 
 
 class BucketSetup:
@@ -110,32 +112,45 @@ class BucketSetup:
             )
 
     async def finish(self, original: BucketProtection) -> None:
-        """Block SSE-C, enable the change feed and set the quota.
-
-        The backup may hold older objects that the block or the quota refuses.
-        """
+        """Write the settings that follow the objects, if the restore created the bucket."""
         if not self._is_own:
             return
-        encryption = original.documents.get(BucketSetting.ENCRYPTION)
-        if encryption and BucketEncryption.unpack(encryption).blocks_customer_keys:
-            stored = Setting(setting=BucketSetting.ENCRYPTION, document=encryption, is_stored=True)
-            outcome = await ProtectionWriter(self._ingest, original, self._name).put(stored)
-            if not outcome.is_ok:
-                self.notes.append(f"{self._name} does not block SSE-C: {outcome.reason}")
-        if keep_s := FeedSetting.unpack(original.documents.get(BucketSetting.CHANGES)).keep_s:
-            await self._enable_feed(keep_s)
+        for step in _ORDER.after_objects(original):
+            match step:
+                case LateStep.BLOCK_CUSTOMER_KEYS:
+                    await self._block_customer_keys(original)
+                case LateStep.ENABLE_FEED:
+                    await self._enable_feed(original)
+                case LateStep.SET_QUOTA:
+                    await self._set_quota(original)
+                case LateStep.DROP_LEADING_SLASH | LateStep.STORE_EVENT_RULES:
+                    raise AssertionError(f"a restore has no step {step.name}")
+                case _:
+                    assert_never(step)
+
+    async def _block_customer_keys(self, original: BucketProtection) -> None:
+        document = original.documents[BucketSetting.ENCRYPTION]
+        stored = Setting(setting=BucketSetting.ENCRYPTION, document=document, is_stored=True)
+        outcome = await ProtectionWriter(self._ingest, original, self._name).put(stored)
+        if not outcome.is_ok:
+            self.notes.append(f"{self._name} does not block SSE-C: {outcome.reason}")
+
+    async def _set_quota(self, original: BucketProtection) -> None:
+        """Set the original's quota, unless the bucket already has a quota."""
         quota = original.quota
-        if quota and (await self._describe())["quota"] == {"bytes": None, "objects": None}:
+        assert quota is not None
+        if (await self._describe())["quota"] == {"bytes": None, "objects": None}:
             limits = NewQuota(self._name, bytes=quota.size_bytes, objects=quota.object_count)
             await self._request(SET_QUOTA, limits)
             self.notes.append(f"{self._name} has the quota that {original.bucket} had.")
 
-    async def _enable_feed(self, keep_s: int) -> None:
+    async def _enable_feed(self, original: BucketProtection) -> None:
         changes = (await self._describe()).get("changes")
         if changes is None:
             self.notes.append(f"{self._name} has no change feed: this cluster's release has none.")
         elif not changes["is_enabled"]:
-            body = NewFeed(self._name, keep_s)
+            feed = FeedSetting.unpack(original.documents[BucketSetting.CHANGES])
+            body = NewFeed(self._name, feed.keep_s)
             await self._request(ENABLE_FEED, body)
             self.notes.append(f"{self._name} has a new change feed, without the old events.")
 
@@ -208,6 +223,7 @@ class BucketSetup:
 
 
 def _is_inherited(original: BucketProtection, setting: BucketSetting) -> bool:
+    """Whether the setting is the encryption, and the original has none of its own."""
     return setting is BucketSetting.ENCRYPTION and setting.value not in dict(original.settings)
 
 
@@ -216,13 +232,10 @@ def _first_settings(
 ) -> list[tuple[BucketSetting, bytes]]:
     """Return the documents to store before the first version, in order."""
     steps: list[tuple[BucketSetting, bytes]] = []
-    for setting in RESTORED_SETTINGS:
+    for setting in _ORDER.before_objects():
         # An absent setting is stored too, because a new bucket of this cluster may be more open.
         document = carried.documents.get(setting, SETTINGS[setting].default)
         is_in_effect = carried.has_cluster_encryption and _is_inherited(original, setting)
-        if document is None or is_in_effect or setting is BucketSetting.CHANGES:
-            continue
-        if setting is BucketSetting.ENCRYPTION:  # ``finish`` adds the block.
-            document = BucketEncryption.unpack(document)._replace(blocks_customer_keys=False).pack()
-        steps.append((setting, document))
+        if document is not None and not is_in_effect:
+            steps.append((setting, _ORDER.early_document(setting, document)))
     return steps
