@@ -60,11 +60,11 @@ class Target(NamedTuple):
 
 
 class Authority(NamedTuple):
-    """A subsystem with which MinIO's files do not decide who may do what."""
+    """An external service that MinIO asks about access instead of its stored identities."""
 
     subsystem: str
     key: str  # The address of the other service.
-    effect: str  # What MinIO does with it.
+    effect: str  # How MinIO uses the service, for messages.
     has_enable: bool = False
     spares_root: bool = False  # The root's service accounts keep their rights.
 

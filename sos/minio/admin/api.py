@@ -90,7 +90,7 @@ class MinioAdminApi:
         self._clock = clock
 
     def claims(self, head: RequestHead) -> bool:
-        """Tell an admin call from a request for an object in a bucket named ``minio``.
+        """Distinguish an admin call from a request for an object in a bucket named ``minio``.
 
         Such objects stay reachable, also below ``admin/v3/``. If a MinIO SDK signs with a region,
         however, its PUT to the path of a call counts as that call, and its GET without parameters

@@ -51,7 +51,9 @@ def remove_policy(scope: Scope, *, name: str) -> None:
 
 @route("GET list-canned-policies", "ListUserPolicies")
 def list_policies(scope: Scope) -> object:
-    stored = {minio.name_of(each): each.document for each in scope.draft.policies(scope.account)}
+    stored = {
+        minio.name_of(policy): policy.document for policy in scope.draft.policies(scope.account)
+    }
     return {name: shown_document(text) for name, text in (minio.CANNED_POLICIES | stored).items()}
 
 
@@ -110,7 +112,9 @@ def _set(scope: Scope, holder: IdentityRecord, names: Collection[str]) -> None:
     added = sorted(set(names).difference(policy_names(scope, holder)))
     for name in added:
         _document(scope, name)
-    kept = [each.unique_id for each in scope.policies_of(holder) if minio.name_of(each) in names]
+    kept = [
+        policy.unique_id for policy in scope.policies_of(holder) if minio.name_of(policy) in names
+    ]
     scope.draft.put(replace(holder, attached_policies=tuple(kept)))
     minio.attach(scope, holder, added)
 
@@ -125,7 +129,9 @@ def entities(
 ) -> object:
     result: dict[str, object] = {"timestamp": date_of(scope.now_ms)}
     for kind, names in ((USER, user), (GROUP, group)):
-        if found := [one for name in names if (one := minio.find_identity(scope, kind, name))]:
+        if found := [
+            identity for name in names if (identity := minio.find_identity(scope, kind, name))
+        ]:
             result[f"{noun(kind)}Mappings"] = [_mapping(scope, record) for record in found]
     if policy or not (user or group):
         result["policyMappings"] = [

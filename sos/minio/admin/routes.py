@@ -74,9 +74,13 @@ def route(
     def declare(function: Function) -> Function:
         method, path = call.split()
         fields = [
-            (each.name, each.annotation, NODEFAULT if each.default is each.empty else each.default)
-            for each in inspect.signature(function, eval_str=True).parameters.values()
-            if each.kind is each.KEYWORD_ONLY
+            (
+                parameter.name,
+                parameter.annotation,
+                NODEFAULT if parameter.default is parameter.empty else parameter.default,
+            )
+            for parameter in inspect.signature(function, eval_str=True).parameters.values()
+            if parameter.kind is parameter.KEYWORD_ONLY
         ]
         ROUTES[method, path] = Route(
             name=f"minio:{path}",
@@ -103,7 +107,10 @@ def signed(scope: Scope) -> SignedCaller:
 
 
 def _require_unlimited(actor: SignedCaller) -> None:
-    """Almost any change could give a caller credentials without its limits."""
+    """Refuse a caller whose credentials expire or are narrowed by a policy.
+
+    Almost any administrative change could give that caller credentials without those limits.
+    """
     if actor.caller.expires_ms:
         raise AccessDenied(
             message="Access Denied: credentials that expire cannot make administrative changes."

@@ -30,7 +30,9 @@ class ServerInfo(NamedTuple):
 
     def document(self, state: NodeState, uptime_s: int) -> object:
         """A gateway knows which other members are reachable, but not their disks or uptimes."""
-        network = {one.name: "online" if one.is_reachable else "offline" for one in state.members}
+        network = {
+            member.name: "online" if member.is_reachable else "offline" for member in state.members
+        }
         servers: list[dict[str, object]] = []
         for member in state.members:
             servers.append({"endpoint": member.name, "state": network[member.name]})
@@ -61,7 +63,11 @@ def server_info(scope: Scope) -> ServerInfo:
 @route("GET datausageinfo", "DataUsageInfo", identities=False)
 def data_usage(scope: Scope) -> dict[str, Any]:
     view = scope.view
-    usages = {one.name: view.usage(one) for one in view.buckets() if one.owner == scope.account}
+    usages = {
+        bucket.name: view.usage(bucket)
+        for bucket in view.buckets()
+        if bucket.owner == scope.account
+    }
     return {
         "lastUpdate": date_of(scope.now_ms),
         "bucketsCount": len(usages),

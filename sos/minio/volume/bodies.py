@@ -33,7 +33,11 @@ class _Piece(NamedTuple):
 
 
 def read_body(version: Version) -> Generator[bytes, None, None]:
-    """Yield the blocks, and the last one only once all are verified. Raises: VolumeError."""
+    """Yield the blocks of a body. Raises: VolumeError.
+
+    The last block is withheld until the whole body is verified, so that the caller never receives
+    all bytes of a damaged body.
+    """
     if version.unreadable:
         raise version.unreadable
     try:
@@ -50,6 +54,8 @@ def read_body(version: Version) -> Generator[bytes, None, None]:
             withheld = block
         if _etag(version, body.digests) != version.etag:
             is_md5 = version.etag and not (version.is_multipart or _RANDOM_ETAG.match(version.etag))
+            # If the ETag is no MD5, the mismatch proves nothing. A second pass then checks every
+            # piece against its HighwayHash, and must produce the same bytes as this pass.
             if is_md5 or body.digests != _verified_digests(version.layout, version.parts):
                 raise Fault("the body does not match its ETag")
         yield withheld
@@ -103,14 +109,18 @@ class _Body:
             self.digests += md5.digest()
 
     def _choose(self, available: Iterator[_Piece]) -> list[_Piece]:
-        """Return as many pieces as a block needs, without those that are found damaged."""
+        """Return as many pieces as a block needs.
+
+        The first pieces are accepted if they reproduce one spare piece, or if there is no spare
+        piece. Otherwise, and in a pass that checks all hashes, each piece must match its hash.
+        """
         needed = self._layout.data_count
         chosen = list(islice(available, needed))
-        spare = list(islice(available, 1))
+        spares = list(islice(available, 1))
         if self._checks_hashes or any(
-            _compute(chosen, one.shard.number) != one.data for one in spare
+            _compute(chosen, spare.shard.number) != spare.data for spare in spares
         ):
-            chosen = list(islice(filter(self._is_intact, chain(chosen, spare, available)), needed))
+            chosen = list(islice(filter(self._is_intact, chain(chosen, spares, available)), needed))
         if len(chosen) < needed:
             raise self._failure or Fault(
                 f"a block has {len(chosen)} intact shards, and needs {needed}"
@@ -152,6 +162,7 @@ def _decode(pieces: list[_Piece]) -> bytes:
 
 
 def _compute(pieces: list[_Piece], number: int) -> bytes:
+    """Reconstruct the piece of shard ``number`` from ``pieces``."""
     coder = Coder([piece.shard.number for piece in pieces], [number], _vandermonde_row)
     return bytes(coder.compute([piece.data for piece in pieces], len(pieces[0].data))[0])
 

@@ -24,7 +24,8 @@ _ADVICE: Final = "give all of MinIO's drives, and an empty folder in place of a 
 
 class Drive(NamedTuple):
     path: Path
-    is_healing: bool  # MinIO was still filling this new drive, so a missing file means nothing.
+    # MinIO was still filling this new drive, so a file that it lacks may not have been deleted.
+    is_healing: bool
 
 
 class ErasureSet(NamedTuple):
@@ -38,8 +39,8 @@ class Deployment(NamedTuple):
 
 
 class _Membership(msgspec.Struct, frozen=True):
-    this: str = ""
-    sets: tuple[tuple[str, ...], ...] = ()  # The drives of this drive's pool.
+    this: str = ""  # The id of this drive.
+    sets: tuple[tuple[str, ...], ...] = ()  # The drive ids of each erasure set in its pool.
 
 
 class _Format(msgspec.Struct):
@@ -73,13 +74,17 @@ def is_ordinary_bucket(name: str) -> bool:
 
 
 def bucket_folders(drive: Path) -> set[str]:
-    """MinIO also lists names such as ``Photos``. Those count only if they hold an object."""
+    """Return the names of a drive's bucket folders.
+
+    MinIO also lists names that S3 forbids, such as ``Photos``. Such a folder counts as a bucket
+    only if it holds an object.
+    """
     names = filter(is_listed_name, subfolders(drive, ""))
     return {name for name in names if is_bucket_name(name) or find_object(drive / name)}
 
 
 def arrange(paths: Sequence[Path], *, allows_missing: bool = False) -> Deployment:
-    """Raises: VolumeError, unless the paths are whole pools of one deployment.
+    """Group the drives. Raises: VolumeError, unless they are whole pools of one deployment.
 
     With ``allows_missing``, a lost drive needs no empty folder in its place.
     """
@@ -88,22 +93,22 @@ def arrange(paths: Sequence[Path], *, allows_missing: bool = False) -> Deploymen
         raise VolumeError(f"no folder contains {_FORMAT_FILE}: {_ADVICE}")
     first_drive, first = formats[0]
     drives: dict[str, Drive] = {}
-    for drive, one in formats:
-        if one.id != first.id:
+    for drive, drive_format in formats:
+        if drive_format.id != first.id:
             raise VolumeError(
                 f"{first_drive.path} and {drive.path} belong to different MinIO deployments: "
                 "give the drives of one deployment"
             )
-        if other := drives.get(one.xl.this):
+        if other := drives.get(drive_format.xl.this):
             raise VolumeError(f"{other.path} and {drive.path} are the same drive: {_ADVICE}")
-        drives[one.xl.this] = drive
-    pools = sorted({one.xl.sets for _, one in formats})
+        drives[drive_format.xl.this] = drive
+    pools = sorted({drive_format.xl.sets for _, drive_format in formats})
     sets = tuple(
         ErasureSet(len(names), tuple(drives[name] for name in names if name in drives))
         for pool in pools
         for names in pool
     )
-    drive_count = sum(one.size for one in sets)
+    drive_count = sum(erasure_set.size for erasure_set in sets)
     if len(paths) != drive_count and not allows_missing:
         raise VolumeError(f"the volume's drive count is {drive_count}, not {len(paths)}: {_ADVICE}")
     for size, present in sets:

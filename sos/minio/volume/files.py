@@ -65,7 +65,11 @@ def subfolders(drive: Path, path: str) -> Iterator[str]:
 
 
 def _is_closed_to_minio(drive: Path, folder: str, name: str) -> bool:
-    """Whether this process has MinIO's user, and cannot enter what may be a user's own folder."""
+    """Whether MinIO could not enter the folder either, so that it holds none of MinIO's objects.
+
+    That is known only if this process runs as MinIO's user. A bucket or a system folder never
+    counts as closed: the caller must report it as unreadable instead of skipping it.
+    """
     path = os.path.join(drive, folder, name)
     if os.access(path, os.R_OK | os.X_OK) or not os.path.isdir(path):  # The disk may have failed.
         return False
@@ -75,18 +79,22 @@ def _is_closed_to_minio(drive: Path, folder: str, name: str) -> bool:
 
 
 def _is_bucket(drive: Path, folder: str, name: str) -> bool:
+    """Whether ``name`` is at the top of the drive, and MinIO has bucket settings for it."""
     return not folder and os.path.lexists(drive / SYSTEM_BUCKET / "buckets" / name)
 
 
 def _may_hide_objects(drive: Path, folder: str, link: str) -> bool:
-    """MinIO ignores a link to a user's files. A bucket's link counts even if it leads nowhere."""
+    """Whether a link leads to MinIO's objects, or is a bucket's link whose target is missing.
+
+    MinIO ignores a link to any other files.
+    """
     if _is_bucket(drive, folder, link) and not os.path.exists(drive / link):
         return True
     return bool(find_object(drive / folder / link))
 
 
 def find_object(top: Path) -> str:
-    """Return the folder of an object of MinIO among the first folders below ``top``, or ""."""
+    """Return the folder of any MinIO object below ``top``, or "". The search is bounded."""
     for folder, names, files in islice(os.walk(top), _SEARCHED_FOLDERS_MAX):
         names[:] = [name for name in names if not name.startswith(".")]
         if "xl.meta" in files:
@@ -109,6 +117,7 @@ def cannot_read(path: Path, error: OSError) -> VolumeError:
 
 
 def _is_absent(drive: Path, error: OSError) -> bool:
+    """Whether the error means a missing path, and not a drive that has disappeared."""
     return error.errno in _ABSENT and os.path.isdir(drive)
 
 

@@ -23,7 +23,8 @@ _JOURNAL_BYTES_MAX: Final = 64 * MIB
 _ENTRY_BYTES_MAX: Final = 4 * MIB
 _VERSION_ID_BYTES_MAX: Final = 36
 _MINOR_VERSIONS: Final = {b"1   ": 0, b"\1\0\1\0": 1, b"\1\0\2\0": 2, b"\1\0\3\0": 3}
-# For each MessagePack type: the tags that contain the number, and the number's width after others.
+# MessagePack encodes an integer or a length either in the tag byte or in the bytes after it. A type
+# is the range of the tags that hold the number, and the number's width in bytes for each other tag.
 _Type = tuple[range, dict[int, int]]
 _INTEGER: Final[_Type] = (range(0x80), {0xCC: 1, 0xCD: 2, 0xCE: 4, 0xD1: 2, 0xD2: 4})
 _BYTES: Final[_Type] = (range(0), {0xC4: 1, 0xC5: 2, 0xC6: 4})
@@ -51,7 +52,7 @@ class Entry(Struct, kw_only=True):
 class ObjectEntry(Entry, kw_only=True):
     data_id: _Uuid = field(name="DDir")
     data_count: _ShardCount = field(name="EcM")
-    shard_position: _ShardCount = field(name="EcIndex")  # From 1.
+    shard_position: _ShardCount = field(name="EcIndex")  # The first shard has position 1.
     block_bytes: Annotated[int, Meta(ge=1, le=10 * MIB)] = field(name="EcBSize")
     part_numbers: _PerPart | None = field(name="PartNums")
     part_sizes: _PerPart | None = field(name="PartSizes")

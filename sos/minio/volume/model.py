@@ -108,7 +108,8 @@ class Version:
     headers: dict[str, str] = field(default_factory=dict)
     checksums: dict[str, str] = field(default_factory=dict)  # By header name.
     tags: dict[str, str] = field(default_factory=dict)
-    unreadable: Unreadable | None = None  # Only what is known without reading the body.
+    # Set if the metadata shows that the version cannot be read. Reading the body may still fail.
+    unreadable: Unreadable | None = None
     layout: Layout | None = None
 
     @property

@@ -37,7 +37,9 @@ class Volume:
 
     def __init__(self, paths: Sequence[Path], *, allows_missing: bool = False) -> None:
         pool_count, self._sets = arrange(paths, allows_missing=allows_missing)
-        self.drives = tuple(drive.path for one in self._sets for drive in one.drives)
+        self.drives = tuple(
+            drive.path for erasure_set in self._sets for drive in erasure_set.drives
+        )
         if len(paths) > 1:
             self._require_all_pools(pool_count)
 
@@ -47,7 +49,10 @@ class Volume:
         for size, drives in self._sets:
             voters = [drive for drive in drives if not drive.is_healing]
             counts = Counter(name for drive in voters for name in bucket_folders(drive.path))
-            names.update(name for name in counts if 2 * (len(voters) - counts[name]) <= size)
+            for name, holder_count in counts.items():
+                lacking_count = len(voters) - holder_count
+                if 2 * lacking_count <= size:
+                    names.add(name)
         return sorted(names)
 
     def walk(
@@ -69,18 +74,22 @@ class Volume:
         if key.endswith(FOLDER_SUFFIX):
             return []  # This folder belongs to the key that ends in a slash.
         try:
-            found = [version for one in self._sets for version in _read_set(one, bucket, key)]
+            found = [
+                version
+                for erasure_set in self._sets
+                for version in _read_set(erasure_set, bucket, key)
+            ]
         except Fault as fault:
             raise Unreadable(fault, bucket, key) from fault
-        # Two pools hold the same version while MinIO moves it.
-        found.sort(key=lambda one: (-one.modified_ns, one.unreadable is not None))
+        # Two pools hold the same version while MinIO moves it. The readable entry is preferred.
+        found.sort(key=lambda version: (-version.modified_ns, version.unreadable is not None))
         distinct: dict[str, Version] = {}
         for version in found:
             distinct.setdefault(version.version_id, version)
         return list(distinct.values())
 
     def read(self, version: Version) -> Generator[bytes, None, None]:
-        """Yield a body in blocks that never span parts. Raises: Unreadable, before the last."""
+        """Yield a body in blocks that never span parts. Raises: as ``read_body`` does."""
         return read_body(version)
 
     def read_system(self, key: str) -> bytes | None:
@@ -143,7 +152,7 @@ def _key_names(drive: Path, folder: str) -> Iterator[str]:
 
 
 def _read_set(erasure_set: ErasureSet, bucket: str, key: str) -> list[Version]:
-    """Raises: Fault, if the drives that cannot be read may hide a version."""
+    """Return a key's versions in one set. Raises: Fault, if unreadable drives may hide one."""
     replicas: list[Replica] = []
     faults: list[Fault] = []
     voter_count = 0
@@ -156,7 +165,7 @@ def _read_set(erasure_set: ErasureSet, bucket: str, key: str) -> list[Version]:
             voter_count += not drive.is_healing
     versions = list(agreed_versions(bucket, key, replicas, voter_count, erasure_set.size))
     has_majority = 2 * voter_count > erasure_set.size
-    if faults and not has_majority and all(one.unreadable for one in versions):
+    if faults and not has_majority and all(version.unreadable for version in versions):
         raise faults[0]
     return versions
 

@@ -38,6 +38,8 @@ _FULL_OBJECT: Final = 512
 
 
 class Replica(NamedTuple):
+    """One drive's metadata entry for a version."""
+
     drive: Drive
     entry: Entry
     inline_offset: int | None
@@ -72,29 +74,33 @@ def agreed_versions(
         if not _is_deleted(replica.entry):
             by_version[replica.entry.uuid].append(replica)
     for holders in by_version.values():
-        lacking_count = voter_count - sum(not one.drive.is_healing for one in holders)
+        lacking_count = voter_count - sum(not replica.drive.is_healing for replica in holders)
         if 2 * lacking_count <= set_size:
             yield _elect(bucket, key, holders, set_size)
 
 
 def _elect(bucket: str, key: str, holders: list[Replica], set_size: int) -> Version:
     """Return the state of a version that most drives hold, and the newer write in a tie."""
-    states = [_state(one.entry) for one in holders]
-    state = max(states, key=lambda one: (states.count(one), one[0]))
+    states = [_state(replica.entry) for replica in holders]
+    state = max(states, key=lambda candidate: (states.count(candidate), candidate[0]))
     entry = holders[states.index(state)].entry
     # A drive that missed only a change of tags or locks still holds a valid shard.
-    current = [one for one in holders if one.entry.modified_ns == entry.modified_ns]
+    current = [replica for replica in holders if replica.entry.modified_ns == entry.modified_ns]
     version = _describe(bucket, key, entry, current)
     fault = _transformation(entry)
     shards_min = entry.data_count if isinstance(entry, ObjectEntry) else 0
-    if states.count(state) < set_size // 2 or (fault is None and len(current) < shards_min):
-        fault = Fault(f"only {states.count(state)} of {set_size} drives agree on it")
+    agreeing_count = states.count(state)
+    lacks_quorum = agreeing_count < set_size // 2
+    lacks_shards = fault is None and len(current) < shards_min
+    if lacks_quorum or lacks_shards:
+        fault = Fault(f"only {agreeing_count} of {set_size} drives agree on it")
     if fault is None:
         return version
     return replace(version, unreadable=Unreadable(fault, bucket, key, version.version_id))
 
 
 def _state(entry: Entry) -> tuple[int, object]:
+    """Return what the drives must agree on: the modification time, and then the content."""
     if isinstance(entry, ObjectEntry):
         return entry.modified_ns, (entry.data_id, entry.raw_headers, _is_tiered(entry))
     return entry.modified_ns, None
@@ -105,7 +111,7 @@ def _is_tiered(entry: Entry) -> bool:
 
 
 def _is_deleted(entry: Entry) -> bool:
-    """Whether the entry only remains until a remote tier or a replica has deleted it too."""
+    """Whether the version is deleted, and its entry only awaits the deletion at a remote site."""
     internal = entry.internal or {}
     statuses = (internal.get(f"{_INTERNAL}purgestatus") or b"").split(b";")
     is_purged = any(status.rpartition(b"=")[2] for status in statuses)  # Each is TARGET=STATE.
@@ -113,6 +119,7 @@ def _is_deleted(entry: Entry) -> bool:
 
 
 def _transformation(entry: Entry) -> Fault | None:
+    """Return a Fault if MinIO has encrypted or compressed the body, or moved it to a tier."""
     names = " ".join(entry.internal or ()).lower()
     for name, (problem, detail) in _TRANSFORMATIONS.items():
         if _INTERNAL + name in names:
@@ -134,9 +141,9 @@ def _describe(bucket: str, key: str, entry: Entry, holders: list[Replica]) -> Ve
     tags = headers.pop("x-amz-tagging", "")
     parts = tuple(map(Part, entry.part_numbers or (), entry.part_sizes or ()))
     shards = {
-        one.shard_position: Shard(one.shard_position - 1, drive.path, offset)
-        for drive, one, offset in holders
-        if isinstance(one, ObjectEntry)
+        held.shard_position: Shard(held.shard_position - 1, drive.path, offset)
+        for drive, held, offset in holders
+        if isinstance(held, ObjectEntry)
     }
     return Version(
         bucket=bucket,

@@ -1,7 +1,11 @@
-"""Deletes the files of MinIO that a manifest lists, and names all others.
+"""Deletes MinIO's files of the keys that the manifest lists, and reports every file that it keeps.
 
-Each step depends only on the manifest and on the files of one drive, so a cleanup can stop
-anywhere and be repeated. A key's parts go before the file that names them.
+A cleanup first makes sure that MinIO has stopped and that the store can read its copies. It then
+deletes the keys, one drive at a time. It deletes ``.minio.sys`` last, and only if nothing remains
+that MinIO alone could serve.
+
+The decision to delete a key depends only on the manifest and on that key's files on the same
+drive. A cleanup can therefore be interrupted at any point and repeated.
 """
 
 from __future__ import annotations
@@ -11,7 +15,7 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -40,17 +44,20 @@ from sos.tools.movers.conversion.review import read_digests, review_volume
 from sos.tools.movers.conversion.source import RunningStore, Source, record_conversion
 from sos.tools.movers.conversion.survey import STALE
 from sos.tools.movers.conversion.watch import MinioWatch
+from sos.tools.movers.importer.local_tree import LocalVersion
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.runner import run_until_signal
 
 assert sys.platform == "linux"
 
-_COMPARED_PREFIX: Final = "compared-"  # A manifest from a comparison. The cluster's id follows.
+# The name of a manifest that a cleanup has built by comparing bytes. The cluster's id follows.
+_COMPARED_PREFIX: Final = "compared-"
 _FORMAT_FILE: Final = f"{SYSTEM_BUCKET}/format.json"
 _WATCH_S: Final = 0.5
 _NO_VOLUME: Final = "has no volume of MinIO, so the drive is new or is not mounted"
 _CONTINUE: Final = "Remove the cause, and run the cleanup again to continue"
-# A path with one of these errors is gone, or is no longer what MinIO made, so it is left alone.
+# These errors mean that the path is already gone, was replaced by a link or a file, is a folder
+# that is not empty, or is a mount point. The cleanup skips such a path.
 _NOT_REMOVABLE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENOTEMPTY, errno.EBUSY)
 
 
@@ -59,18 +66,18 @@ class Totals:
     deleted_count: int = 0
     deleted_bytes: int = 0
     kept_count: int = 0
-    absent_drives: dict[str, str] = field(default_factory=dict)  # The reason, by path.
+    absent_drives: dict[str, str] = field(default_factory=dict)  # Why each path is absent.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConvertedStore:
-    volumes: list[str]  # The drives that have the store and the end of its conversion.
+    volumes: list[str]  # The store's drives that record a finished conversion.
     cluster_id: str
     running: RunningStore | None
 
 
 class Cleanup:
-    """One run, which calls ``on_kept`` with each path and reason. Raises: SosError."""
+    """One cleanup. ``on_kept`` receives each kept path and the reason. Raises: SosError."""
 
     def __init__(
         self,
@@ -89,8 +96,10 @@ class Cleanup:
         self._watched_at = 0.0
         self._record = state.newest_record({path: state.read_state(path) for path in store.volumes})
         self._request = replace(request, carried_settings=self._record.settings)
-        self._has_uncarried_key = False
-        self._source: Source | None = None  # None once too few of MinIO's drives are left.
+        self._has_uncarried_key = False  # MinIO may still serve a key that the manifest lacks.
+        # None if MinIO's volume cannot be opened, for example because an earlier cleanup has
+        # deleted the ``format.json`` of too many drives.
+        self._source: Source | None = None
         self._why_unreadable = ""
 
     def run(self) -> Totals:
@@ -105,17 +114,21 @@ class Cleanup:
         return self._totals
 
     def _check_drives(self) -> None:
-        """Find the drives that are absent or cannot be changed, before the way back ends."""
+        """Record MinIO's absent drives, and refuse to start if a present drive is not writable.
+
+        This runs before the first deletion, while MinIO can still start on the volume.
+        """
         sources = self._request.sources
-        written = [path for path in sources if os.path.lexists(Path(path, SYSTEM_BUCKET))]
-        # Until a cleanup has begun, the record tells how many drives must have MinIO's files.
-        former_count = sum(map(bool, self._record.activity_ns))
-        is_short = not self._record.has_cleanup_begun and 0 < len(written) < former_count
+        minio_drives = [path for path in sources if os.path.lexists(Path(path, SYSTEM_BUCKET))]
+        # Before the first cleanup, every drive that MinIO used must still have its system folder.
+        # Afterwards, a drive without that folder may simply have been cleaned.
+        recorded_count = sum(map(bool, self._record.activity_ns))
+        lacks_drives = not self._record.has_cleanup_begun and 0 < len(minio_drives) < recorded_count
         for path in sources:
-            if path not in written and (is_short or _is_bare(path)):
+            if path not in minio_drives and (lacks_drives or _has_no_trace_of_sos(path)):
                 self._totals.absent_drives[path] = missing_mount(path) or _NO_VOLUME
-        written += [str(state.own_files(volume)) for volume in self._store.volumes]
-        problems = dict.fromkeys(filter(None, map(_why_unwritable, written)))
+        store_folders = [str(state.own_files(volume)) for volume in self._store.volumes]
+        problems = dict.fromkeys(filter(None, map(_why_unwritable, minio_drives + store_folders)))
         if problems and self._dry_run:
             say(f"a real cleanup would stop: {'; '.join(problems)}")
         elif problems:
@@ -134,8 +147,11 @@ class Cleanup:
             if not any(self._watch.activity_ns):
                 say("these drives have no volume of MinIO. If it is elsewhere, add --convert-from")
             is_all_carried = self._gather_evidence()
-            if not self._dry_run and (is_all_carried or not self._manifest.is_empty):
+            may_delete = is_all_carried or not self._manifest.is_empty
+            if may_delete and not self._dry_run:
                 self._watch.rule_out_reads()
+            # The record must be durable before the first deletion. Otherwise a later start could
+            # advise converting again from a volume that is no longer complete.
             self._save(replace(self._record, has_cleanup_begun=True, is_all_carried=is_all_carried))
             if not (self._dry_run or self._request.is_in_place):
                 for source in filter(state.last_activity_ns, self._request.sources):
@@ -151,22 +167,26 @@ class Cleanup:
 
     def _save(self, record: state.Record) -> None:
         self._record = replace(record, revision=record.revision + 1)
-        for volume in () if self._dry_run else self._store.volumes:
-            state.write_record(self._record, volume)
+        if not self._dry_run:
+            for volume in self._store.volumes:
+                state.write_record(self._record, volume)
 
     # --- the evidence -----------------------------------------------------------------------------
     def _gather_evidence(self) -> bool:
-        """Fill the manifest, and return whether the store also has all settings and identities."""
+        """Load or build the manifest, and check that the store can read its copies.
+
+        Return whether the store also has all of MinIO's settings and identities.
+        """
         store = self._store
-        is_recorded = self._load_manifest(state.MANIFEST_PREFIX + store.cluster_id)
-        if store.running is None and not is_recorded:
+        has_manifest = self._load_manifest(state.MANIFEST_PREFIX + store.cluster_id)
+        if store.running is None and not has_manifest:
             raise StartRefused(
                 "this volume has no manifest of its conversion, so the cleanup must compare it "
                 "with the store: start `sos minio server`, and run the cleanup beside it"
             )
         if store.running is not None:
             evidence.check_running_store(store.running, store.cluster_id)
-            if not is_recorded:
+            if not has_manifest:
                 say(
                     "a cleanup records this conversion in the store, which raises the feature "
                     f"level to at least {LEVEL_TEAMS}: take a new backup afterwards"
@@ -185,7 +205,11 @@ class Cleanup:
         return self._record.is_all_carried
 
     def _compare(self, running: RunningStore) -> bool:
-        """The result is saved, because a key that is half deleted cannot be compared again."""
+        """Build a manifest by comparing every byte. Return whether all settings were carried.
+
+        The manifest is saved before the first deletion. An interrupted cleanup can leave a key
+        without some of its files, and the next cleanup could not compare that key again.
+        """
         name = _COMPARED_PREFIX + self._store.cluster_id
         was_compared = self._load_manifest(name)
         if self._source is None:
@@ -199,11 +223,13 @@ class Cleanup:
         ):
             say(f"differs: {difference}")
             is_all_carried = False
-        for volume in () if self._dry_run else self._store.volumes:
-            state.write_own_file(volume, name, self._manifest.fingerprints())
+        if not self._dry_run:
+            for volume in self._store.volumes:
+                state.write_own_file(volume, name, self._manifest.fingerprints())
         return is_all_carried
 
     def _load_manifest(self, name: str) -> bool:
+        """Add every drive's manifest of this name. Return whether any drive has the file."""
         is_found = False
         for volume in self._store.volumes:
             with suppress(FileNotFoundError), (state.own_files(volume) / name).open("rb") as file:
@@ -228,8 +254,12 @@ class Cleanup:
                     self._remove_folder(drive, path)
 
     def _clean_key(self, drive: Path, key: KeyFiles) -> None:
-        is_listed = [self._manifest.has_version(key.bucket, version) for version in key.versions]
-        if is_listed and all(is_listed):
+        """Delete a key's files on one drive if the manifest lists every version in them."""
+        # The list of versions is empty if the key's metadata is unreadable. Such a key is kept.
+        is_carried = bool(key.versions) and self._has_all_versions(key.bucket, key.versions)
+        if is_carried:
+            # The metadata file goes last. Only that file names the parts, so an interrupted cleanup
+            # could not recognize the remaining parts without it.
             for path in dict.fromkeys(key.parts):
                 self._remove_file(drive, path)
             for folder in set(map(os.path.dirname, key.parts)):
@@ -237,26 +267,41 @@ class Cleanup:
             self._remove_file(drive, key.path)
             return
         reason = STALE
-        if not self._is_overruled(key):
-            self._has_uncarried_key |= self._source is not None
+        if not self._is_stale_copy(key):
+            # If the volume can no longer be opened, ``.minio.sys`` would not help MinIO to serve
+            # this key, so the key is no reason to keep that folder.
+            if self._source is not None:
+                self._has_uncarried_key = True
             reason = "SOS has no verified copy of every version and attribute of this key"
         for path in dict.fromkeys((key.path, *key.parts)):
             if os.path.lexists(drive / path):
                 self._keep(drive / path, reason)
 
-    def _is_overruled(self, key: KeyFiles) -> bool:
-        """Whether all that MinIO would still serve of a key was carried."""
+    def _is_stale_copy(self, key: KeyFiles) -> bool:
+        """Whether every version of the key that MinIO would serve is in the manifest.
+
+        MinIO serves what the drives of an erasure set agree on. If all of that was carried, this
+        drive's differing files are left over from a missed write or deletion, or are damaged.
+        """
         if self._source is None:
             return False
         try:
             served = self._source.tree.versions(key.bucket, key.key)
         except SosError:
             return False
-        return all(self._manifest.has_version(key.bucket, version) for version in served)
+        return self._has_all_versions(key.bucket, served)
+
+    def _has_all_versions(self, bucket: str, versions: Iterable[LocalVersion]) -> bool:
+        return all(self._manifest.has_version(bucket, version) for version in versions)
 
     # --- MinIO's own folder -----------------------------------------------------------------------
     def _clean_system(self, drives: list[Path], meter: Meter) -> None:
-        """The formats go first, so that no later deletion is taken for a write of MinIO."""
+        """Delete MinIO's own files in ``.minio.sys``, and then the empty bucket folders.
+
+        Every ``format.json`` goes first. A deletion in ``tmp`` changes the times from which
+        ``last_activity_ns`` concludes that MinIO has run, but that function ignores a drive without
+        ``format.json``. So an interrupted cleanup does not look like a new run of MinIO.
+        """
         meter.begin(f"cleaning {SYSTEM_BUCKET}", unit="entries")
         for drive in drives:
             self._remove_file(drive, _FORMAT_FILE)
@@ -278,7 +323,8 @@ class Cleanup:
         for drive in drives:
             if os.path.lexists(drive / SYSTEM_BUCKET):
                 self._keep(drive / SYSTEM_BUCKET, reason)
-        # MinIO may run again, and these deletions must not be taken for its writes.
+        # MinIO can still start on this volume. Record the volume's digests after the deletions, so
+        # that a later review does not report those deletions as MinIO's writes.
         if self._source is not None and not self._dry_run:
             digests = read_digests(self._request, self._source, self._record)
             self._watch.check()
@@ -308,8 +354,11 @@ class Cleanup:
                 os.rmdir(name, dir_fd=folder)
 
 
-def _is_bare(path: str) -> bool:
-    """A drive that was cleaned has a mark or a store, unlike a mount point without its drive."""
+def _has_no_trace_of_sos(path: str) -> bool:
+    """Whether the path has neither a store nor the marker of a conversion onto other drives.
+
+    A cleaned drive has one of the two. An empty mount point has neither.
+    """
     drive = state.read_state(path)
     return not (drive.has_inner_store or drive.has_own_store or drive.is_converted_elsewhere)
 
@@ -322,6 +371,7 @@ def _why_unwritable(path: str) -> str:
 
 @contextmanager
 def _removing(path: Path) -> Iterator[None]:
+    """Ignore the errors in ``_NOT_REMOVABLE``, and turn any other into SosError."""
     try:
         yield
     except OSError as error:

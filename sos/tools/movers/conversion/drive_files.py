@@ -1,4 +1,4 @@
-"""Says what each file on one of MinIO's drives belongs to. It follows no link.
+"""Classifies each file on one of MinIO's drives, without following links.
 
 The walk reads only that drive, so it also works on a volume that a cleanup has half emptied.
 """
@@ -26,7 +26,8 @@ from sos.tools.movers.importer.local_tree import LocalVersion, local_versions
 from sos.tools.movers.importer.minio_system import FORMER_FILES
 
 _UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
-# What MinIO stores as an object, or as a plain file. Any other name may be a user's backup.
+# The names that MinIO creates below ``.minio.sys``, as an object's folder or as a plain file.
+# A cleanup deletes only these, because a file with any other name may be a user's backup.
 _SYSTEM_OBJECTS: Final = rf"""
       (pool|rebalance)\.bin
     | buckets/\.(background-heal|bloomcycle|healing|tracker|usage)\.(bin|json)(\.bkp)?
@@ -53,7 +54,8 @@ _SYSTEM_FILE: Final = re.compile(
 )
 _BUCKET_SETTINGS: Final = re.compile(rf"{re.escape(SYSTEM_BUCKET)}/buckets/([^./][^/]*)/")
 _LEFTOVER: Final = re.compile(rf".*/({_UUID}/part\.\d+|xl\.meta\.bkp)", re.DOTALL)
-# A listing marks each name with its type. No name can contain a slash.
+# ``_listing`` appends one of these suffixes to each name, so that it can sort plain strings. The
+# suffix is unambiguous, because a name cannot contain a slash.
 _FILE: Final = "/f"
 _FOLDER: Final = "/d"
 _SPECIAL: Final = "/s"
@@ -66,7 +68,7 @@ class KeyFiles(NamedTuple):
     key: str
     path: str  # The file that lists the versions.
     versions: list[LocalVersion]  # Empty if that file cannot be read.
-    parts: tuple[str, ...] = ()  # The files that it names, which need not exist.
+    parts: tuple[str, ...] = ()  # The part files of those versions, which need not exist.
 
 
 class SystemFile(NamedTuple):
@@ -83,7 +85,7 @@ class Foreign(NamedTuple):
 
 
 class Folder(NamedTuple):
-    """A folder, which comes after its content."""
+    """A folder. The walk yields it after everything that it contains."""
 
     path: str
 
@@ -106,7 +108,7 @@ def walk_data(drive: Path) -> Iterator[Item]:
 
 
 def walk_system(drive: Path, buckets: Container[str]) -> Iterator[Item]:
-    """Yield the content of ``.minio.sys``, for a volume that has or had ``buckets``."""
+    """Yield the content of ``.minio.sys``. Settings of a bucket outside ``buckets`` are foreign."""
     for item in _walk(drive, SYSTEM_BUCKET, None):
         settings = _BUCKET_SETTINGS.match(item.path)
         if isinstance(item, SystemFile) and settings and settings[1] not in buckets:
@@ -116,26 +118,30 @@ def walk_system(drive: Path, buckets: Container[str]) -> Iterator[Item]:
 
 
 def _walk(drive: Path, top: str, plain: FolderTree | None) -> Iterator[Item]:
-    """The stack replaces recursion, because a key can have hundreds of folders."""
+    """Walk ``top`` depth first. ``plain`` is set if the drive holds each object as a plain file.
+
+    The walk uses a stack instead of recursion, because a key can be hundreds of folders deep.
+    """
     stack = [_visit(drive, top, plain, frozenset())]
     while stack:
         match next(stack[-1], None):
             case None:
                 stack.pop()
-            case _Subfolder(path, claimed):
-                stack.append(_visit(drive, path, plain, claimed))
+            case _Subfolder(path, parent_parts):
+                stack.append(_visit(drive, path, plain, parent_parts))
             case item:
                 yield item
 
 
 class _Subfolder(NamedTuple):
     path: str
-    claimed: frozenset[str]  # The part files of the key above it.
+    parent_parts: frozenset[str]  # The part files of the key in the parent folder.
 
 
 def _visit(
-    drive: Path, folder: str, plain: FolderTree | None, claimed: frozenset[str]
+    drive: Path, folder: str, plain: FolderTree | None, parent_parts: frozenset[str]
 ) -> Iterator[Item | _Subfolder]:
+    """Yield the items of one folder, and each subfolder for ``_walk`` to enter."""
     top, _, below = folder.partition("/")
     try:
         listing = _listing(drive, folder)
@@ -160,8 +166,10 @@ def _visit(
             yield SystemFile(path) if _SYSTEM_FILE.fullmatch(inner_path) else _foreign(path, kind)
         elif plain is not None:
             yield _read_plain_key(plain, top, inner_path)
-        elif path not in claimed and (key is None or path != key.path):
-            yield _foreign(path, kind)
+        else:
+            is_metadata_file = key is not None and path == key.path
+            if not is_metadata_file and path not in parent_parts:
+                yield _foreign(path, kind)
     yield Folder(folder)
 
 
@@ -197,7 +205,10 @@ def _foreign(path: str, kind: str) -> Foreign:
 
 
 def _listing(drive: Path, path: str) -> Iterator[tuple[str, str]]:
-    """Read a whole folder at once, so that its entries can be deleted. Raises: OSError."""
+    """Return the name and kind of each entry, in order. Raises: OSError.
+
+    The whole folder is read at once, so the caller may delete entries while it iterates.
+    """
     opening = folder_below(drive, path) if path else nullcontext(str(drive))
     with opening as folder, os.scandir(folder) as entries:
         marked = sorted_union([(entry.name + _kind(entry) for entry in entries)])

@@ -1,4 +1,4 @@
-"""Establishes what a converted store holds, before a cleanup deletes the other copy."""
+"""Checks that a converted store holds intact copies, before a cleanup deletes MinIO's files."""
 
 from __future__ import annotations
 
@@ -46,7 +46,11 @@ _ONLY_COPY: Final = "MinIO's files may be the only copy, so nothing was deleted"
 
 
 def check_running_store(store: RunningStore, cluster_id: str) -> None:
-    """Raise SosError if the store knows of an object that it cannot read."""
+    """Raise SosError if the store knows of an object that it cannot read.
+
+    A node that has just started has not counted its unreadable blobs yet. This waits for the counts
+    as long as the node makes progress.
+    """
     deadline = ProgressDeadline(time.monotonic(), _STALL_S_MAX)
     position: object = None
     while not deadline.has_expired(time.monotonic(), position):
@@ -64,9 +68,9 @@ def check_running_store(store: RunningStore, cluster_id: str) -> None:
 
 
 async def read_copies(store: RunningStore, buckets: Iterable[str], meter: Meter) -> None:
-    """Have the store read each imported version, because damage may be unnoticed so far.
+    """Have the store read each imported version. Raises: SosError.
 
-    Raises: SosError.
+    The status shows only the damage that a read or a scrub has already found.
     """
     async with BulkClient(*store) as bulk:
         ingest = IngestClient(bulk)
@@ -124,7 +128,8 @@ def check_stopped_store(request: Request, stores: Sequence[str]) -> None:
             raise StartRefused(
                 f"{error}. If the store runs, run the cleanup beside it, as with `docker exec`"
             ) from error
-    if count_unavailable(reports) != 0 or not all(report.is_clean for report in reports.values()):
+    has_all_blobs = count_unavailable(reports) == 0  # The count is None if it is unknown.
+    if not has_all_blobs or not all(report.is_clean for report in reports.values()):
         raise SosError(
             "the store on these drives is damaged or incomplete: give all its drives, or start it "
             f"and see `sos doctor`. {_ONLY_COPY}"
@@ -134,9 +139,10 @@ def check_stopped_store(request: Request, stores: Sequence[str]) -> None:
 def compare_with_store(
     request: Request, source: Source, record: Record, store: RunningStore, manifest: Manifest
 ) -> Iterator[str]:
-    """Add the keys whose bytes, tags and locks the store has, and yield each other difference.
+    """Compare MinIO's volume with the store, and yield the differences in settings and identities.
 
-    The keys that differ are not yielded, because the cleanup lists them with their files.
+    Each key whose bytes, tags and locks are equal is added to ``manifest``. A key that differs is
+    not yielded, because the cleanup reports it when it keeps the key's files.
     """
     with (
         closing(Survey(request, source, record)) as survey,
@@ -156,7 +162,10 @@ def compare_with_store(
         file.writelines(survey.checklist.fingerprints())
         file.flush()
         manifest.include(file)
-        survey.add_problems(found for found in objects.problems() if found.kind is not Kind.EXTRA)
+        # A version that only SOS has was written after the conversion, and is no loss.
+        survey.add_problems(
+            problem for problem in objects.problems() if problem.kind is not Kind.EXTRA
+        )
         survey.add_problems(settings.problems())
         for loss in survey.findings.of(Fate.LOST):
             if loss.problem is None or loss.problem.key is None:

@@ -57,7 +57,8 @@ class Findings:
 
     def add(self, finding: Finding) -> None:
         fate, subject, name, message, problem = finding
-        # The survey and the copy word the loss of one version differently.
+        # The survey and the copy describe the loss of one version in different words. The message
+        # is left out of such a finding's identity, so that the loss is listed once.
         is_version = problem and problem.key is not None and problem.kind is not Kind.ATTRIBUTE
         identity = json.dumps([fate, name, "" if is_version else message])
         row = identity, fate.value, json.dumps(finding[1:])

@@ -1,7 +1,11 @@
-"""The evidence that SOS has a key: a fingerprint of each version, and of each folder above it.
+"""The manifest, which lists the versions and folders of MinIO that a cleanup may delete.
 
-A manifest lists a key only if all its versions were verified. Its file holds the fingerprints in
-order and nothing else, so damage to it can only make a cleanup keep more.
+A manifest lists a key only if all its versions were verified in SOS. It holds a fingerprint of each
+of those versions, and of each folder on the key's path.
+
+The file is a sorted array of fingerprints, without a header or a checksum. Damage can hide a
+fingerprint, but is very unlikely to produce that of another version. A damaged manifest therefore
+only makes a cleanup keep more files.
 """
 
 from __future__ import annotations
@@ -39,13 +43,13 @@ def _fingerprint(*fields: object) -> bytes:
     return hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).digest()[:_FINGERPRINT_BYTES]
 
 
-def _of_version(bucket: str, version: LocalVersion) -> bytes:
+def _version_fingerprint(bucket: str, version: LocalVersion) -> bytes:
     listed = version.listed
     return _fingerprint(bucket, listed.key, listed.origin.hex(), version.headers, version.tags)
 
 
 class Checklist:
-    """The surveyed versions, until a comparison has verified them. Raises: sqlite3.Error."""
+    """Tracks which surveyed versions a comparison has verified. Raises: sqlite3.Error."""
 
     def __init__(self) -> None:
         self._database = sqlite3.connect("")
@@ -55,12 +59,13 @@ class Checklist:
         self._database.close()
 
     def expect(self, bucket: str, version: LocalVersion) -> None:
+        """Add a version. Its key stays out of the manifest until the version is confirmed."""
         self._insert(
-            bucket, version.listed.key, version.listed.origin, _of_version(bucket, version)
+            bucket, version.listed.key, version.listed.origin, _version_fingerprint(bucket, version)
         )
 
     def exclude(self, bucket: str, key: str) -> None:
-        """Keep a key out of the manifest, by a row that nothing confirms."""
+        """Keep a key out of the manifest, by adding a row that no comparison can confirm."""
         self._insert(bucket, key, b"", b"")
 
     def _insert(self, bucket: str, key: str, origin: bytes, fingerprint: bytes) -> None:
@@ -71,11 +76,16 @@ class Checklist:
         """Whether the survey has reported the key as lost, or has seen all of these versions."""
         query = "SELECT fingerprint FROM versions WHERE bucket = ? AND key = ?"
         seen = {row[0] for row in self._database.execute(query, (bucket, os.fsencode(key)))}
-        given = {_of_version(bucket, version) for version in versions}
-        return b"" in seen or (bool(given) and given <= seen)
+        given = {_version_fingerprint(bucket, version) for version in versions}
+        is_excluded = b"" in seen
+        return is_excluded or (bool(given) and given <= seen)
 
     def confirm(self, bucket: str, pair: Pair) -> None:
-        """Note an equal pair. A client's upload of the same bytes may have other metadata."""
+        """Mark a version as verified, after a comparison has found the pair equal.
+
+        The copy must come from an import of this version. A client's upload of the same bytes also
+        compares as equal, but may have other metadata.
+        """
         if pair.copy is not None and pair.copy.origin == pair.version.origin:
             self._database.execute(
                 "UPDATE versions SET is_verified = TRUE WHERE (bucket, key, origin) = (?, ?, ?)",
@@ -94,7 +104,7 @@ class Checklist:
 
 
 class Manifest:
-    """The union of some manifest files."""
+    """The union of the fingerprints in several manifest files."""
 
     def __init__(self) -> None:
         self._maps: list[mmap.mmap] = []
@@ -113,7 +123,7 @@ class Manifest:
         return not self._maps
 
     def has_version(self, bucket: str, version: LocalVersion) -> bool:
-        return self._has(_of_version(bucket, version))
+        return self._has(_version_fingerprint(bucket, version))
 
     def has_folder(self, path: str) -> bool:
         return self._has(_fingerprint(path))

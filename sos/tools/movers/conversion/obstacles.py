@@ -1,4 +1,4 @@
-"""What stops a conversion after its survey, with the steps that overcome it."""
+"""The reasons to refuse a conversion after its survey, each with its remedy."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ assert sys.platform == "linux"
 def conversion_obstacles(
     request: Request, survey: Survey, record: Record, activity_ns: Sequence[int]
 ) -> list[str]:
-    """Return all that stops the copy. ``record`` is that of an interrupted conversion, if any."""
+    """Return every reason not to copy. ``record`` is that of an interrupted conversion, if any."""
     return [
         *_outdated_copy(request, survey, record, activity_ns),
         *unaccepted_losses(request, survey.findings),
@@ -31,7 +31,11 @@ def conversion_obstacles(
 def _outdated_copy(
     request: Request, survey: Survey, record: Record, activity_ns: Sequence[int]
 ) -> Iterator[str]:
-    """An import never replaces a setting or a secret, and never deletes a key."""
+    """Yield the reason why an interrupted conversion cannot continue, if there is one.
+
+    An import never replaces a setting or a secret, and never deletes a key. So it cannot correct
+    an unfinished copy that holds something which MinIO has changed or does not accept.
+    """
     has_run = record.revision and not record.has_seen(activity_ns)
     if has_run and (changes := survey.digests.changes()):
         cause = f"MinIO has written since the conversion began: {changes}"

@@ -1,4 +1,4 @@
-"""Answers SOS's own probes while a child process reads MinIO's volume."""
+"""Answers health checks while a child process reads MinIO's volume."""
 
 from __future__ import annotations
 
@@ -112,7 +112,10 @@ def _open(config: Config, port: str, flag: str) -> FallbackServer:
 
 
 def _respond(prefix: bytes, request: bytes) -> bytes:
-    """Answer the probes and the status. Scripts take any other response for a running server."""
+    """Answer the health checks and the status request, and send nothing for any other request.
+
+    Scripts that wait for the server take any HTTP response as a sign that it is running.
+    """
     if not prefix and request.startswith(f"GET {STATUS_PATH} ".encode()):
         return CONVERTING
     if not (probe := re.match(rb"(?:GET|HEAD) %b/(healthz|readyz)[ ?]" % prefix, request)):

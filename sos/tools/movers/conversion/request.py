@@ -17,7 +17,7 @@ from sos.tools.transfer.meter import Meter
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """All paths are absolute."""
+    """The drives and options of one command. All paths are absolute."""
 
     volumes: tuple[str, ...]  # The drives that hold the store.
     sources: tuple[str, ...]  # MinIO's drives, which are the same without --convert-from.

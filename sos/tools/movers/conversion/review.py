@@ -30,15 +30,18 @@ from sos.tools.movers.importer.minio_system import (
 )
 from sos.tools.movers.importer.report import Sample
 
-_REWRITTEN: Final = ("config/iam/format.json", "config/iam/sts/")  # Starts and logins write these.
+# MinIO rewrites these at a start or a login, so a difference in them is no change of identities.
+_REWRITTEN: Final = ("config/iam/format.json", "config/iam/sts/")
 
 
 class Digests:
     """A digest of each part of a volume. Records store them, so their encoding must not change.
 
-    They cover only what clients see, so MinIO's scans and repairs do not change them. A part
-    without content has the digest 0, so a folder made for a bucket of SOS is no change. Nor is a
-    folder that was deleted by hand: its objects have no entry, and its settings remain.
+    The digests cover only what clients see, so MinIO's scans and repairs do not change them.
+
+    An empty part has the digest 0, as has a part that the record lacks. Creating an empty folder
+    for a bucket of SOS is therefore no change. Deleting a bucket's folder by hand is no change
+    either: its objects are then not compared, and its settings remain in ``.minio.sys``.
     """
 
     def __init__(self, source: Source, record: Record) -> None:
@@ -55,6 +58,7 @@ class Digests:
         self._parts.update((f"objects of {name}", 0) for name in self.buckets)
 
     def add(self, bucket: str, found: LocalVersion | Unlisted) -> None:
+        """Add a version to its bucket's digest. The order of the calls does not matter."""
         if isinstance(found, Unlisted):
             digest = _digest(ascii(found.key))
         else:
@@ -83,20 +87,25 @@ class Digests:
 
 
 def _identities_digest(files: SystemFiles) -> int:
-    """A later command may lack MinIO's variables, so encrypted files count as they are stored."""
+    """Return the digest of MinIO's identities, without decrypting any file.
+
+    A later command may lack the variables that hold MinIO's keys, and must get the same digest.
+    """
     export = read_identities(replace(files, kms_key="", root_login=""))
     withheld = {}
-    for path in files.list("config/iam/") if export.withheld else ():
-        if not path.startswith(_REWRITTEN):
-            with suppress(SosError):
-                withheld[ascii(path)] = files.read(path)
+    if export.withheld:
+        for path in files.list("config/iam/"):
+            if not path.startswith(_REWRITTEN):
+                with suppress(SosError):
+                    withheld[ascii(path)] = files.read(path)
     return _digest(msgspec.structs.asdict(export) | {"notes": [], "withheld": withheld})
 
 
 def _settings_digest(
     files: SystemFiles, bucket: str, recorded: int | None, *, has_folder: bool
 ) -> int:
-    # A record of 0.7.0 has the digest 0 for a bucket whose settings are in former files.
+    # A record of 0.7.0 has the digest 0 for a bucket whose settings are in MinIO's older files
+    # (``FORMER_FILES``). Those files are left out here too, or they would appear as a change.
     read = bucket_documents if recorded == 0 else effective_documents
     try:
         found = read(files, bucket)
@@ -131,7 +140,7 @@ def read_digests(request: Request, source: Source, record: Record) -> Digests:
 def review_volume(request: Request, record: Record, *, may_start_over: bool) -> Record:
     """Return the record of a converted volume on which MinIO has run again.
 
-    Raises: StartRefused if MinIO has changed anything, unless the request gives that up.
+    Raises: StartRefused if MinIO has changed anything, unless --ignore-minio-writes is given.
     """
     watch = MinioWatch(request)
     reviewed, finding = compare_volume(request, record, watch.activity_ns)
@@ -166,7 +175,7 @@ def compare_volume(
 
 
 def judge_writes(request: Request, record: Record, finding: str, *, may_start_over: bool) -> str:
-    """Return the warning about MinIO's writes. Raises: StartRefused unless they are given up."""
+    """Return the warning about MinIO's writes. Raises: StartRefused unless they are ignored."""
     if not finding:
         return ""
     if not record.revision:
@@ -183,7 +192,10 @@ def judge_writes(request: Request, record: Record, finding: str, *, may_start_ov
 
 
 def _require_consent_without_record(request: Request) -> str:
-    """A backup lacks the conversion's record, so every file of MinIO looks like a change."""
+    """Like ``judge_writes``, for a store that lacks the conversion's record.
+
+    A backup does not include that record, so after a restore every file of MinIO looks changed.
+    """
     finding = (
         "this store has no record of its conversion, as after a restore, so SOS cannot tell "
         "whether MinIO's files hold writes that the store lacks"
@@ -203,7 +215,7 @@ def _start_ignoring(request: Request) -> str:
 
 
 def set_aside(request: Request) -> str:
-    """Return the command that makes room for a new conversion, and keeps the present store."""
+    """Return the command that renames the present store, so that a new conversion can start."""
     suffix = time.strftime("%Y%m%d-%H%M%S")
     moves = (shlex.join(["mv", path, f"{path}-{suffix}"]) for path in request.stores)
     return f"`{' && '.join(moves)}`"

@@ -46,7 +46,7 @@ class Source:
     """An open volume. Every call raises SosError."""
 
     def __init__(self, request: Request, *, is_converted: bool = False) -> None:
-        """The drives of a converted volume may have been replaced, removed or added since."""
+        """With ``is_converted``, drives may be missing: the store's drives can change later."""
         self._root_user = request.root_user
         self._variables = request.minio_variables
         self.drives = [Path(path) for path in request.sources]
@@ -93,7 +93,7 @@ def _open_tree(drives: Sequence[Path], *, allows_missing: bool) -> Tree:
 
 
 class _Selection:
-    """A part of a ``Tree``."""
+    """A ``Tree`` that is limited to some buckets, with or without their objects."""
 
     def __init__(
         self, tree: Tree, files: SystemFiles, buckets: Sequence[str], *, has_objects: bool
@@ -128,7 +128,10 @@ async def import_into(
 
 
 async def record_conversion(store: RunningStore, buckets: Iterable[str]) -> None:
-    """Make the store refuse `sos import --delete` for buckets that a cleanup may empty in MinIO."""
+    """Record in the store that the buckets were converted, so it refuses `sos import --delete`.
+
+    A cleanup empties these buckets in MinIO, and such an import would then delete the only copies.
+    """
     async with BulkClient(*store) as bulk:
         for bucket in filter(is_bucket_name, buckets):
             await IngestClient(bulk).record_conversion(bucket)

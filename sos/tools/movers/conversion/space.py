@@ -49,8 +49,8 @@ class _Blobs:
 
     def __init__(self, width: int) -> None:
         self._width = width
-        self._size_bytes = 0  # Of one file of each blob.
-        self._squares = 0
+        self._size_bytes = 0  # The total size of one file of each blob.
+        self._squares = 0  # The sum of the squared file sizes, for the standard deviation.
 
     def add(self, file_bytes: int) -> None:
         self._size_bytes += file_bytes + _BLOCK_BYTES
@@ -59,7 +59,8 @@ class _Blobs:
     def bytes_on(self, drives: set[int], rankings: Sequence[Sequence[int]]) -> int:
         """Return the mean share of these drives, plus one standard deviation.
 
-        A share varies only if a blob leaves some drives out, and those stand in for a full one.
+        One standard deviation is enough. The share varies only if each blob leaves out some drives,
+        and then a file can go to such a drive if its own drive is full.
         """
         counts = [len(drives.intersection(ranking[: self._width])) for ranking in rankings]
         deviation = statistics.pstdev(counts) * math.sqrt(self._squares)
@@ -93,7 +94,10 @@ class SpaceEstimate:
                 self._replicated.add(stored_bytes)
 
     def disk_needs(self, stores: Sequence[str]) -> list[DiskNeed]:
-        """The stores need not exist. What they hold counts as copied. Raises: OSError."""
+        """Return the space that each file system still needs. Raises: OSError.
+
+        The stores need not exist. Whatever they already hold counts as copied.
+        """
         pools = [volume_of(store).pool for store in stores]
         spaces = [shutil.disk_usage(existing_parent(os.path.abspath(store))) for store in stores]
         rankings = _rankings([space.total for space in spaces])
@@ -124,7 +128,10 @@ class SpaceEstimate:
 
 
 def _body_sizes(size_bytes: int) -> list[int]:
-    """An import splits an object that S3 does not allow as one body, at most this finely."""
+    """Return the smallest parts into which an import may split an object of this size.
+
+    An import splits only an object that exceeds S3's limit for a single body.
+    """
     if size_bytes <= OBJECT_BYTES_MAX:
         return [size_bytes]
     step = max(PART_BYTES_MIN, size_bytes // PARTS_MAX)

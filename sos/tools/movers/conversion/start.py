@@ -31,15 +31,15 @@ from sos.tools.movers.conversion.state import DriveState
 class Action(StrEnum):
     """What a start does with its drives. The values appear in the output of `sos minio plan`."""
 
-    CREATE = "create"  # It forms a new, empty store.
-    CONVERT = "convert"  # It begins or continues the conversion, and then serves.
-    REVIEW = "review"  # MinIO has run since the conversion, so it first looks for MinIO's writes.
+    CREATE = "create"  # Form a new, empty store.
+    CONVERT = "convert"  # Begin or continue the conversion, and then serve.
+    REVIEW = "review"  # MinIO has run since the conversion: look for its writes, and then serve.
     SERVE = "serve"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Route:
-    """Where the store is, and what precedes its service."""
+    """Where the store is, and what a start must do before it serves."""
 
     action: Action
     stores: tuple[str, ...]  # The data directory on each drive.
@@ -80,7 +80,7 @@ def choose_route(
 
 
 def inspect_stores(route: Route, inspector: Inspector) -> dict[str, Finding]:
-    """Return several drives as their supervisor will find them. Raises: ConfigProblems."""
+    """Inspect the drives as they will be once their stores exist. Raises: ConfigProblems."""
     findings = inspector.inspect(absolute_paths(route.stores))
     for path, found in findings.items():
         is_created = found.is_absent and route.is_inner and os.path.isdir(os.path.dirname(path))
@@ -126,9 +126,10 @@ def keeping_folders(config: Config, folders: Sequence[str]) -> Config:
 
 
 def overlooked_authority(route: Route, request: Request) -> OverlookedAuthority | None:
-    """Return the service in MinIO's variables, unless a conversion has left out its keys.
+    """Return the external authority in MinIO's variables, if the store may hold keys it refused.
 
-    A store without a record may still hold MinIO's keys, from a restore or an import.
+    A conversion that knew the authority has left those keys out. A store without a conversion's
+    record may still hold MinIO's keys, from a restore or an import.
     """
     settings = MinioSettings(variables=request.minio_variables)
     authority = settings.authority()
@@ -163,12 +164,12 @@ def stored_settings(
 ) -> dict[str, str]:
     """Return the keys of MinIO's stored configuration that a new conversion carries.
 
-    The record keeps them unencrypted, so a store with a master key takes no secret from them.
+    The record stores them unencrypted, so secrets are left out if the store has a master key.
     Raises: StartRefused.
     """
     with_secrets = not has_master_key()
 
-    def read(_: str) -> dict[str, str]:  # Only the child imports the importer.
+    def read(_: str) -> dict[str, str]:  # Runs in a child, so the node skips this import.
         from sos.tools.movers.conversion.source import effective_settings
 
         return effective_settings(request).stored_as_variables(with_secrets=with_secrets)
@@ -181,7 +182,11 @@ def stored_settings(
 
 
 def needs_conversion(states: Mapping[str, DriveState]) -> bool:
-    """A store that may have served never converts again, whatever a returning drive shows."""
+    """Whether the conversion has not begun, or has finished on no drive.
+
+    Once any drive is finished, clients may have written to the store. It is then never converted
+    again, even if a drive that was absent at the end returns with its marker.
+    """
     if not any(drive.has_inner_store for drive in states.values()):
         return True
     has_marker = any(drive.is_unfinished for drive in states.values())
@@ -251,7 +256,10 @@ def _read_volume(
 
 
 def _refuse_cleaned_drives(states: Mapping[str, DriveState]) -> None:
-    """After a cleanup, MinIO's former command would serve an empty store to the same clients."""
+    """Refuse to create a store on drives that were converted onto other drives and then cleaned.
+
+    Otherwise a start with MinIO's former paths would serve an empty store to MinIO's clients.
+    """
     cleaned = [volume for volume, drive in states.items() if drive.is_converted_elsewhere]
     if cleaned:
         marks = [os.path.join(volume, CONVERTED_ELSEWHERE) for volume in cleaned]
@@ -263,7 +271,10 @@ def _refuse_cleaned_drives(states: Mapping[str, DriveState]) -> None:
 
 
 def _refuse_stray_objects(volumes: Sequence[str], inspector: Inspector) -> None:
-    """A new store would serve empty buckets, and prevent the conversion."""
+    """Refuse to create a store beside MinIO's objects whose ``.minio.sys`` is missing.
+
+    A new store would serve none of those objects, and would prevent their conversion.
+    """
     for volume, found in inspector.ask(volumes, _stray_object, "").items():
         if found:
             raise StartRefused(
@@ -274,12 +285,15 @@ def _refuse_stray_objects(volumes: Sequence[str], inspector: Inspector) -> None:
 
 
 def _stray_object(volume: str) -> str:
-    """Return the folder of an object of MinIO in a directory that is not its drive, or ""."""
+    """Return the folder of a MinIO object if the volume has one but no ``.minio.sys``, or ""."""
     return "" if os.path.lexists(Path(volume, SYSTEM_BUCKET)) else find_object(Path(volume))
 
 
 def _uses_inner_store(states: Collection[DriveState]) -> bool:
-    """A stray drive of the other kind must not hide a store, so the larger number decides."""
+    """Whether the store is in the folder ``.sos`` of each drive, and not in the drive's root.
+
+    If both layouts occur, the majority decides, so that one stray drive cannot hide a store.
+    """
     if own_count := sum(drive.has_own_store for drive in states):
         return sum(drive.has_inner_store for drive in states) > own_count
     return any(drive.has_inner_store or drive.activity_ns for drive in states)
@@ -288,7 +302,8 @@ def _uses_inner_store(states: Collection[DriveState]) -> bool:
 def _update_drive(states: Mapping[str, DriveState], store: str) -> None:
     """Before a drive's node starts, give the drive the conversion's files that it lacks.
 
-    The drive may be new, or have missed the end of the conversion. ``states`` date from the start.
+    The drive may be new, or may have been absent when the conversion finished. ``states`` were read
+    when the server started, and may be outdated.
     """
     volume, name = os.path.split(store)
     finished = state.finished_drives(states)

@@ -1,4 +1,4 @@
-"""The files in which each drive records its conversion, and the traces of MinIO's activity."""
+"""Reads and writes the conversion's files on each drive, and detects when MinIO last ran."""
 
 from __future__ import annotations
 
@@ -50,31 +50,41 @@ Do not delete MinIO's folders by hand: they may hold the only copy of a file.
 
 @value()
 class Record:
-    """MinIO's volume as SOS last read it. The copy with the highest ``revision`` counts."""
+    """MinIO's volume as SOS last read it. Each drive has a copy: see ``newest_record``."""
 
     revision: int = 0
     activity_ns: tuple[int, ...] = ()  # ``last_activity_ns`` of each drive
     digests: dict[str, int] = field(default_factory=dict)  # See ``review.Digests``.
     folders: tuple[str, ...] = ()  # Each folder that has ever been a bucket of MinIO.
     is_all_carried: bool = False  # The conversion lost nothing, and MinIO has added nothing since.
-    has_cleanup_begun: bool = False  # From then on, the store holds the only copy.
-    # The subsystem, or "", that overruled MinIO's identities. None in a record of 0.8.0.
+    has_cleanup_begun: bool = False  # If so, the store may hold the only copy of an object.
+    # The MinIO subsystem that authenticated or authorized requests in place of MinIO's stored
+    # identities, or "" if there was none. It is None in a record of 0.8.0.
     authority: str | None = None
-    settings: dict[str, str] = field(default_factory=dict, repr=False)  # ``carried_settings``
+    # See ``Request.carried_settings``.
+    settings: dict[str, str] = field(default_factory=dict, repr=False)
 
     def has_seen(self, activity_ns: Iterable[int]) -> bool:
-        """Whether MinIO has not run since this record was written."""
+        """Whether this record has all these activity times, so MinIO has not run since.
+
+        The time 0 belongs to a drive without MinIO's files, which shows no activity.
+        """
         return set(activity_ns) <= {0, *self.activity_ns}
 
 
 @value()
 class DriveState:
+    """What one drive's files show. The defaults describe an empty or unreadable drive."""
+
     has_own_store: bool = False  # The path itself is a data directory.
-    has_inner_store: bool = False
-    is_converted_elsewhere: bool = False  # The mark outlasts a cleanup.
+    has_inner_store: bool = False  # The folder ``.sos`` has a store or a conversion's record.
+    # The drive has the marker of a conversion onto other drives. A cleanup keeps that marker.
+    is_converted_elsewhere: bool = False
     store_id: str = ""  # Only a store on several drives has one.
-    is_unfinished: bool = False  # The drive has the marker, perhaps because it missed the end.
-    has_seen_end: bool = False
+    # The drive has the marker of an unfinished conversion. The conversion may still have finished
+    # on other drives, so ``finished_drives`` decides.
+    is_unfinished: bool = False
+    has_seen_end: bool = False  # This drive records that the conversion has finished.
     activity_ns: int = 0
     record: Record = field(default_factory=Record)
     results: tuple[str, ...] = ()  # The names of the files that the conversion leaves.
@@ -102,7 +112,9 @@ def read_state(volume: str) -> DriveState:
         is_converted_elsewhere=os.path.lexists(os.path.join(volume, CONVERTED_ELSEWHERE)),
         store_id=drive.layout.store_id if drive else "",
         is_unfinished=is_unfinished,
-        # The marker precedes the first record. Release 0.7.0 could set it again after the end.
+        # A conversion writes the marker before its first record, so a record without a marker means
+        # that it has finished. The README proves the same even beside a marker, which release 0.7.0
+        # could write again after the end.
         has_seen_end=_README_NAME in names or (record.revision > 0 and not is_unfinished),
         activity_ns=last_activity_ns(volume),
         record=record,
@@ -121,9 +133,10 @@ def read_states(volumes: Sequence[str], inspector: Inspector) -> dict[str, Drive
 
 
 def finished_drives(states: Mapping[str, DriveState]) -> dict[str, DriveState]:
-    """Return the drives that prove that the conversion has ended, so clients may have written.
+    """Return the drives that record a finished conversion, after which clients may have written.
 
-    One drive is enough, unless it belongs to another store than most drives do.
+    One such drive is proof enough. A drive is ignored if it belongs to another store than most
+    drives do, because its record describes another conversion.
     """
     counts = Counter(state.store_id for state in states.values() if state.store_id)
     largest = max(counts.values(), default=0)
@@ -135,6 +148,7 @@ def finished_drives(states: Mapping[str, DriveState]) -> dict[str, DriveState]:
 
 
 def newest_record(states: Mapping[str, DriveState]) -> Record:
+    """Return the highest revision among the finished drives, or among all if none is finished."""
     records = (state.record for state in (finished_drives(states) or states).values())
     return max(records, key=lambda record: record.revision)
 
@@ -156,7 +170,7 @@ def last_activity_ns(volume: str) -> int:
 # --- writing: each function raises OSError or FatalStop -------------------------------------------
 @contextmanager
 def exclusive(volumes: Iterable[str]) -> Iterator[None]:
-    """Keep a second conversion or cleanup off the drives. Raises: StartRefused."""
+    """Lock the drives against a second conversion or cleanup. Raises: StartRefused."""
     with ExitStack() as stack:
         for volume in volumes:
             descriptor = files.open_for_lock(own_files(volume))
@@ -178,7 +192,10 @@ def mark_unfinished(volume: str) -> None:
 
 
 def mark_finished(volume: str) -> None:
-    """Remove the marker, and replace any other README, which may advise a deletion."""
+    """Remove the marker of an unfinished conversion, and write the README.
+
+    A README with another text is replaced, because it may advise deleting MinIO's folders by hand.
+    """
     with suppress(FileNotFoundError):
         Path(volume, STORE_NAME, UNFINISHED_CONVERSION).unlink()
         SystemDisk().fsync_directory(str(own_files(volume)))
@@ -188,7 +205,7 @@ def mark_finished(volume: str) -> None:
 
 
 def mark_source(source: str) -> None:
-    """Note on a drive of MinIO that other drives hold its store."""
+    """Mark one of MinIO's drives as converted onto other drives."""
     text = b"SOS has converted this volume onto other drives, and must not convert it again.\n"
     write_file(SystemDisk(), source, CONVERTED_ELSEWHERE, text)
 

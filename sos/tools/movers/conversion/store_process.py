@@ -62,7 +62,11 @@ def scratch_store(path: Path, config: Config) -> Iterator[RunningStore]:
 
 
 def _remaining_start(drive_count: int, status: ClusterStatus) -> str:
-    """Bodies that arrive before the scheme is active get replicas, for which there is no space."""
+    """Describe what the store must still do before the copy starts, or return "".
+
+    The copy waits for erasure coding. Earlier bodies would be stored as replicas, which need more
+    space than the estimate allows for.
+    """
     if not status.ready or len(status.members) < drive_count:
         return "joining the drives"
     blobs = status.replication

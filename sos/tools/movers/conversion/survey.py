@@ -1,4 +1,4 @@
-"""Puts every file, setting and identity of a volume into one class, before anything is copied."""
+"""Decides the ``Fate`` of every file, setting and identity of a volume, before the copy."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ STALE: Final = "an outdated or damaged state of a key, which the other drives ov
 
 
 class Survey:
-    """The methods only read the volume, and raise SosError, OSError or sqlite3.Error."""
+    """One survey. It only reads the volume, and raises SosError, OSError or sqlite3.Error."""
 
     def __init__(self, request: Request, source: Source, record: Record) -> None:
         self.digests = Digests(source, record)
@@ -72,7 +72,8 @@ class Survey:
     ) -> None:
         """Survey everything. ``scratch`` names a directory that exists only during this call.
 
-        ``on_trial`` gets that directory while its store has all of MinIO's volume but the objects.
+        ``on_trial`` is called with that directory while it holds a running store with MinIO's
+        settings and identities, but without objects.
         """
         space = SpaceEstimate(config, len(self._request.stores))
         with self._request.progress() as meter:
@@ -82,7 +83,7 @@ class Survey:
         self._try_settings(config, scratch, on_trial)
 
     async def read_buckets(self, meter: Meter, space: SpaceEstimate | None = None) -> None:
-        """Survey the objects, and what no import carries."""
+        """Survey the objects, the unfinished uploads and the server's settings."""
         meter.begin("checking MinIO's objects", unit="versions")
         with closing(Report()) as report:
             for name in self.digests.buckets:
@@ -166,7 +167,7 @@ class Survey:
         return None
 
     def _read_files(self, meter: Meter) -> None:
-        """Name the files that belong to no surveyed version."""
+        """Report the files that belong to no surveyed version."""
         meter.begin("checking MinIO's files", unit="entries")
         system_count = 0
         for drive in self._source.drives:
@@ -177,7 +178,7 @@ class Survey:
                         system_count += 1
                     case Foreign(path, what):
                         bucket, _, key = path.partition("/")
-                        # A link can be a loss.
+                        # A link that hides objects is already reported as a lost key.
                         if not (is_utf8(bucket) and self.checklist.knows(bucket, key, ())):
                             self._ignore(drive / path, what)
                     case KeyFiles(bucket, key, path, versions):
@@ -192,7 +193,7 @@ class Survey:
     def _try_settings(
         self, config: Config, scratch: Path, on_trial: Callable[[Path], None]
     ) -> None:
-        """Import all but the objects into a scratch store, which judges as the real one will."""
+        """Import the settings and identities into a scratch store, to find what SOS refuses."""
         settings = self._source.selection(self.buckets, has_objects=False)
         with closing(Report()) as report:
             with scratch_store(scratch, config) as store, self._request.progress() as meter:

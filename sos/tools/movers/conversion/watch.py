@@ -1,11 +1,11 @@
-"""Notices a MinIO that runs on the drives, also in another container or on another host.
+"""Detects a MinIO that runs on the drives, also in another container or on another host.
 
 MinIO takes no lock, keeps no file open and reads with ``O_NOATIME``. These signs remain:
 
 - An idle MinIO writes to each drive every 15 seconds, but it skips that write while it serves.
 - Its scanner writes once in each cycle, also while MinIO serves.
 - Before it uses a drive, MinIO reads ``format.json`` again if the time of that file has changed.
-- Recent releases write a file when they stop in order.
+- Recent releases write a file when they shut down cleanly.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ _IDLE_S_MAX: Final = 17.0  # Within this time, MinIO either writes to a drive or
 _CYCLE_S: Final = 60.0
 _SLOWEST_CYCLE_S: Final = 1800.0  # Assumed, not measured.
 _SCAN_S_MAX: Final = 60.0  # A long scan first writes after about 30 seconds.
-_SILENT_S_MAX: Final = 1.5 * _SLOWEST_CYCLE_S  # With any speed of the scanner.
+# The longest time without a write, at any speed of the scanner.
+_SILENT_S_MAX: Final = 1.5 * _SLOWEST_CYCLE_S
 _SHIFT_NS: Final = 2 * 10**9  # Some file systems count time in steps of this length.
 _POLL_S: Final = 0.25
 
@@ -50,31 +51,34 @@ class MinioWatch:
         self._has_stopped = max(map(_stop_ns, request.sources)) > max(self.activity_ns)
 
     def check(self) -> None:
+        """Raise StartRefused if MinIO has written since this watch was created."""
         if tuple(map(last_activity_ns, self._request.sources)) != self.activity_ns:
             raise StartRefused(_RUNNING)
 
     def doubt_s(self) -> float:
-        """Return how long MinIO could still run without a write."""
+        """Return how much longer a running MinIO could go without a write. It can be negative."""
         return self._doubt_s(_scanner_cycle_s(effective_settings(self._request)) + _SCAN_S_MAX)
 
     def _doubt_s(self, gap_s: float) -> float:
+        """``gap_s`` is the longest time between two writes of a MinIO that serves requests."""
         silent_s = max(SystemClock().wall_ms() / 1000 - max(self.activity_ns) / 1e9, 0)
         return (_IDLE_S_MAX if self._has_stopped else gap_s) - silent_s
 
     def wait_briefly(self) -> None:
-        """End a conversion, whose clients are waiting, within ``_IDLE_S_MAX``.
+        """Check for a running MinIO at the end of a conversion, for at most ``_IDLE_S_MAX``.
 
-        A conversion deletes nothing, and a later start reviews the writes of an unnoticed MinIO.
-        So where reads cannot be watched, only an idle MinIO is ruled out.
+        The wait is short because clients are waiting for the store. If reads cannot be watched,
+        this detects only an idle MinIO. That is safe: a conversion deletes nothing, and a later
+        start finds the writes of a MinIO that was missed here.
         """
         self._watch_reads(self.doubt_s(), otherwise_s=self._doubt_s(_IDLE_S_MAX))
 
     def wait_for_silence(self) -> None:
-        """Wait out the scanner's cycle, which also reveals another host. This changes no file."""
+        """Wait for one scanner cycle without a write, from any host. This changes no file."""
         self._wait(self.doubt_s(), self.check)
 
     def rule_out_reads(self) -> None:
-        """Before a deletion, also notice a MinIO whose scanner is slower than its known settings.
+        """Before a deletion, also detect a MinIO whose scanner is slower than its known settings.
 
         A variable can slow the scanner down, and this process may lack that variable.
         """
@@ -82,7 +86,11 @@ class MinioWatch:
         self._watch_reads(doubt_s, otherwise_s=doubt_s)
 
     def _watch_reads(self, doubt_s: float, *, otherwise_s: float) -> None:
-        """If reads cannot be watched, wait ``otherwise_s`` for a write."""
+        """Rule out a running MinIO, which could go ``doubt_s`` longer without a write.
+
+        Instead of waiting that long, this changes the time of ``format.json`` and watches whether
+        MinIO reads the file. If reads cannot be watched, it waits ``otherwise_s`` for a write.
+        """
         if doubt_s <= _IDLE_S_MAX:  # A watch would save no time.
             self._wait(doubt_s, self.check)
             return
@@ -130,7 +138,7 @@ def _refuse_if(is_running: bool) -> None:
 
 
 def _stop_ns(drive: str) -> int:
-    """Return when a MinIO last stopped in order, or 0. It notes that on only one of its drives."""
+    """Return when MinIO last shut down cleanly, or 0. MinIO records that on only one drive."""
     with suppress(OSError):
         return Path(drive, SYSTEM_BUCKET, _STOP_FILE).stat().st_mtime_ns
     return 0
@@ -148,8 +156,9 @@ def _scanner_cycle_s(settings: MinioSettings) -> float:
 def _provoked_reads(paths: Sequence[Path]) -> Iterator[Callable[[], bool]]:
     """Yield a function that says whether a program has opened one of the files. Raises: OSError.
 
-    Each file has an earlier time meanwhile. If this process is killed, that time stays, and does
-    not look like later activity of MinIO.
+    During the block, each file has a changed modification time, which makes a running MinIO read
+    it. The time moves backwards. If this process is killed, the changed time stays, and a later
+    time would look like new activity of MinIO.
     """
     with ExitStack() as stack:
         was_opened = stack.enter_context(file_openings(paths))

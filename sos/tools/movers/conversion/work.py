@@ -42,7 +42,7 @@ _IGNORED_SHOWN_MAX: Final = 100
 
 
 class Conversion:
-    """One attempt. It raises SosError or OSError if the node must not start."""
+    """One attempt to convert a volume. It raises SosError or OSError if the node must not start."""
 
     def __init__(
         self, request: Request, record: state.Record, config: Config, port_flags: Mapping[str, str]
@@ -51,7 +51,7 @@ class Conversion:
         self._record = record
         self._config = config
         self._port_flags = port_flags
-        self._first = min(request.volumes)
+        self._first_volume = min(request.volumes)
         self._watch = MinioWatch(request)
         self._source = Source(request)
         self._shown: Counter[Fate] = Counter()
@@ -63,11 +63,11 @@ class Conversion:
             prepare_directory(path)
             state.make_own_folder(volume)
         with (
-            state.exclusive([self._first]),
+            state.exclusive([self._first_volume]),
             temporary_files(),
             closing(Survey(request, self._source, self._record)) as survey,
         ):
-            survey.run(self._config, state.own_files(self._first) / "trial")
+            survey.run(self._config, state.own_files(self._first_volume) / "trial")
             self._watch.check()
             obstacles = conversion_obstacles(request, survey, self._record, self._watch.activity_ns)
             self._check_findings(survey.findings, obstacles)
@@ -95,6 +95,7 @@ class Conversion:
             raise StartRefused("the volume is not converted, and MinIO's files are unchanged")
 
     def _begin(self, survey: Survey) -> state.Record:
+        """Mark every drive as unfinished, and then record the surveyed volume on every drive."""
         volumes = self._request.volumes
         if state.finished_drives({volume: state.read_state(volume) for volume in volumes}):
             raise StartRefused("a drive has appeared whose conversion is finished: start again")
@@ -114,12 +115,12 @@ class Conversion:
         return record
 
     def _copy(self, store: PrivateStore, survey: Survey) -> None:
-        """Run the import, and add what only the copy can find, such as a damaged body."""
+        """Run the import, and add the losses that only it can find, such as a damaged body."""
         source = self._source.selection(survey.buckets, has_objects=True)
         options = replace(
             IMPORT_OPTIONS,
             skip_unreadable=self._request.accept_loss,
-            version_map=state.own_files(self._first) / state.VERSION_MAP_NAME,
+            version_map=state.own_files(self._first_volume) / state.VERSION_MAP_NAME,
         )
 
         async def copy() -> None:
@@ -153,31 +154,37 @@ class Conversion:
             survey.findings.add_changes(report)
 
     def _finish(self, survey: Survey, record: state.Record, cluster_id: str) -> None:
-        """Every drive gets the results before any drive says that the conversion has ended."""
+        """Write the results to every drive, and only then mark the drives as finished.
+
+        One finished drive is enough for the next start to serve the store, so every drive must have
+        the manifest and the record by then.
+        """
         problems = (loss.problem for loss in survey.findings.of(Fate.LOST) if loss.problem)
         losses = (f"{json.dumps(problem._asdict())}\n".encode() for problem in problems)
-        state.write_own_file(self._first, state.LOSSES_NAME, losses)
+        state.write_own_file(self._first_volume, state.LOSSES_NAME, losses)
         results = [state.VERSION_MAP_NAME, state.LOSSES_NAME]
-        # A plain file can change and keep its size and time, so a cleanup compares its bytes.
+        # A volume of plain files gets no manifest. Such a file can change without a new size or
+        # time, so a fingerprint proves nothing, and a cleanup has to compare the bytes.
         if self._source.tree.verifies_bodies:
             results.append(state.MANIFEST_PREFIX + cluster_id)
-            state.write_own_file(self._first, results[-1], survey.checklist.fingerprints())
+            state.write_own_file(self._first_volume, results[-1], survey.checklist.fingerprints())
         is_all_carried = not survey.findings.counts[Fate.LOST]
         record = replace(record, revision=record.revision + 1, is_all_carried=is_all_carried)
         for volume in self._request.volumes:
-            if volume != self._first:
+            if volume != self._first_volume:
                 for name in results:
-                    state.copy_own_file(name, source=self._first, target=volume)
+                    state.copy_own_file(name, source=self._first_volume, target=volume)
             state.write_record(record, volume)
         for volume in self._request.volumes:
             failpoints.hit("convert.before_finish")
             state.mark_finished(volume)
-        for source in () if self._request.is_in_place else self._request.sources:
-            with suppress(OSError, FatalStop):  # MinIO's drives may be read-only.
-                state.mark_source(source)
+        if not self._request.is_in_place:
+            for source in self._request.sources:
+                with suppress(OSError, FatalStop):  # MinIO's drives may be read-only.
+                    state.mark_source(source)
 
     def _conclude(self, findings: Findings) -> None:
-        version_map = state.own_files(self._first) / state.VERSION_MAP_NAME
+        version_map = state.own_files(self._first_volume) / state.VERSION_MAP_NAME
         say(f"the volume is converted. The old and new version ids are in {version_map}")
         if count := findings.counts[Fate.LOST] + findings.counts[Fate.IGNORED]:
             say(
