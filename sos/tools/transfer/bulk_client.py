@@ -74,7 +74,7 @@ class BulkInterrupted(SosError):
 
 
 class RetryBudget:
-    """Paces the repetitions of a call. Use a new one after each progress."""
+    """The back-off and time limit for a call's retries. Use a new budget after any progress."""
 
     def __init__(self, retry_s_max: float) -> None:
         self._retry_s_max = retry_s_max

@@ -1,4 +1,4 @@
-"""An export whose snapshot is a temporary file of this process, because the node has no room.
+"""An export whose snapshot is a temporary file of this process, because the node lacks space.
 
 Rows and inline bodies come from that file. The node supplies the blob files that it names.
 """
@@ -99,7 +99,7 @@ class _DownloadedExport:
 
 @asynccontextmanager
 async def open_any_export(client: BulkClient) -> AsyncIterator[Export]:
-    """Like ``open_export``, but download the snapshot if the node has no room for it."""
+    """Like ``open_export``, but download the snapshot if the node lacks the space for it."""
     async with AsyncExitStack() as stack:
         export: Export
         try:

@@ -102,7 +102,7 @@ class IngestClient:
         found = await self.find_bucket(bucket)
         if (info := found.bucket) is None:
             raise BulkRefused(f"the bucket {bucket} does not exist", 404)
-        documents = {each.setting: each.document for each in info.settings}
+        documents = {stored.setting: stored.document for stored in info.settings}
         protection = BucketProtection.of_settings(
             bucket, info.versioning, documents, info.owner or found.root_id, found.root_id
         )

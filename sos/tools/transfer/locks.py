@@ -42,7 +42,7 @@ from sos.tools.transfer.destination import (
 
 LOCKS_FOLDER: Final = "locks/"
 EXPIRY_S: Final = 300.0
-WAIT_S_DEFAULT: Final = 600.0  # Longer than the expiry, so that a dead holder fails no command.
+WAIT_S_DEFAULT: Final = 600.0  # Longer than the expiry, so a command outwaits a dead holder.
 _HEARTBEAT_S: Final = 30.0
 _HEARTBEAT_SUFFIX: Final = ".heartbeat"
 _RELEASED_SUFFIX: Final = ".released"
@@ -203,7 +203,8 @@ class _Contender:
                 is_reported = True
             await asyncio.sleep(backoff.next_pause_s() * random.uniform(0.5, 1))  # noqa: S311 - jitter
             rival = await self._find_rival() or await self._try_claim()
-        # A prune finds out before it changes anything. The heartbeat file does not exist yet.
+        # A prune needs the permission to delete, and tests it before it changes anything. The test
+        # deletes its own heartbeat file, which does not exist yet.
         if self._kind is LockKind.PRUNE and not await self._delete(self._claim + _HEARTBEAT_SUFFIX):
             raise DestinationDenied(
                 f"cannot prune {location} without the permission to delete: use another key or user"
@@ -244,9 +245,11 @@ class _Contender:
             kind = LockKind(found[1])
             owner = ProcessIdentity(found[2], int(found[3]), int(found[4]))
             heartbeat_ms = times.get(name + _HEARTBEAT_SUFFIX, claimed_ms)
-            # Both timestamps come from the destination. From then on, the monotonic clock counts.
-            # A heartbeat from the future is older than the correction of that clock. A living
-            # holder replaces it soon, and a dead one would block every command until that date.
+            # The first age of a heartbeat comes from two timestamps of the destination, so this
+            # machine's clock does not matter. From then on, the monotonic clock measures the age.
+            # A heartbeat with a future time was written before the destination's clock was set
+            # back, and counts as old. A live holder soon replaces it, whereas a dead holder would
+            # otherwise block every command until that time.
             age_s = abs(times.get(self._claim, heartbeat_ms) - heartbeat_ms) / 1000
             idle_s = now - self._heartbeats.setdefault((name, heartbeat_ms), now - age_s)
             conflicts = kind.conflicts_with(self._kind)

@@ -27,7 +27,9 @@ class Meter:
         self.done_bytes = self.done_count = 0
         self.total_bytes = total_bytes
         self.total_count = total_count
-        self._phase, self._noun = phase, re.sub("ies$", "y", unit).removesuffix("s")
+        noun = re.sub("ies$", "y", unit).removesuffix("s")
+        self._phase = phase
+        self._noun = noun
 
     def add_total(self, size_bytes: int = 0, count: int = 0) -> None:
         """Add work that was discovered after the phase began."""
@@ -48,7 +50,7 @@ class Meter:
             samples.popleft()
         since, bytes_before, count_before = samples[0]
         window_s = max(now - since, 1e-3)
-        bytes_s = max(self.done_bytes - bytes_before, 0) / window_s  # A retry takes bytes back.
+        bytes_s = max(self.done_bytes - bytes_before, 0) / window_s  # A retry lowers the count.
         count_s = (self.done_count - count_before) / window_s
         parts = []
         if self.done_count or self.total_count:

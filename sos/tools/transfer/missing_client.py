@@ -53,7 +53,7 @@ class MissingClient:
                     while isinstance(message := await call.receive(), list):
                         missing, checked_count, after = message
                         backoff = self._bulk.backoff()
-                        yield [BodyRef(*one) for one in missing], checked_count
+                        yield [BodyRef(*fields) for fields in missing], checked_count
                     return
             except BulkInterrupted as error:
                 await backoff.wait(error)

@@ -53,7 +53,11 @@ def has_key_variables(environ: Mapping[str, str]) -> bool:
 
 
 def does_profile_apply(environ: Mapping[str, str], flag: str = "") -> bool:
-    """Beside keys in variables, an unnamed default profile probably describes another store."""
+    """Whether the settings of a profile apply.
+
+    The default profile does not apply if variables hold the keys and nothing selects a profile,
+    because it then probably describes another store.
+    """
     is_named = flag or chosen_profile(environ) or environ.get("AWS_CONFIG_FILE")
     return bool(is_named) or not has_key_variables(environ)
 

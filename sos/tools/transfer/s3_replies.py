@@ -41,7 +41,7 @@ _NEXT_STEPS: Final = {
 
 
 class S3ClientError(SosError):
-    """A request failed for good. The message is one line for a person."""
+    """A request failed permanently. The message is one line for a person."""
 
 
 class CredentialsExpired(SosError):

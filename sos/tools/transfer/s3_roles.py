@@ -35,7 +35,7 @@ _REPLY_BYTES_MAX: Final = 256 * 1024
 _TIMEOUT: Final = aiohttp.ClientTimeout(total=60.0, connect=10.0)
 _FIRST_PAUSE_S: Final = 0.1
 _PAUSE_S_MAX: Final = 2.0
-_ATTEMPTS: Final = 12  # These outlast an election.
+_ATTEMPTS: Final = 12  # Together, these take longer than an election.
 _FIRST_CONTACT_ATTEMPTS: Final = 3  # An endpoint that has never answered is probably wrong.
 
 

@@ -25,14 +25,17 @@ class Result(Enum):
     """What happened to one version."""
 
     STORED = auto()
-    SKIPPED = auto()  # It is given up, so the newer versions are copied without it.
+    SKIPPED = auto()  # It will never be copied, so the newer versions are copied without it.
     FAILED = auto()  # Another run may copy it.
     HELD_BACK = auto()  # It was not tried, because an older version has failed.
 
 
 @dataclass(slots=True)
 class VersionChain:
-    """The versions of one key. None can be inserted below a newer one, so a failure ends it."""
+    """The versions of one key, oldest first.
+
+    A version cannot be inserted below a newer version, so a failure ends the chain.
+    """
 
     current: bytes | None = None  # The origin of the key's current version in the cluster.
     has_failed: bool = False

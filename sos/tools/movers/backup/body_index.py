@@ -45,6 +45,7 @@ _SCHEMA: Final = """
         FROM pieces JOIN packs ON pack = id;
 """
 _SELECT: Final = "SELECT blob, size, number, name, offset, is_suspect FROM locations AS this "
+# Selects a piece of a used body, and only at its best location. Its duplicates count as unused.
 _IS_USED: Final = """
     AND blob IN used AND pack = (
         SELECT pack FROM locations WHERE blob = this.blob AND number = this.number
@@ -84,7 +85,8 @@ class Pack(NamedTuple):
 class BodyIndex:
     """The packs that existed at ``load``, and their pieces. Use it with ``async with``.
 
-    ``damaged_files`` names the index files that could not be read. They only cost time.
+    ``damaged_files`` names the index files that could not be read. Nothing is lost with
+    them, because each pack also lists its pieces in its trailer.
     """
 
     def __init__(self, repository: Repository) -> None:
@@ -156,7 +158,7 @@ class BodyIndex:
         )
 
     def mark_used(self, blobs: Iterable[BlobId]) -> None:
-        """Note bodies that a backup needs."""
+        """Record that a backup needs these bodies."""
         self._database.executemany("INSERT OR IGNORE INTO used VALUES (?)", zip(blobs))
 
     def is_used(self, blob: BlobId) -> bool:
@@ -165,7 +167,7 @@ class BodyIndex:
         return found.fetchone() is not None
 
     def queue_missing(self, bodies: Iterable[tuple[BlobId, int]]) -> None:
-        """Queue those of the (id, size) pairs that lack a reliable piece."""
+        """Queue each body, given by id and size, that has a piece in no reliable pack."""
         self._database.executemany(
             "INSERT OR IGNORE INTO queue SELECT * FROM (SELECT :blob, :size, count(DISTINCT number)"
             " AS found FROM locations WHERE blob = :blob AND NOT is_suspect) WHERE found < :count",
@@ -207,7 +209,7 @@ class BodyIndex:
             return database.execute(query, (name,)).fetchone() is not None
 
         writer = IndexWriter(repository)
-        outdated = []
+        outdated = []  # These files are deleted only after the new index files are durable.
         for name in [file.name async for file in repository.files(INDEXES)]:
             listed = await self._read_index(name)
             kept = [contents for contents in listed if remains(contents.name)]
@@ -226,7 +228,9 @@ class BodyIndex:
     async def _load(self) -> None:
         repository = self._repository
         database = self._database
-        # Prune condemns a pack, deletes it, and then deletes the marker. So markers come first.
+        # A prune writes a pack's marker, deletes the pack, and then deletes the marker. The markers
+        # are therefore listed before the packs. In the other order, a pack could be listed and then
+        # deleted together with its marker, and would appear to be reliable.
         for folder in (CONDEMNED, DAMAGED):
             async for file in repository.files(folder):
                 name = PACKS + file.name.removeprefix(folder)

@@ -40,7 +40,7 @@ async def read_bodies(
     """Yield the verified pieces of each body, in the order of ``blobs``.
 
     A body ends with a piece that ``is_last``, or with ``Unreadable``. ``blobs`` is read ahead.
-    ``readers`` concurrent calls together take the memory of one.
+    The read-ahead is divided by ``readers``, the number of concurrent calls that share the memory.
     """
     steps = (step for blob in blobs for step in _plan(index, blob))
     windows = batches(steps, _size_of, _WINDOW_PIECES, _WINDOW_BYTES // readers)
@@ -108,7 +108,9 @@ def _spans(locations: Iterable[Location], overhead_bytes: int) -> Iterator[list[
 
 
 async def _read_span(repository: Repository, span: list[Location]) -> dict[Location, Piece]:
-    pack, start, overhead_bytes = span[0].pack, span[0].offset, repository.sealing.overhead_bytes
+    pack = span[0].pack
+    start = span[0].offset
+    overhead_bytes = repository.sealing.overhead_bytes
     end = span[-1].offset + span[-1].data_bytes + overhead_bytes
     try:
         content = memoryview(await repository.read_range(pack, start, end - start))

@@ -27,7 +27,8 @@ _SCRYPT_N: Final = 65536
 _SCRYPT_R: Final = 8
 _SCRYPT_P: Final = 2
 _SALT_BYTES: Final = 32
-# An existing config may be locked with blanks around the passphrase that its owner never saw.
+# The passphrase of an existing config may have leading or trailing blanks that its owner never
+# noticed. These variants of the given passphrase are tried too.
 _LIKELY_SPELLINGS: Final = ("{}", "{} ", " {}", "{}  ", "{}\t")
 
 
@@ -67,7 +68,7 @@ def new_config(passphrase: str | None) -> tuple[bytes, Sealing]:
 
 
 def passphrase_warnings(passphrase: str) -> list[str]:
-    """What the owner of a new config must know to type its passphrase again."""
+    """Return warnings about a new passphrase that its owner may fail to type again."""
     warnings = []
     if passphrase != trim(passphrase):
         warnings.append("the blanks around the passphrase are not part of it")

@@ -39,7 +39,8 @@ from sos.tools.transfer.export_client import Export, SnapshotGone
 from sos.tools.transfer.locks import Lock, LockKind, hold_lock
 from sos.tools.transfer.meter import Meter
 
-_RETRY_S_MAX: Final = 15.0  # Then the backup takes a new snapshot, from the next node if it can.
+# After this long without progress, the backup takes a new snapshot, from the next node if it can.
+_RETRY_S_MAX: Final = 15.0
 _SNAPSHOTS_MAX: Final = 6
 _NAMED_MAX: Final = 1000
 
@@ -239,7 +240,8 @@ class _Backup:
                     f"({previous.cluster_id}), and a restore takes the newest backup of either: "
                     "give a rehearsal cluster its own destination"
                 )
-            # A prune that has lost its lock may still delete the files of older backups.
+            # Only the newest backup is a safe base, because a prune always keeps it. A prune that
+            # has lost its lock may still delete the files of older backups.
             return runs_to_extend(previous.runs) if backup_id == backup_ids[-1] else ()
         return ()
 

@@ -64,7 +64,7 @@ class DamagedObjects:
         self.has_bodies = False
 
     def add_body(self, blob: BlobId) -> None:
-        """Note a body that is missing or corrupt."""
+        """Record a body that is missing or corrupt."""
         self._database.execute("INSERT OR IGNORE INTO bad_bodies VALUES (?)", (blob,))
         self.has_bodies = True
 
@@ -209,7 +209,8 @@ class _Scan:
         parts: list[int],
         snapshots: list[str] | None = None,
     ) -> None:
-        if bucket := self._buckets.get(bucket_id):  # The rows of a deleted bucket go gradually.
+        # A backup can hold rows of a deleted bucket, because the catalog removes them gradually.
+        if bucket := self._buckets.get(bucket_id):
             lists = json.dumps(parts), json.dumps(snapshots)
             finding = (bucket, key, version, *lists, self._manifest.backup_id)
             self._database.execute("INSERT INTO findings VALUES (?, ?, ?, ?, ?, ?)", finding)

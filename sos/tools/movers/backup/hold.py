@@ -1,4 +1,7 @@
-"""Holds the cluster's garbage collection while a backup runs."""
+"""Keeps the cluster's garbage collection from deleting the blobs that a running backup needs.
+
+The hold is a lease. If the backup stops renewing it, it expires, and garbage collection continues.
+"""
 
 from __future__ import annotations
 
@@ -34,8 +37,8 @@ from sos.base.errors import SosError
 from sos.net.address import Address
 
 _RENEWALS_PER_LEASE: Final = 10
-_BEGIN_S_MAX: Final = 10.0  # This outlasts an election.
-_REPLACE_S_MAX: Final = 75.0  # This outlasts the restart of a single node.
+_BEGIN_S_MAX: Final = 10.0  # Longer than an election takes.
+_REPLACE_S_MAX: Final = 75.0  # Longer than the restart of a single node takes.
 _RELEASE_S_MAX: Final = 3.0  # Ctrl-C waits for this. An unreleased hold expires.
 _RETRY_S: Final = 0.25
 
@@ -66,8 +69,8 @@ class _Nodes:
     ) -> Reply:
         """Retry until ``within_s`` has passed and every node was tried.
 
-        Each attempt may take ``response_s``. A node that waits for a disk thus gets more time than
-        one that refuses the connection.
+        Each attempt may take ``response_s``, even beyond ``within_s``. A node that waits for a disk
+        therefore gets more time than a node that refuses the connection.
 
         Raises: AdminRefused; AdminUnreachable, if no node could carry out the request.
         """
@@ -123,7 +126,10 @@ class Hold:
             raise HoldLost(error) from error
 
     async def cover_next_snapshot(self) -> None:
-        """Replace the hold if it was narrowed to an earlier snapshot. Raises: HoldLost."""
+        """Replace the hold if it was narrowed to an earlier snapshot. Raises: HoldLost.
+
+        A narrowed hold does not keep the blobs that were written after its snapshot.
+        """
         if not self._is_narrow:
             return
         body = NewHold(self._lease_s)

@@ -33,7 +33,7 @@ async def body_rows(
 ) -> AsyncIterator[list[Row]]:
     """Yield the row of every body in any of the backups, some repeatedly. Raises: DamagedFile.
 
-    Of a backup that extends the one before it, only the added runs are read.
+    If a backup extends the previous backup, only its added runs are read.
     """
     previous: tuple[Run, ...] = ()
     for manifest in manifests:

@@ -12,7 +12,7 @@ from sos.base.limits import MIB
 from sos.base.text.units import format_bytes
 from sos.host.memory.memory_budget import spare_memory_bytes
 
-# The key derivation takes 64 MiB. So do the pack that is being filled and one write, later on.
+# The key derivation takes 64 MiB. Later, the pack being filled and one write need as much together.
 _NEEDED_BYTES: Final = 72 * MIB
 # A further task takes about half of this, with what the allocator keeps for its threads. The rest
 # is left for the node, which may grow meanwhile.

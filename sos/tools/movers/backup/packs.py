@@ -96,7 +96,7 @@ class IndexWriter:
 
     async def add(self, contents: PackContents) -> None:
         self._packs.append(contents)
-        size_bytes = sum(len(each.trailer) for each in self._packs)
+        size_bytes = sum(len(waiting.trailer) for waiting in self._packs)
         if size_bytes >= _INDEX_BYTES or len(self._packs) >= _INDEX_PACKS_MAX:
             await self.flush()
 
@@ -104,7 +104,7 @@ class IndexWriter:
         packs = self._packs
         self._packs = []
         if packs:
-            await self._repository.write(random_name(INDEXES), pack([tuple(p) for p in packs]))
+            await self._repository.write(random_name(INDEXES), pack(list(map(tuple, packs))))
             failpoints.hit("backup.index.written")
 
 

@@ -1,17 +1,19 @@
 """Removes old backups, and frees the space that no remaining backup needs.
 
-The order is: manifests, then unused files, then packs that are mostly unused, after their remaining
-pieces are durable in new packs. Every kept backup is therefore complete at every moment, and the
-next prune finishes the work of a killed one.
+A prune deletes in this order:
 
-A prune may be suspended just before a deletion, and lose its lock. So it first marks a pack as
-condemned, and then checks its lock. Later commands see the marker, and do not rely on that pack.
+1. the manifests of the backups to remove;
+2. the files and packs that no kept backup uses;
+3. the packs that are mostly unused, after their used pieces are durable in new packs.
+
+Every kept backup is therefore complete at every moment, and the next prune finishes the work of a
+killed one.
 
 A backup counts toward the retention only if its rows are readable and all its bodies are in packs
-that exist and are not marked. Otherwise it stays until newer backups satisfy both retention rules.
-If the bodies of a kept backup cannot be determined, the prune stops without changes. After a prune,
-packs take at most about twice the space of the bodies in use. Files whose names SOS cannot have
-chosen are left alone.
+that exist and are not suspect. Any other backup stays until newer backups satisfy both retention
+rules. If the bodies of a kept backup cannot be determined, the prune stops without changes. After a
+prune, packs take at most about twice the space of the bodies in use. Files whose names SOS cannot
+have chosen are left alone.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from sos.base import failpoints
@@ -129,7 +132,7 @@ class _Pruner:
         self._meter = meter
         self._summary = summary
         self._is_dry_run = is_dry_run
-        self._lacks_bodies = False
+        self._lacks_bodies = False  # A kept backup needs a piece that no readable pack lists.
         self._archived_count = 0
 
     async def run(self, kept: Sequence[Manifest]) -> None:
@@ -170,7 +173,8 @@ class _Pruner:
             raise _unreadable(error) from error
 
     async def _remove_manifests(self) -> None:
-        # A backup that lost its lock withdraws its manifest, which must not displace an older one.
+        # A backup that has lost its lock deletes its own manifest again. If this prune has counted
+        # that backup, it would remove an older backup that the retention rules still require.
         if not set(self._summary.kept) <= set(await self._repository.backup_ids()):
             raise BackupError("nothing was pruned, because a backup has just vanished: try again")
         failpoints.hit("prune.planned")
@@ -192,7 +196,7 @@ class _Pruner:
         failpoints.hit("prune.rows.deleted")
 
     async def _delete_unused_packs(self) -> int:
-        """Returns the number of bytes that ``_rewrite_packs`` has to copy."""
+        """Delete the wholly unused packs. Return the bytes that ``_rewrite_packs`` must copy."""
         batch = []
         copy_bytes = 0
         async for pack, needed in self._wasteful_packs():
@@ -242,6 +246,7 @@ class _Pruner:
         return True
 
     async def _replace(self, packs: list[Pack], copied_bytes: int, writer: PackWriter) -> None:
+        """Make the copied pieces durable, and only then delete the packs that they came from."""
         await writer.finish()
         failpoints.hit("prune.pack.copied")
         await self._delete_packs([pack.name for pack in packs])
@@ -258,16 +263,27 @@ class _Pruner:
                 needed = index.pieces_of(pack.name, only_used=True)
                 if not needed or 2 * _stored_bytes(needed) < _stored_bytes(pieces):
                     yield pack, needed
-            elif pieces or not self._lacks_bodies:  # An unreadable pack may hold what is lacking.
-                # Another suspect pack does not count as a duplicate.
-                yield pack, [
+            elif not pieces and self._lacks_bodies:
+                # The contents of this pack are unknown, and may include the missing pieces.
+                continue
+            else:
+                # A used piece must be copied unless a reliable pack has it. A duplicate in another
+                # suspect pack does not count, because this prune may delete that pack too.
+                needed = [
                     piece
                     for piece in pieces
                     if index.is_used(piece.blob)
                     and piece.number not in index.reliable_pieces(piece.blob)
-                ]  # fmt: skip
+                ]
+                yield pack, needed
 
     async def _delete_packs(self, names: Sequence[str]) -> None:
+        """Mark the packs as condemned, check the lock, and then delete the packs.
+
+        This process can be suspended after the check, lose its lock, and delete much later. A
+        backup that runs meanwhile could reuse pieces of these packs. The markers prevent that: they
+        were written while the lock was held, and no later backup relies on a condemned pack.
+        """
         if self._is_dry_run or not names:
             return
         markers = [CONDEMNED + name.removeprefix(PACKS) for name in names]
@@ -278,7 +294,11 @@ class _Pruner:
         failpoints.hit("prune.pack.deleted")
 
     async def _delete(self, names: Sequence[str]) -> None:
-        """Delete files that were listed before this call, so no later command has written them."""
+        """Delete manifests, files of rows or temporary files.
+
+        The names were listed before the lock is checked here. So even if the lock is lost after the
+        check, no file that a later command has written is deleted.
+        """
         if not self._is_dry_run and names:
             await self._lock.check()
             await _for_each(names, self._destination.delete)
@@ -320,15 +340,27 @@ async def choose_backups(
     displace those of the original. This reads the rows of the backups to keep, but no bodies.
     """
     checker = _Checker(repository, index, meter)
-    counted = {id_: each for id_, each in manifests.items() if isinstance(each, Manifest)}
+    # The backups that count toward the retention. A backup leaves this dictionary when it proves to
+    # be damaged. The selection is then repeated, because an older backup must take its place.
+    counted = {
+        backup_id: manifest
+        for backup_id, manifest in manifests.items()
+        if isinstance(manifest, Manifest)
+    }
     checked: set[str] = set()
     while True:
         kept: set[str] = set()
-        for ids in ids_by_cluster(manifests):
-            kept |= retention.select(
-                {id_: counted[id_].created_ms if id_ in counted else None for id_ in ids}
-            )
-        unchecked = {id_: m for id_, m in counted.items() if id_ in kept and id_ not in checked}
+        for backup_ids in ids_by_cluster(manifests):
+            created_ms = {
+                backup_id: counted[backup_id].created_ms if backup_id in counted else None
+                for backup_id in backup_ids
+            }
+            kept |= retention.select(created_ms)
+        unchecked = {
+            backup_id: manifest
+            for backup_id, manifest in counted.items()
+            if backup_id in kept and backup_id not in checked
+        }
         # Backups share most of their rows, so the common case checks them together.
         if await checker.are_intact(list(unchecked.values())):
             return kept, manifests.keys() - counted.keys()
@@ -339,10 +371,19 @@ async def choose_backups(
 
 
 def ids_by_cluster(manifests: Manifests) -> list[list[str]]:
-    """The backup ids of each cluster, in order. An unreadable manifest may belong to any."""
-    owners = {id_: m.cluster_id if isinstance(m, Manifest) else "" for id_, m in manifests.items()}
-    clusters = sorted(set(owners.values()) - {""}) or [""]
-    return [[id_ for id_, owner in owners.items() if owner in (one, "")] for one in clusters]
+    """Return the backup ids of each cluster, oldest first.
+
+    A backup with an unreadable manifest may belong to any cluster, so it appears in every list.
+    """
+    owners = {
+        backup_id: manifest.cluster_id if isinstance(manifest, Manifest) else ""
+        for backup_id, manifest in manifests.items()
+    }
+    cluster_ids = sorted(set(owners.values()) - {""}) or [""]
+    return [
+        [backup_id for backup_id, owner in owners.items() if owner in (cluster_id, "")]
+        for cluster_id in cluster_ids
+    ]
 
 
 class _Checker:
@@ -359,7 +400,8 @@ class _Checker:
                 if not all(self._index.has_reliable(blob_of(key)) for key, _ in rows):
                     return False
                 self._meter.advance(count=len(rows))
-            for segment in (s for manifest in manifests for run in manifest.runs for s in run):
+            runs = (run for manifest in manifests for run in manifest.runs)
+            for segment in chain.from_iterable(runs):
                 if segment.name not in self._intact_segments:
                     await read_segment(self._repository, segment)
                     self._intact_segments.add(segment.name)

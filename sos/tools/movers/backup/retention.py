@@ -46,10 +46,14 @@ class Retention:
 class _Days:
     """Counts the days of backups from the newest to the oldest, and allows for wrong clocks.
 
-    A wrong clock and its correction can each split a real day into two dates, which would displace
-    older backups. The dates do not show which side of a jump is right, so both sides count, and the
-    jump extends the rule. A step back proves both splits. A long gap suggests one, by a clock that
-    is still ahead. The extension is limited, or erratic dates would prevent every removal.
+    When a clock is set wrong, and again when it is corrected, the backups of one real day get two
+    dates. Each such split would use up a day of the rule, and remove an older backup too early. The
+    dates do not show which side of a jump is right, so both sides count, and the rule is extended:
+
+    - by two days if an older backup has a later date, because the clock has then jumped both ways;
+    - by one day for the first long gap, because the clock may have jumped ahead and stayed there.
+
+    The total extension is limited. Otherwise erratic dates would prevent every removal.
     """
 
     def __init__(self, count: int) -> None:
@@ -71,7 +75,8 @@ class _Days:
                 self._has_seen_gap = True
                 self._extend(1)
         if self.left == 0:
-            self._extra_left = 0  # A jump before the days to keep has displaced none of them.
+            # All days are taken. A jump among still older backups has displaced none of them.
+            self._extra_left = 0
             return False
         self.left -= 1
         return True

@@ -80,7 +80,11 @@ class _Cursor:
         end = self._end
         while not self.changes and (segment := next(self._segments, None)):
             changes = await read_segment(self._repository, segment)
-            self.changes = [c for c in changes if start <= c[0] and (end is None or c[0] < end)]
+            self.changes = [
+                (key, value)
+                for key, value in changes
+                if start <= key and (end is None or key < end)
+            ]
         return bool(self.changes)
 
     def take_through(self, last_key: bytes) -> list[Change]:
@@ -110,6 +114,7 @@ def runs_to_extend(runs: Sequence[Run]) -> tuple[Run, ...]:
         return ()
     if len(runs) < RUNS_MAX:
         return tuple(runs)
+    # At the limit, merge from the oldest delta that is no larger than all newer deltas together.
     outgrown = (at for at in range(1, len(runs)) if sum(sizes[at + 1 :]) >= sizes[at])
     return tuple(runs[: next(outgrown, RUNS_MAX - 1)])
 

@@ -30,7 +30,7 @@ class Uploads:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def start(self, write: Callable[[], Coroutine[None, None, None]]) -> None:
-        """Start ``write`` as soon as there is room for it."""
+        """Start ``write`` as soon as fewer than the maximum number of writes are running."""
         await self._wait_until_at_most(self._running_max - 1)
         self._tasks.add(asyncio.create_task(write()))
 

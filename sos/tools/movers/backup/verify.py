@@ -59,7 +59,7 @@ class Verification:
 
     @property
     def is_intact(self) -> bool:
-        """True also if a pack was already known as damaged, and no backup needs it any more."""
+        """Whether nothing is damaged, except for packs already marked that no backup needs."""
         query = "SELECT 1 FROM damaged_files WHERE name NOT IN marked_packs"
         return not self.damaged_backups and self.database.execute(query).fetchone() is None
 
@@ -94,7 +94,8 @@ async def verify_backups(
 async def _record(repository: Repository, result: Verification) -> None:
     try:
         for name in result.damaged_files():
-            if name.startswith(PACKS):  # A backup itself checks the other files that it reuses.
+            # Only packs need a marker. A backup itself reads the other files that it reuses.
+            if name.startswith(PACKS):
                 await repository.mark_damaged(name)
     except (DestinationDenied, DestinationFull):
         result.is_recorded = False
@@ -135,7 +136,12 @@ class _Verifier:
                 result.damaged_backups[backup_id] = f"cannot be restored: {read}"
             else:
                 manifests.append(read)
-        segments = {s.name: s for manifest in manifests for run in manifest.runs for s in run}
+        segments = {
+            segment.name: segment
+            for manifest in manifests
+            for run in manifest.runs
+            for segment in run
+        }
         total_bytes = sum(segment.size_bytes for segment in segments.values())
         self._meter.begin("reading the catalog", total_bytes=total_bytes)
         for segment in segments.values():
@@ -147,7 +153,9 @@ class _Verifier:
                     if segment.name in manifest.files:
                         result.damaged_backups[manifest.backup_id] = f"cannot be restored: {error}"
             self._count_read(segment.size_bytes)
-        return [each for each in manifests if each.backup_id not in result.damaged_backups]
+        return [
+            manifest for manifest in manifests if manifest.backup_id not in result.damaged_backups
+        ]
 
     async def _check_packs(self, *, all_packs: bool) -> None:
         index = self._index

@@ -45,11 +45,12 @@ def translate_acl(
     """Return the widest canned ACL that grants no more than an ``AccessControlPolicy`` does."""
     grants = _grants(document, bucket_owner_id)
     canned = ""
-    for name in _WIDEST_FIRST if may_be_public else ():
-        given = {(grantee, permission.value) for grantee, permission in CANNED[name]}
-        if given <= grants:
-            canned = name
-            grants = grants - given
-            break
+    if may_be_public:
+        for name in _WIDEST_FIRST:
+            given = {(grantee, permission.value) for grantee, permission in CANNED[name]}
+            if given <= grants:
+                canned = name
+                grants = grants - given
+                break
     lost = ", ".join(f"{permission} for {grantee}" for grantee, permission in sorted(grants))
     return TranslatedAcl(canned, lost)

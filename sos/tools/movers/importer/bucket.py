@@ -43,8 +43,9 @@ from sos.tools.transfer.s3_replies import S3ClientError
 from sos.tools.transfer.settings_order import LateStep, SettingsOrder
 
 
-# Sends a signed request to an admin route, given its method, path and body.
 class AdminRequest(Protocol):
+    """Performs an admin operation with a signed request."""
+
     async def __call__(self, operation: Operation[Body, Reply], body: Body) -> Reply: ...
 
 
@@ -160,10 +161,12 @@ class BucketImport:
         await self._compare_protection(source, protection.description)
 
     async def _verify(self) -> None:
-        with closing(Report()) as settings:  # A setting that differs is no problem of this run.
+        # A verification stores no setting, so it keeps only the differences from this report, and
+        # drops the problems that storing the settings would have.
+        with closing(Report()) as settings:
             source, protection = await self._open_source(BucketReport(settings, self._name))
-        for each in settings.differences:
-            self._report.differs(each.aspect, each.consequence, each.message)
+        for difference in settings.differences:
+            self._report.differs(difference.aspect, difference.consequence, difference.message)
         await self._compare(source, None)
         if (await self._job.ingest.find_bucket(self._name)).bucket is not None:
             await self._compare_protection(source, protection.description)
@@ -245,8 +248,8 @@ class BucketImport:
         differs = self._report.differs
         if self._job.options.drops_leading_slash or source.settings.is_minio:
             original = replace(original, unknown=(*original.unknown, "leading_slash"))
-        for each in compare(original, copy):
-            differs(each.aspect, each.consequence, each.message)
+        for difference in compare(original, copy):
+            differs(difference.aspect, difference.consequence, difference.message)
         is_running = BucketSetting.LIFECYCLE in copy.documents and not copy.is_lifecycle_paused
         if is_running and source.settings.is_sos and "lifecycle_pause" in original.unknown:
             message = "The source does not show whether it has paused the rules, which run here."
@@ -363,7 +366,7 @@ class BucketImport:
                     f"versioning is {versioning.name.lower()} at the source, and stays"
                     f" {now.versioning.name.lower()} in SOS",
                 )
-            # The rules that an earlier run has stored would report the versions of this run.
+            # Remove the event rules of an earlier run, which would report each copied version.
             if job.options.event_rules and not (outcome := await self._put_event_rules(())).is_ok:
                 raise SosError(f"cannot suspend the event rules: {outcome.reason}")
         pause = await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "import"))
@@ -372,7 +375,7 @@ class BucketImport:
             await writer.resume()  # An earlier run has stopped before its first object.
         has_rules = BucketSetting.LIFECYCLE in settings.documents
         if has_rules and protection.description.is_lifecycle_paused:
-            # This outlasts the import.
+            # The import lifts only its own pause, so this pause remains afterwards.
             await self._job.admin(PAUSE_LIFECYCLE, Pause(self._name, "operator"))
             self._report.note(
                 "its lifecycle rules are paused as at the source, until"
@@ -393,9 +396,11 @@ class BucketImport:
         ).run()
 
     async def _delete(self, source: SourceBucket, scan: Scan) -> None:
+        """Count the versions that the source has deleted, and delete their copies on request."""
         job = self._job
         counts = self._report.counts
         inventory = scan.inventory
+        # An incomplete listing does not prove that the source has deleted anything.
         count = await count_deletions(inventory) if scan.is_complete else 0
         if not job.options.delete:
             counts.deletions_not_applied = count
@@ -420,7 +425,9 @@ async def apply_deletions(
     """Delete the surplus versions, after the source has confirmed each key's absence."""
 
     async def delete(key: str) -> None:
-        if not _count(inventory, key) or not await _confirm(source, inventory, key, report):
+        if not _surplus_count(inventory, key) or not await _confirm_deletion(
+            source, inventory, key, report
+        ):
             return
         surplus = inventory.surplus(key)
         while versions := list(islice(surplus, CHANGES_MAX)):
@@ -439,27 +446,32 @@ async def count_deletions(inventory: Inventory) -> int:
     """Return the number of imported versions that the source's listing lacks."""
     count = 0
     for at, key in enumerate(inventory.target_keys()):
-        count += _count(inventory, key)
+        count += _surplus_count(inventory, key)
         if at % 1000 == 0:
             await asyncio.sleep(0)  # Lets Ctrl-C through.
     return count
 
 
-def _count(inventory: Inventory, key: str) -> int:
+def _surplus_count(inventory: Inventory, key: str) -> int:
     return sum(1 for _ in inventory.surplus(key))
 
 
-async def _confirm(
+async def _confirm_deletion(
     source: SourceBucket, inventory: Inventory, key: str, report: BucketReport
 ) -> bool:
-    """Ask the source about one key again, because a paged listing can skip entries."""
-    count = _count(inventory, key)
+    """Ask the source about one key again, and return whether its surplus versions are gone.
+
+    A paged listing can skip entries, so a version's absence from it is not enough to delete the
+    copy. If the second request fails or shows a skipped version, the whole key is kept.
+    """
+    count = _surplus_count(inventory, key)
     is_listed = False
     try:
         async for version in source.versions_of(key):
             inventory.confirm(version)
             is_listed = True
-        was_skipped = _count(inventory, key) < count or (not is_listed and await source.exists(key))
+        has_found_version = _surplus_count(inventory, key) < count
+        was_skipped = has_found_version or (not is_listed and await source.exists(key))
     except S3ClientError as error:
         if is_outage(error):
             raise

@@ -25,7 +25,7 @@ _BODIES_MAX: Final = 8  # The bodies that are read at once.
 class Comparison:
     """One comparison of one bucket.
 
-    ``imported`` is the inventory of the import that has just run. It only tells which differences
+    ``imported`` is the inventory of the import that has just run. It shows which differences
     are already reported, and which arose during the run. Without it, every difference is a problem.
     """
 
@@ -49,7 +49,7 @@ class Comparison:
         self._compares_bytes = compares_bytes
         self._compares_attributes = compares_attributes
         self._counts = ComparisonCounts()
-        self._changed = Sample()
+        self._changed = Sample()  # The versions that the source has changed during the import.
         self._bodies = asyncio.Semaphore(_BODIES_MAX)
 
     async def run(self, scan: Scan, pairs: Pairs, parallel: int) -> None:
@@ -65,10 +65,11 @@ class Comparison:
         )
         await for_each(iter(pairs), self._compare, parallel)
         extra = Sample()
-        for copy in pairs.only_in_target() if scan.is_complete else ():
-            extra.add(copy.key)
-            if self._imported is None:
-                self._report.problem(Kind.EXTRA, f"only SOS has {_describe(copy)}", copy.key)
+        if scan.is_complete:  # After an incomplete listing, the source may have these versions too.
+            for copy in pairs.only_in_target():
+                extra.add(copy.key)
+                if self._imported is None:
+                    self._report.problem(Kind.EXTRA, f"only SOS has {_describe(copy)}", copy.key)
         counts.only_in_target = extra.count
         counts.changed_during_run = self._changed.count
         if extra.count and self._imported is not None:
@@ -98,7 +99,9 @@ class Comparison:
         self._counts.missing += kind is Kind.MISSING
         self._counts.different += kind is Kind.DIFFERENT
         self._counts.unreadable += kind is Kind.UNREADABLE
-        if self._imported is None or self._imported.mark_reported(version.key, version.version_id):
+        imported = self._imported
+        is_new_problem = imported is None or imported.mark_reported(version.key, version.version_id)
+        if is_new_problem:
             self.has_new_problems = True
             self._report.problem(kind, message, version.key, version.version_id)
 
@@ -109,11 +112,13 @@ class Comparison:
         if self._imported is None:
             return False
         if earlier := self._imported.find(version):
-            if earlier.origin != version.origin:
+            if earlier.origin != version.origin:  # The same version id now has other content.
                 is_newer = version.modified_ms > earlier.modified_ms
                 return is_newer or await self._source.is_gone(earlier)
             return pair.is_copy and await self._source.is_gone(version)
-        # A multipart version may have the time at which its upload began.
+        # The import's listing lacked this version. It counts as new if its time is after the start
+        # of the import. A multipart version may have the earlier time at which its upload began, so
+        # it also counts as new if its key had an unfinished upload at the start.
         return version.modified_ms >= settings.read_ms or version.key in settings.uploading_keys
 
     async def _find_difference(self, pair: Pair) -> tuple[Kind, str] | None:
@@ -142,9 +147,11 @@ class Comparison:
             return False
         if version.etag == copy.etag:
             return True
+        # Some stores list another ETag than they serve, and a plain file has no ETag.
         return pair.is_copy and await self._source.has_etag(version, copy.etag)
 
     async def _compare_bytes(self, version: SourceVersion, copy: ListedVersion) -> str:
+        """Describe how the bodies differ, or return ""."""
         if not self._compares_bytes:
             return ""
         async with self._bodies:
@@ -161,6 +168,7 @@ class Comparison:
         return "" if running.digest() == stored else "the bytes differ"
 
     async def _compare_attributes(self, version: SourceVersion, copy: ListedVersion) -> str:
+        """Describe how the tags or locks differ, or return ""."""
         if not self._compares_attributes:
             return ""
         tags = await self._source.tags(version)

@@ -213,7 +213,9 @@ class VersionImport:
                 if is_large:
                     outcome = await self._store_stream(version, new, download, checked)
                 else:
-                    body = b"".join([one async for one in self._chunks(version, download, checked)])
+                    body = b"".join(
+                        [chunk async for chunk in self._chunks(version, download, checked)]
+                    )
         outcome = outcome or await self._copier.store(new, body)
         is_verified = source.verifies_bodies or new.is_etag_digest or new.checksum is not None
         if outcome.is_ok and checked:

@@ -44,7 +44,7 @@ class Digests:
     checksum: Checksum | None
     is_composite: bool
     parts: tuple[Part, ...]
-    sha256: bytes | None = None  # Of an earlier read.
+    sha256: bytes | None = None  # The digest from an earlier read of the body.
 
 
 def etag_of(headers: Mapping[str, str]) -> str:
@@ -58,7 +58,7 @@ def part_count(etag: str) -> int:
 
 
 def stated_digests(etag: str, headers: Mapping[str, str], sizes: tuple[int, ...]) -> Digests:
-    """Take the source at its word. Raises: Contradiction, S3Error."""
+    """Return the digests as the source states them. Raises: Contradiction, S3Error."""
     parts = _storable_parts(sizes)
     if sizes and not parts:
         raise Contradiction("S3 does not allow the sizes of its parts")

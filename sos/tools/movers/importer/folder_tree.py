@@ -37,7 +37,7 @@ from sos.tools.movers.importer.store_files import belongs_to_store
 _SYSTEM_FILE_BYTES_MAX: Final = 16 * MIB
 _RECOVERED: Final = "lost+found"
 _NO_DATA: Final = (SYSTEM_BUCKET, STORE_NAME, _RECOVERED)
-_NO_ETAG: Final = "0" * 32 + "-1"  # Of a file that MinIO did not write.
+_NO_ETAG: Final = "0" * 32 + "-1"  # MinIO's ETag for a file that it did not write.
 _TRANSFORMED: Final = ("x-minio-internal-server-side-encryption", "x-minio-internal-compression")
 _USE_MINIO: Final = "it is encrypted or compressed: start MinIO, and import from its URL"
 _CHANGED: Final = "the file changed while it was read: stop its writer, and import again"
@@ -218,7 +218,7 @@ class FolderTree:
             if not (self._root / SYSTEM_BUCKET / prefix).exists():
                 return
         for found in self.walk(SYSTEM_BUCKET, prefix):
-            if isinstance(found, Unlisted):  # It could hide a restriction.
+            if isinstance(found, Unlisted):  # An unreadable file could hold a restriction.
                 raise SosError(f"cannot read {SYSTEM_BUCKET}/{found.key}: {found.message}")
             if not found.listed.key.endswith("/"):
                 yield found.listed.key

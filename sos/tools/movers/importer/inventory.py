@@ -71,8 +71,11 @@ FROM source s WHERE key = ?
 """
 _CURRENT: Final = "SELECT origin, is_marker FROM target WHERE key = ? ORDER BY position LIMIT 1"
 _TARGET_KEYS: Final = "SELECT DISTINCT key FROM target ORDER BY key"
-# A null version that the source has overwritten is replaced by its copy, and is no deletion.
-# Neither is a key that was reported as a whole, because its versions could not be listed.
+# Selects the versions of one key that `--delete` removes: those that an import has stored, and that
+# neither the source's listing nor its confirmation shows. A version that a client wrote has no
+# origin, and is never selected. There are two more exceptions:
+# - The report names the whole key, because its versions at the source could not be listed.
+# - The source has overwritten its null version. The new copy then replaces the old copy.
 _SURPLUS: Final = """
 SELECT version, origin FROM target t INDEXED BY target_by_key
 WHERE key = ?1 AND origin IS NOT NULL
@@ -109,7 +112,7 @@ class Inventory:
     """Both listings of one bucket. All methods raise sqlite3.Error if the disk is full."""
 
     def __init__(self) -> None:
-        self._database = sqlite3.connect("")  # The file has no name, so it never outlives us.
+        self._database = sqlite3.connect("")  # SQLite deletes this file when it is closed.
         self._database.executescript(_SCHEMA)
         self.has_client_objects = False
 
@@ -211,7 +214,7 @@ class Inventory:
     def history(self, key: str) -> Iterator[Step]:
         """Yield the source's versions of a key, oldest first."""
         current = self._database.execute(_CURRENT, (key,)).fetchone()
-        is_clients = current is not None and current[0] is None
+        is_written_by_client = current is not None and current[0] is None
         newest = newest_present = None
         if current is not None:
             newest, newest_present = self._database.execute(_NEWEST, (key,)).fetchone()
@@ -221,7 +224,7 @@ class Inventory:
                 state = State.PRESENT
             elif newest_present is not None and position > newest_present:
                 state = State.TOO_OLD
-            elif not is_clients:
+            elif not is_written_by_client:
                 state = State.MISSING
             elif version.is_marker and current[1] and position == newest:
                 # Both stores have deleted the key, as they do when they share a lifecycle rule.

@@ -164,7 +164,10 @@ async def list_pages(
         is_encoded = page.findtext("EncodingType") == "url"
         entries = page.iterchildren("Version", "DeleteMarker", "Contents")
         versions = _interleave([_parse_entry(entry, is_encoded) for entry in entries])
-        folders = [_decode(one.text, is_encoded) for one in page.iterfind("CommonPrefixes/Prefix")]
+        folders = [
+            _decode(prefix_element.text, is_encoded)
+            for prefix_element in page.iterfind("CommonPrefixes/Prefix")
+        ]
         yield Page(versions, folders)
         truncated = (page.findtext("IsTruncated") or "").strip().lower()
         if truncated == "false":
@@ -186,7 +189,11 @@ def _interleave(page: list[SourceVersion]) -> list[SourceVersion]:
     order = [(version.key, not version.is_latest) for version in page]
     if len(runs) != 2 or order == sorted(order):
         return page
-    return list(heapq.merge(*runs, key=lambda one: (one.key, not one.is_latest, -one.modified_ms)))
+    return list(
+        heapq.merge(
+            *runs, key=lambda version: (version.key, not version.is_latest, -version.modified_ms)
+        )
+    )
 
 
 def _next_marker(

@@ -48,7 +48,7 @@ class LocalBucket(SourceBucket):
         self._history = lru_cache(_HISTORIES_MAX)(self._read_history)
 
     def can_store(self, found: LocalVersion) -> bool:
-        """Report what a copy would lose, from the metadata alone. Return False if that is all."""
+        """Report what a copy would lose, by its metadata. Return False if it cannot be stored."""
         version = found.listed
         if found.obstacle:
             self._report.problem(Kind.UNREADABLE, found.obstacle, version.key, version.version_id)
@@ -79,8 +79,8 @@ class LocalBucket(SourceBucket):
         self._history.cache_clear()
         walk = self._tree.walk(self.name)
         while found := await _in_thread(lambda: list(islice(walk, page_size))):
-            versions = [one.listed for one in found if isinstance(one, LocalVersion)]
-            yield Page(versions, [], [one for one in found if isinstance(one, Unlisted)])
+            versions = [entry.listed for entry in found if isinstance(entry, LocalVersion)]
+            yield Page(versions, [], [entry for entry in found if isinstance(entry, Unlisted)])
 
     async def versions_of(self, key: str) -> AsyncGenerator[SourceVersion, None]:
         for found in await _in_thread(lambda: self._tree.versions(self.name, key)):
@@ -92,7 +92,7 @@ class LocalBucket(SourceBucket):
         return bool([version async for version in self.versions_of(key)])
 
     async def is_gone(self, version: SourceVersion) -> bool:
-        """A file that was only changed is not gone: a busy file must not be missed silently."""
+        """A changed file does not count as gone, so that the import reports it as not copied."""
         try:
             return not await self.exists(version.key)
         except S3ClientError:
@@ -127,7 +127,7 @@ class LocalBucket(SourceBucket):
         )
 
     def _open(self, version: SourceVersion) -> tuple[LocalVersion, AsyncIterator[bytes]]:
-        """Read the first block at once, or all of a small body, which saves changes of thread."""
+        """Read the first block at once, or all of a small body, to save thread switches."""
         found = self._find(version)
         blocks = found.read()
         if version.size_bytes <= WHOLE_BYTES_MAX:
@@ -150,7 +150,9 @@ class LocalBucket(SourceBucket):
         return ""
 
     def _read_history(self, key: str) -> dict[str, LocalVersion]:
-        return {one.listed.version_id: one for one in self._tree.versions(self.name, key)}
+        return {
+            version.listed.version_id: version for version in self._tree.versions(self.name, key)
+        }
 
     def _find(self, version: SourceVersion) -> LocalVersion:
         found = self._history(version.key).get(version.version_id)
@@ -166,7 +168,7 @@ async def _in_thread(call: Callable[[], _Result]) -> _Result:
         return await asyncio.to_thread(call)
     except SosError as error:
         if isinstance(error, VolumeError) and not isinstance(error, Unreadable):
-            raise  # An inaccessible drive stops the bucket, because nothing on it is lost.
+            raise  # An inaccessible drive stops the bucket's import, and is no loss of data.
         raise S3ClientError(explain(error)) from error
 
 

@@ -52,7 +52,7 @@ async def open_directories(
     root_login: str = "",
     variables: Mapping[str, str] = NO_VARIABLES,
 ) -> AsyncIterator[LocalStore]:
-    """``root_key`` names MinIO's root user, which its files do not. Raises: SosError."""
+    """``root_key`` names MinIO's root user, which MinIO's files omit. Raises: SosError."""
     refuse_running_minio(paths)
     yield await asyncio.to_thread(
         lambda: LocalStore(open_tree(paths, kms_key, root_login), paths, root_key, variables)
@@ -109,7 +109,7 @@ def _has_system_folder(path: Path) -> bool:
 
 
 def refuse_running_minio(paths: Sequence[Path]) -> None:
-    """MinIO locks no file, so this looks at the visible processes. Raises: StartRefused."""
+    """Raise StartRefused if a visible process is a MinIO on these paths. MinIO locks no file."""
     for program, path in minio_processes(paths):
         raise StartRefused(f"MinIO is running on {path} as process {program.pid}: stop it first")
 
@@ -124,7 +124,9 @@ def minio_processes(paths: Sequence[Path]) -> Iterator[tuple[Program, Path]]:
 
 def drives_in(arguments: Sequence[str]) -> Iterator[str]:
     """Yield each path that the arguments of `minio server` could name as a drive."""
-    for word in arguments if "server" in arguments else ():
+    if "server" not in arguments:
+        return
+    for word in arguments:
         with suppress(SosError):
             yield from filter(None, expand_paths([re.sub(r"^https?://[^/]*", "", word)]))
 
@@ -140,7 +142,10 @@ def unfinished_uploads(drives: Sequence[Path]) -> list[str]:
 
 
 def _is_converted(drive: Path) -> bool:
-    """Whether clients may have written to the drive's store. Only its owner can look inside."""
+    """Whether the drive was converted, so that clients may have written to its store since.
+
+    A store that this user cannot enter counts as converted, because its state is unknown.
+    """
     store = drive / STORE_NAME
     is_closed = os.path.isdir(store) and not os.access(store, os.X_OK)
     is_unfinished = os.path.exists(store / UNFINISHED_CONVERSION)
@@ -153,8 +158,10 @@ def _conclude_folders(tree: FolderTree, report: Report, *, are_named: bool) -> N
     if tree.skipped:
         paths = ", ".join(map(repr, sorted(tree.skipped)))
         report.notes.append(f"A store's own files were not imported: {paths}.")
+    if are_named:  # The user chose the buckets, so nothing outside them is missing.
+        return
     is_minio = tree.system_files is not None
-    for entry in () if are_named else tree.strays():
+    for entry in tree.strays():
         if entry.name.startswith("."):
             report.notes.append(f"{entry.name!r} is hidden, and was not imported.")
         elif is_minio and not entry.is_symlink():
@@ -248,7 +255,10 @@ class LocalStore:
             report.add(Problem(Kind.LISTING, "", None, None, message))
 
     def _read_activity(self) -> list[int]:
-        """MinIO stages its writes in a folder, whose time shows a server in another container."""
+        """Return the modification time of each drive's ``tmp`` folder.
+
+        MinIO stages its writes there, so a change reveals a server even in another container.
+        """
         times_ns = []
         for path in self._paths:
             with suppress(OSError):

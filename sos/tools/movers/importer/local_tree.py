@@ -1,4 +1,4 @@
-"""What an import reads from directories, and that view of a stopped MinIO's drives."""
+"""``Tree``, the interface of a source in directories, and its implementation for MinIO's drives."""
 
 from __future__ import annotations
 

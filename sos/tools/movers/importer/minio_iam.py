@@ -49,7 +49,7 @@ class _Credentials(Struct, frozen=True, rename="camel", forbid_unknown_fields=Tr
     secret_key: str
     status: str
     access_key: str = ""
-    expiration: Annotated[datetime, Meta(tz=True)] | None = None  # Up to 1970 means never.
+    expiration: Annotated[datetime, Meta(tz=True)] | None = None  # No later than 1970 means never.
     session_token: str = ""
     parent_user: str = ""
     groups: list[str] | None = None
@@ -207,7 +207,7 @@ class _Reader:
 
 
 def _service_account(key: _Credentials) -> ServiceAccount:
-    """Only the token, a JWT, has the policy that limits the account."""
+    """Build a service account from its token, a JWT, which alone has the policy that limits it."""
     _, payload, _ = key.session_token.split(".")
     claims = _decode_claim(payload)
     claims.pop("sessionPolicy-extracted", None)  # A copy of sessionPolicy.
@@ -216,7 +216,7 @@ def _service_account(key: _Credentials) -> ServiceAccount:
     if not key.parent_user or claims.get("parent") != key.parent_user:
         raise ValueError("it names another parent")
     limits_s = (key.expires_s, msgspec.convert(claims.get("exp", 0), float))
-    expires_s = min((each for each in limits_s if each > 0), default=0)
+    expires_s = min((limit_s for limit_s in limits_s if limit_s > 0), default=0)
     policy = claims.get("sessionPolicy")
     return ServiceAccount(
         parent=key.parent_user,

@@ -95,13 +95,13 @@ class IdentityImport:
         policies = self._export.group_mappings.get(name, Attachment()).names
         is_enabled = self._export.groups[name].status in _ENABLED
         arguments = {"GroupName": name, "Enabled": is_enabled, "Policies": policies}
-        await self._import(("group", name), arguments, [("policy", each) for each in policies])
+        await self._import(("group", name), arguments, [("policy", policy) for policy in policies])
 
     async def _import_user(self, name: str, groups: list[str]) -> None:
         user = self._export.users[name]
         policies = self._export.user_mappings.get(name, Attachment()).names
         # MinIO suspends the members of a disabled group. SOS only ignores what the group allows.
-        disabled = [each for each in groups if self._export.groups[each].status not in _ENABLED]
+        disabled = [group for group in groups if self._export.groups[group].status not in _ENABLED]
         if disabled:
             self._report.notes.append(
                 f"The user {name!r} counts as disabled, because its group {disabled[0]!r} is."
@@ -112,7 +112,7 @@ class IdentityImport:
             "Policies": policies,
             "MemberOf": groups,
         }
-        needs = [("policy", each) for each in policies] + [("group", each) for each in groups]
+        needs = [("policy", policy) for policy in policies] + [("group", group) for group in groups]
         await self._import(("user", name), arguments, needs, user.secret_key)
 
     async def _import_service_account(self, name: str, account: ServiceAccount) -> None:
@@ -203,7 +203,10 @@ class IdentityImport:
                 self._leave_out((noun, name), reason)
 
     def _note_created_keys(self) -> None:
-        """Name each key that a repeated run adds, because a deletion can leave no record."""
+        """Name each key that a repeated run adds, because the operator may have deleted it in SOS.
+
+        A deletion can leave no record, so the import cannot tell such a key from a new key.
+        """
         if not (self._is_repeated and self._created_keys):
             return
         names = ", ".join(f"{noun} {name!r}" for noun, name in self._created_keys)

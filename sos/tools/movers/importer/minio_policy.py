@@ -48,7 +48,7 @@ def translate_policy(data: bytes, bucket: str, *, is_anonymous_only: bool) -> Tr
         given = statements_of(document) if document.get("Statement") else []
         if not all(map(_is_well_formed, given)):
             return Translation(data, [], [])
-        rows = [row for each in given if (row := translated_statement(each, ignored))]
+        rows = [row for statement in given if (row := translated_statement(statement, ignored))]
     except S3Error:
         return Translation(data, [], [])
     notes = []
@@ -87,7 +87,7 @@ def _whom(row: Row) -> str:
 
 def _is_plainly_public(row: Row) -> bool:
     """Whether the statement is of the kind that `mc anonymous set` writes."""
-    keys = {key for each in row.get("Condition", {}).values() for key in each}
+    keys = {key for tests in row.get("Condition", {}).values() for key in tests}
     is_same_for_all = keys <= {"s3:prefix"} and b"${" not in serialize_policy(row)
     return row["Effect"] == "Allow" and is_for_everyone(row) and is_same_for_all
 

@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 from sos.service.ingest.messages import ListedVersion, decode
 from sos.tools.movers.importer.listing import SourceVersion
 
-# Each step pairs only versions that the earlier steps have left.
+# Three statements pair the versions, from the most to the least certain match. The first matches
+# by origin. Each later statement considers only the versions that are still unpaired.
 _PAIR: Final = """
 CREATE TABLE pairs (source INTEGER PRIMARY KEY, target INTEGER UNIQUE, is_copy);
 CREATE VIEW unpaired AS SELECT * FROM source WHERE position NOT IN (SELECT source FROM pairs);
@@ -41,12 +42,12 @@ _ONLY_IN_TARGET: Final = (
 
 
 class Pair(NamedTuple):
-    """A version of the source, and the version that has its place in the cluster, if any."""
+    """A version of the source, and the corresponding version in the cluster, if there is one."""
 
     version: SourceVersion
     copy: ListedVersion | None
     is_copy: bool  # False if ``copy`` only has the same version id, "null".
-    is_in_order: bool
+    is_in_order: bool  # False if the cluster lists the copy before that of the next newer version.
 
 
 class Pairs:

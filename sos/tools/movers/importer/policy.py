@@ -51,8 +51,10 @@ def _with_local_principals(row: object) -> Row:
         return row
     principals = dict(row[field])
     given = principals.pop("AWS", [])
-    names = [_as_arn(str(each)) for each in (given if isinstance(given, list) else [given])]
-    names = [each for each in names if each]
+    names = [
+        _as_arn(str(principal)) for principal in (given if isinstance(given, list) else [given])
+    ]
+    names = [name for name in names if name]
     has_service = principals.pop("Service", None) is not None
     if not names and not principals and (given or has_service):
         names = [f"{_NO_ACCOUNT}:role/nobody-in-sos"]
@@ -60,7 +62,7 @@ def _with_local_principals(row: object) -> Row:
 
 
 def _as_arn(name: str) -> str:
-    """Return "" for a deleted user or role, which a policy shows as its id."""
+    """Return a principal as an ARN, or "" for a deleted user or role, which appears as its id."""
     if UNIQUE_ID.fullmatch(name):
         return ""
     user = MINIO_USER.fullmatch(name)

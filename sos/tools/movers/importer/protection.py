@@ -37,7 +37,10 @@ def describe_protection(
     *,
     minio_policies: bool,
 ) -> SourceProtection:
-    """Also report the parts that a description cannot hold. Raises: SosError."""
+    """Describe the source's bucket, and report what the description omits. Raises: SosError.
+
+    ``described`` is the source's own description, if the source is SOS.
+    """
     if minio_policies and source.is_sos:
         raise SosError("the source is SOS and not MinIO: leave out --minio-policies")
     owner_id = source.owner_id if CANONICAL_ID.fullmatch(source.owner_id) else ""
@@ -95,7 +98,10 @@ def describe_protection(
 
 
 async def ask_sos(client: S3Client, bucket: str, report: BucketReport) -> BucketProtection | None:
-    """An older release ignores the argument, and answers with the policy or with a 404."""
+    """Ask a source that is SOS for its own description of the bucket, or return None.
+
+    An older release ignores ``x-protection``, and answers with the policy or with a 404.
+    """
     try:
         reply = await client.request("GET", bucket, query=[("policy", ""), ("x-protection", "1")])
         return BucketProtection.unpack(reply.body)

@@ -176,7 +176,11 @@ async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
 
 
 async def _refuse_converted(job: Job, found: SourceBuckets) -> None:
-    """After a cleanup, MinIO looks as if its clients had deleted every carried object."""
+    """Refuse --delete for buckets that were converted from a MinIO volume.
+
+    After a cleanup, MinIO looks as if its clients had deleted every converted object. The import
+    would then delete the only remaining copies.
+    """
     danger = "a cleanup may have removed objects that only SOS has now. Leave out --delete"
     if isinstance(job.source, LocalStore) and (drive := job.source.converted_drive):
         raise SosError(f"nothing was changed: {drive} was converted, and {danger}")
@@ -196,7 +200,10 @@ def _folders(job: Job) -> FolderTree | None:
 
 
 async def _refuse_emptied_folders(job: Job, found: SourceBuckets, report: Report) -> None:
-    """A folder whose disk is not mounted looks as if all its files had been deleted."""
+    """Refuse --delete if a folder is empty, although files were imported from it before.
+
+    A folder whose disk is not mounted looks as if all its files had been deleted.
+    """
     if (tree := _folders(job)) is None:
         return
     emptied = [

@@ -206,7 +206,7 @@ class S3Bucket(SourceBucket):
         if reply is None:
             return None
         elements = reply.xml("Tagging").iterfind("TagSet/Tag")
-        given = ((one.findtext("Key") or "", one.findtext("Value") or "") for one in elements)
+        given = ((tag.findtext("Key") or "", tag.findtext("Value") or "") for tag in elements)
         return self._accepted_tags(version, given)
 
     async def _lock_headers(self, version: SourceVersion) -> Mapping[str, str]:
@@ -258,7 +258,10 @@ class S3Bucket(SourceBucket):
 
 
 def _check_identity(version: SourceVersion, download: Download, *, trusts_etag: bool) -> None:
-    """Some stores ignore If-Match or the version id. Raises: Contradiction."""
+    """Raise Contradiction unless the reply is of the listed version.
+
+    Some stores ignore If-Match or the version id.
+    """
     headers = download.headers
     if download.size not in (None, version.size_bytes):
         raise Contradiction(
@@ -274,6 +277,6 @@ def _check_identity(version: SourceVersion, download: Download, *, trusts_etag: 
 
 
 def _condition(version: SourceVersion) -> dict[str, str]:
-    """Only the null version can be overwritten."""
+    """Return the If-Match header for a null version, the only version that can be overwritten."""
     is_usable = version.etag and version.etag.isascii() and version.etag.isprintable()
     return {"if-match": f'"{version.etag}"'} if version.is_null and is_usable else {}

@@ -48,7 +48,7 @@ class Scan:
         self.inventory = inventory
         self.is_complete = True
         self.is_versioned = source.settings.versioning not in (None, Versioning.NEVER)
-        self.is_consistent = True  # The cross-check found nothing to look into.
+        self.is_consistent = True  # The listings agree, and their keys are in order.
         self.fingerprint = 0  # The sum of the hashes of the first listing's entries.
         self._source = source
         self._report = report
@@ -173,7 +173,9 @@ class Scan:
             async for page in self._endpoint.pages(Listing.VERSIONS, prefix=prefix, delimiter="/"):
                 inventory.add_folders(filter(is_utf8, page.folders))
                 versions = self._with_valid_keys(page.versions)
-                for key in dict.fromkeys(one.key for one in versions if not inventory.find(one)):
+                for key in dict.fromkeys(
+                    version.key for version in versions if not inventory.find(version)
+                ):
                     await self._settle(key)
 
         inventory.add_folders([""])

@@ -19,7 +19,9 @@ from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
 
 SELECTORS: Final[dict[BucketSetting, str]] = {
-    each: SETTINGS[each].selector for each in IMPORTED_SETTINGS if each is not BucketSetting.ACL
+    setting: SETTINGS[setting].selector
+    for setting in IMPORTED_SETTINGS
+    if setting is not BucketSetting.ACL
 }
 # Other configurations of S3, each with a pattern that shows that it is in use.
 _LACKING: Final = {
@@ -65,7 +67,11 @@ class SourceSettings:
         return BucketSetting.OBJECT_LOCK in self.documents
 
     def needs_removal_of(self, setting: BucketSetting) -> bool:
-        """Whether SOS's default would block access that the source, without it, may grant."""
+        """Whether the import must remove SOS's default for a setting that the source lacks.
+
+        A new bucket in SOS blocks public access and disables ACLs. Those defaults would take away
+        access that the source's policy or ACL may grant.
+        """
         if setting is BucketSetting.PUBLIC_ACCESS_BLOCK:
             return self.is_sos or self.acl is not None or BucketSetting.POLICY in self.documents
         return setting is BucketSetting.OWNERSHIP and self.acl is not None
@@ -159,7 +165,7 @@ def _is_from_sos(reply: Reply) -> bool:
 
 
 def _is_from_minio(reply: Reply) -> bool:
-    """A proxy replaces the Server header, but not the constant ACL that MinIO answers with."""
+    """Recognize MinIO by its Server header, or by its constant ACL if a proxy has replaced that."""
     has_its_acl = b"<ID></ID>" in reply.body and b"<Type>CanonicalUser</Type>" in reply.body
     return has_its_acl or reply.headers.get("server", "").startswith("MinIO")
 
@@ -177,7 +183,7 @@ def _parse_uploads(reply: Reply | None) -> list[tuple[str, str]]:
         uploads = reply.xml("ListMultipartUploadsResult").iterfind("Upload")
     except S3ClientError:
         return []
-    return [(one.findtext("Key") or "", one.findtext("UploadId") or "") for one in uploads]
+    return [(upload.findtext("Key") or "", upload.findtext("UploadId") or "") for upload in uploads]
 
 
 async def _has_upload(client: S3Client, bucket: str, uploads: list[tuple[str, str]]) -> bool:

@@ -38,12 +38,14 @@ _RESTRICTS_ACLS: Final = frozenset(
 )
 # The configurations that cannot expire objects or grant access to them.
 _HARMLESS: Final = {
-    each
-    for each, aspect in SETTINGS.items()
+    setting
+    for setting, aspect in SETTINGS.items()
     if aspect.if_added in (Consequence.STRICTER, Consequence.OTHER) and not aspect.controls_access
 }
 # The configurations that only protect a bucket, so SOS may have them where the source has none.
-_GUARDS: Final = {each for each in SETTINGS if SETTINGS[each].if_added is Consequence.STRICTER}
+_GUARDS: Final = {
+    setting for setting in SETTINGS if SETTINGS[setting].if_added is Consequence.STRICTER
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,7 +58,7 @@ class SettingsImport:
     source: SourceSettings
     protection: SourceProtection
     before: BucketInfo | None
-    present: BucketProtection  # Of the bucket in SOS, before any setting is stored.
+    present: BucketProtection  # The bucket in SOS, before this run stores any setting.
     report: BucketReport
     has_client_objects: bool
     keeps_encryption: bool
@@ -104,6 +106,7 @@ class SettingsImport:
         return await self._put(setting, self.source.documents[setting], is_xml=True)
 
     async def _handle_absent(self, setting: BucketSetting) -> None:
+        """Handle a setting that is not copied: report the one in SOS, or remove SOS's default."""
         selector = SELECTORS[setting]
         before = self.before
         # MinIO drops leading slashes without a setting.
@@ -144,7 +147,8 @@ class SettingsImport:
         is_whole = not (lacks_deny or is_blocked)
         if policy and not is_whole:
             policy = without_allows(policy)
-        # An earlier run's policy may have other ids, or grants that were confirmed since.
+        # The bucket may have the same statements from an earlier run. That policy is replaced only
+        # if one of its Denies names other ids, or if --allow-namesakes may activate its grants.
         is_same = has_same_statements(carried.with_documents({setting: policy}), self.present)
         is_weaker = is_same and lacks_a_deny(carried, self.present)
         if policy is None or (is_same and not is_weaker and not self.allows_namesakes):
@@ -188,7 +192,9 @@ class SettingsImport:
         acl = copy.documents.get(BucketSetting.ACL)
         if not acl or not accounts_in(acl.decode()) <= dict(copy.accounts).keys():
             return False
-        return all(each.aspect != "acl" for each in compare(self.protection.description, copy))
+        return all(
+            difference.aspect != "acl" for difference in compare(self.protection.description, copy)
+        )
 
     async def _put(
         self, setting: BucketSetting, data: bytes, *, is_xml: bool = False, replaces: bool = False

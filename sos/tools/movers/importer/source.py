@@ -58,7 +58,7 @@ class SourceStore(Protocol):
     ) -> SourceBucket: ...
 
     async def identities(self) -> tuple[Export, str]:
-        """Return MinIO's identities, and the access key that is taken for its root user."""
+        """Return MinIO's identities, and the access key that is assumed to be its root user's."""
 
     async def quota(self, name: str) -> int:
         """Return MinIO's limit for a bucket in bytes, or 0."""
@@ -105,7 +105,7 @@ class SourceBucket(ABC):
         """Return the ETag of a download, which need not be the listed one, or ""."""
 
     async def has_etag(self, version: SourceVersion, etag: str) -> bool:
-        """Return whether a copy may have this ETag. Some stores list another than they serve."""
+        """Whether an intact copy may have this ETag. A listed ETag can differ from a served one."""
         return await self.served_etag(version) == etag
 
     @abstractmethod

@@ -59,7 +59,9 @@ class VersionMap:
             raise StartRefused(message) from error
 
     async def add(self, bucket: str, pairs: Iterable[Pair]) -> None:
-        copies = ((one.version, one.copy) for one in pairs if one.copy and not one.version.is_null)
+        copies = (
+            (pair.version, pair.copy) for pair in pairs if pair.copy and not pair.version.is_null
+        )
         while batch := list(islice(copies, CHANGES_MAX)):
             ids = await self._ingest.version_ids([copy.version for _, copy in batch])
             self._insert(

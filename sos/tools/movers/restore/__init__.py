@@ -1,4 +1,4 @@
-"""`sos restore`: builds a data directory, or returns a bucket or blobs to a cluster.
+"""`sos restore`: builds a data directory, or restores a bucket or blobs into a cluster.
 
 - ``node``: the steps of a full restore. ``target`` guards its directory, ``catalog`` rewrites the
   rows for the new cluster, and ``bodies`` writes the inline bodies and blob files.

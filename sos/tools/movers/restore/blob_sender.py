@@ -31,7 +31,7 @@ _BATCH_BYTES: Final = 64 * MIB
 _SPACE_ATTEMPTS: Final = 4
 _SPACE_REPORT_S: Final = 1.5  # The status shows a member's free space within this time.
 _UNLINK_POLLS: Final = 14  # The replicas of an encoded blob are unlinked within 20 s.
-_ENCODING_POLLS: Final = 80  # Two minutes in which encoding frees no space end the wait for it.
+_ENCODING_POLLS: Final = 80  # The wait for the encoder ends after two minutes without freed space.
 
 
 class BlobSender:
@@ -59,7 +59,9 @@ class BlobSender:
     async def send(self, blobs: Iterable[BodyRef]) -> None:
         """Send the blobs, in rounds if they are encoded. Raises: TooLittleSpace, SosError, OSError.
 
-        The blobs may fit only as fragments, and the encoder cannot work on full disks.
+        A blob arrives as replicas, and is encoded later. The backup may fit only as fragments, and
+        the encoder cannot work on full disks. Each round therefore sends only as much as leaves
+        space for the encoder.
         """
         rest = iter(blobs)
         following = next(rest, None)
@@ -74,8 +76,8 @@ class BlobSender:
                 following = next(rest, None)
 
         while following is not None:
-            some = take(await self._wait_for_budget(max(largest_bytes, following.size_bytes)))
-            pending = batches(some, lambda body: body.size_bytes, _BATCH_BLOBS, _BATCH_BYTES)
+            bodies = take(await self._wait_for_budget(max(largest_bytes, following.size_bytes)))
+            pending = batches(bodies, lambda body: body.size_bytes, _BATCH_BLOBS, _BATCH_BYTES)
             await for_each(pending, self._store, _WORKERS)
             if following is not None:
                 await asyncio.sleep(_SPACE_REPORT_S)
@@ -94,7 +96,7 @@ class BlobSender:
         return math.inf
 
     async def _store(self, batch: Sequence[BodyRef]) -> None:
-        """Store a batch. A blob whose targets are full is sent again, to members with room."""
+        """Store a batch. A blob whose targets are full is sent again, to members with space."""
         failures = 0  # Consecutive attempts that stored nothing.
         while failures < _SPACE_ATTEMPTS:
             if not (rest := await self._store_once(batch)):
@@ -122,7 +124,7 @@ class BlobSender:
             encoded_count = blobs.encoded_blobs
 
     async def _store_once(self, batch: Sequence[BodyRef]) -> list[BodyRef]:
-        """Return the blobs that found no space."""
+        """Send a batch once, and return the blobs that were refused for lack of space."""
         sent_bytes = 0
 
         def advance(size_bytes: int) -> None:
@@ -132,7 +134,7 @@ class BlobSender:
 
         async def send(call: ClientCall) -> None:
             advance(-sent_bytes)  # A repeated call sends the whole batch again.
-            async with aclosing(self._read_bodies([one.blob for one in batch])) as items:
+            async with aclosing(self._read_bodies([body.blob for body in batch])) as items:
                 for body in batch:
                     await _send_blob(call, body.blob, items, advance)
                     hit("restore.missing.sent")
@@ -156,7 +158,7 @@ class BlobSender:
 
 
 def _round_bytes(status: ClusterStatus) -> float:
-    """Return how many bytes of replicas leave enough members with room for the fragments."""
+    """Return how many bytes of replicas leave enough members with space for the fragments."""
     scheme = None if status.replication is None else status.replication.scheme
     rooms = sorted(row.storage.room_bytes for row in status.members if row.storage)
     if scheme is None or len(rooms) < scheme.total:

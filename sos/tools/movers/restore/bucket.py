@@ -249,7 +249,13 @@ def _ranges(source: BucketRecord, request: BucketRequest) -> list[bytes]:
     with decoding_rows():
         own = keys.root_node(source.bucket_id)[keys.PREFIX_BYTES :]
     by_id = keys.SETTING, keys.OBJECT, keys.VERSION, SNAPSHOT_ORDER.prefix, MIRROR_LEASES.prefix
-    ranges = [keys.META, keys.OBJECT_DEEP, keys.PART, keys.MANIFEST, *(one + own for one in by_id)]
+    ranges = [
+        keys.META,
+        keys.OBJECT_DEEP,
+        keys.PART,
+        keys.MANIFEST,
+        *(prefix + own for prefix in by_id),
+    ]
     if _reads_history(source, request):
         ranges += [IMAGES.prefix + own, IMAGE_KEYS.root + own, IMAGE_KEYS.deep]
     for table in ALL_TABLES:  # The bucket's protection also depends on these small tables.

@@ -87,7 +87,7 @@ class NewCluster:
     state: CatalogState
     level: int
     member: Member
-    old_policy: PlacementPolicy  # The backup's, which one member cannot follow.
+    old_policy: PlacementPolicy  # The backup's policy, which a single member cannot satisfy.
 
 
 async def plan_cluster(
@@ -188,7 +188,7 @@ def complete_catalog(
         rows.set_copies(member.node, (index, 0, 0, 0))
         pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=now_ms)
         rows.replace(LIFECYCLE_PAUSES.row_key(WHOLE_CLUSTER), LIFECYCLE_PAUSES.encode(pause))
-        for mirror in mirrors(rows):  # The next round would replace what was just restored.
+        for mirror in mirrors(rows):  # A running mirror would overwrite the restored objects.
             paused = replace(mirror, is_paused=True)
             rows.replace(MIRRORS.row_key(mirror.bucket), MIRRORS.encode(paused))
         if has_absent_bodies:

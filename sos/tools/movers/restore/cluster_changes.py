@@ -1,4 +1,4 @@
-"""Says how a restored cluster differs from the cluster in its backup."""
+"""Describes how a restored cluster differs from the cluster in its backup."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class ClusterChanges:
 
 
 def _mistakes_of_identities(rows: RowReader) -> Iterator[AspectDifference]:
-    """The comparison of each bucket reports the mistakes in its own policy."""
+    """Yield the mistyped Denies of identities. Each bucket's comparison covers its own policy."""
     for policy in identity_policies(rows, "Deny"):
         for text in mistyped_denies(policy):
             yield "identities", Consequence.OTHER, f"As in the backup, {text}"

@@ -76,13 +76,15 @@ class BlobDisks:
         """Check that the catalog and the blobs fit. Raises: TooLittleSpace."""
         beside_catalog = self._target.check_space(catalog_bytes)
         data_device = volume_of(self._data).pool
-        rooms = {}  # Directories on one file system share its space.
+        spare_bytes = {}  # Directories on one file system share its space.
         for path in self._writable:
             usage = measure(str(nearest_existing(Path(path))), DiskState.ACTIVE)
             room_bytes = max(usage.free_bytes - usage.reserve_bytes, 0)
-            rooms[usage.device] = beside_catalog if usage.device == data_device else room_bytes
+            spare_bytes[usage.device] = (
+                beside_catalog if usage.device == data_device else room_bytes
+            )
         kept = sum(used_bytes(Path(path, name)) for path in self._disks for name in FAN_OUT)
-        available = sum(rooms.values()) + kept
+        available = sum(spare_bytes.values()) + kept
         if available < blob_bytes:
             where = "--blob-dir" if self.flags else f"--data {self._data}"
             raise TooLittleSpace(
@@ -128,7 +130,7 @@ class BlobDisks:
         write_record(self._data, record)
 
     def _give_to_node(self) -> None:
-        """Give what root has written to the owner of the data directory, who runs the node."""
+        """Give the files that root has written to the data directory's owner, who runs the node."""
         owner = self._target.path.stat()
         if not files.is_root() or owner.st_uid == 0:
             return
@@ -149,14 +151,21 @@ class BlobDisks:
         return usage.free_bytes - usage.reserve_bytes
 
     def discard(self, file: Path) -> None:
-        """Remove a damaged blob file. That of a reused disk may have blocks that no backup has."""
+        """Delete a damaged blob file, or set it aside if it is on a reused disk.
+
+        The file on a reused disk may still have intact blocks that no backup has.
+        """
         if self._reuses and str(file.parents[1]) in self._disks:
             _move_aside(file)
         else:
             file.unlink()
 
     def set_aside(self, is_named: Callable[[BlobId], bool]) -> list[str]:
-        """Move the files that the new catalog does not name. Return a warning for each disk."""
+        """Move the files that the new catalog does not name. Return a warning for each disk.
+
+        Such a file may be the only replica of an object that is newer than the backup. If it stayed
+        in place, garbage collection would delete it as an orphan.
+        """
         warnings = []
         for path in self._disks:
             aside = Path(path, SET_ASIDE_NAME)

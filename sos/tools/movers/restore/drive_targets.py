@@ -71,9 +71,12 @@ def check_paths(paths: tuple[str, ...], backup_id: str) -> Plan | None:
     for path in paths:
         is_own = read_plan(path) == plan or (own_store and _store_id(path) == own_store)
         if not (plan and is_own):
-            Target(path, backup_id, may_resume=path == paths[0])
+            Target(path, backup_id, may_resume=path == paths[0])  # Refuses a directory in use.
     existing = [path for path in paths if os.path.exists(path)]
-    for path in paths if existing else ():
+    if not existing:
+        return plan
+    # If only some paths exist, the others are probably drives that are not mounted.
+    for path in paths:
         if path not in existing:
             raise StartRefused(f"{path} does not exist, unlike {existing[0]}: mount or create it")
         prepare_directory(path)
@@ -101,23 +104,23 @@ async def check_space(repository: Repository, manifest: Manifest, paths: Sequenc
     catalog_bytes = manifest.row_count * ROW_BYTES + max(body_bytes - blob_bytes, 0)
     pools = {path: volume_of(path).pool for path in paths}
     sharers = Counter(pools.values())
-    rooms = [
+    spare_bytes = [
         [Target(path, manifest.backup_id).check_space(catalog_bytes, sharers=sharers[pool])]
         for path, pool in pools.items()
     ]
     scheme = default_scheme(len(paths))
-    as_replicas = max(fitting_bytes(rooms, REPLICAS), 1)
-    as_fragments = max(scheme.data * fitting_bytes(rooms, scheme.total), 1)
-    # A blob keeps its replicas until its fragments are stored.
+    capacity_as_replicas = max(fitting_bytes(spare_bytes, REPLICAS), 1)
+    capacity_as_fragments = max(scheme.data * fitting_bytes(spare_bytes, scheme.total), 1)
+    # A blob keeps its replicas until its fragments are stored, so the largest blob counts twice.
     replicated_bytes = blob_bytes - encodable_bytes + largest_bytes
-    needed_share = replicated_bytes / as_replicas + encodable_bytes / as_fragments
+    needed_share = replicated_bytes / capacity_as_replicas + encodable_bytes / capacity_as_fragments
     if needed_share > 1:
         raise TooLittleSpace(
             f"these drives have room for about {format_bytes(int(blob_bytes / needed_share))} of "
             f"this backup's {format_bytes(blob_bytes)} with redundancy, and were left unchanged: "
             "check that all are mounted, or give more or larger drives"
         )
-    return bool(encodable_bytes) and blob_bytes > as_replicas / 2
+    return bool(encodable_bytes) and blob_bytes > capacity_as_replicas / 2
 
 
 @contextmanager
@@ -137,7 +140,11 @@ def claimed(paths: Sequence[str]) -> Iterator[None]:
 
 @contextmanager
 def marked(plan: Plan) -> Iterator[None]:
-    """Mark the drives until the block succeeds. While any has a marker, the first has one."""
+    """Keep a marker on every drive until the block succeeds.
+
+    The first drive is marked first and unmarked last. After any interruption, ``check_paths``
+    therefore finds the plan on that drive.
+    """
     disk = OwnerPreservingDisk()
     for path in plan.paths:
         write_file(disk, path, RESTORING_NAME, msgspec.json.encode(plan))

@@ -118,12 +118,14 @@ def _result(plan: Plan, status: ClusterStatus, lost_count: int) -> RestoredNode:
     lost = ", ".join(f"`{name} {old}`" for name, (old, new) in settings.items() if old != new)
     message = f"the drives have their defaults instead of {lost}: see `sos cluster set --help`"
     differences = [
-        replace(one, message=message) if one.aspect == "placement" else one
-        for one in node.protection_differences
-        if one.aspect != "placement" or lost
+        replace(difference, message=message) if difference.aspect == "placement" else difference
+        for difference in node.protection_differences
+        if difference.aspect != "placement" or lost
     ]
     shared = [
-        one.text for one in status.coded_warnings if one.code == WarningCode.DRIVES_SHARE_DISK
+        warning.text
+        for warning in status.coded_warnings
+        if warning.code == WarningCode.DRIVES_SHARE_DISK
     ]
     return replace(
         node,
@@ -153,16 +155,16 @@ async def _set_encoding_age(admin: Address, secret: str, age_s: int | None) -> N
 async def _send_blobs(
     repository: Repository, bulk: BulkClient, meter: Meter, on_omission: OnOmission
 ) -> int:
-    """Return how many blobs the backup cannot supply. The drives have a file of every other."""
+    """Send every blob that the drives lack. Return how many the backup cannot supply."""
     meter.begin("reading the backup's index")
     async with await BodyIndex.load(repository) as index:
         with closing(BlobRepair(repository, index, bulk, meter)) as repair:
-            # A repeated restore may find the room taken by replicas that are not encoded yet.
-            result = await repair.run(checks_room=False)
-            if repair.unkept_count:
+            # A repeated restore may find the space taken by replicas that are not encoded yet.
+            result = await repair.run(checks_space=False)
+            if repair.still_missing_count:
                 raise SosError(
                     "the restore is unfinished, because the drives lost "
-                    f"{format_count(repair.unkept_count, 'blob')}: "
+                    f"{format_count(repair.still_missing_count, 'blob')}: "
                     "check `dmesg`, and run the same command again"
                 )
             async for omission in repair.unreadable_objects():
@@ -171,7 +173,7 @@ async def _send_blobs(
 
 
 def remaining_growth(drive_count: int, status: ClusterStatus) -> str:
-    """Describe what keeps the drives from being a whole store, or return ""."""
+    """Describe what must still happen before all drives form one store, or return ""."""
     joined = [row for row in status.members if row.is_listed and row.reachable and row.storage]
     if len(joined) < drive_count or sum(row.voter for row in joined) < voter_count(drive_count):
         copies = _describe_downloads(status)
@@ -185,14 +187,19 @@ def remaining_growth(drive_count: int, status: ClusterStatus) -> str:
 def _describe_downloads(status: ClusterStatus) -> Iterator[str]:
     """Sum up the catalog downloads."""
     downloads = [row.catalog_copy for row in status.members if row.catalog_copy]
-    if (left_bytes := sum(one.bytes_total - one.bytes_done for one in downloads)) > 0:
+    if (
+        left_bytes := sum(download.bytes_total - download.bytes_done for download in downloads)
+    ) > 0:
         yield f"copying the catalog: {left_bytes / MIB:,.1f} MiB left"
-    for error in sorted({one.last_error for one in downloads if one.last_error}):
+    for error in sorted({download.last_error for download in downloads if download.last_error}):
         yield f"an attempt has failed: {error}"
 
 
 def remaining_repair(plan: Plan, lost_count: int, status: ClusterStatus) -> str:
-    """Describe what keeps the restored blobs from being redundant, or return ""."""
+    """Describe what must still happen before the restored blobs are redundant, or return "".
+
+    The ``lost_count`` blobs that the backup could not supply will never get replicas.
+    """
     if growth := remaining_growth(len(plan.paths), status):
         return growth
     blobs = status.replication
@@ -202,6 +209,7 @@ def remaining_repair(plan: Plan, lost_count: int, status: ClusterStatus) -> str:
         return "counting the replicas"
     if lacking > lost_count:
         return f"adding replicas: {format_count(lacking - lost_count, 'blob')} left"
-    if plan.is_tight and (whole := blobs.blobs_to_encode or 0) > lost_count:
-        return f"encoding: {format_count(whole - lost_count, 'blob')} left"
+    unencoded_count = blobs.blobs_to_encode or 0
+    if plan.is_tight and unencoded_count > lost_count:
+        return f"encoding: {format_count(unencoded_count - lost_count, 'blob')} left"
     return ""

@@ -1,6 +1,6 @@
 """Restores the blobs that a running cluster lacks. No key, version id or time changes.
 
-The cluster says what is missing, so an interrupted run resumes without any state of its own.
+The cluster reports what is missing, so an interrupted run resumes without any state of its own.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _SCHEMA: Final = """
 class State(IntEnum):
     """What a restore can do about a missing blob."""
 
-    WANTED = 1
+    WANTED = 1  # The backup has it, and this restore sends it.
     NOT_SELECTED = 2  # The backup has it, but not among the objects that are being restored.
     NOT_IN_BACKUP = 3
     DAMAGED = 4
@@ -74,7 +74,7 @@ class RestoredBlobs:
     missing_count: int
 
     def after(self, earlier: RestoredBlobs) -> RestoredBlobs:
-        """Return this result, with what an ``earlier`` run has restored."""
+        """Return this result, plus the blobs that an ``earlier`` run has restored."""
         return replace(
             self,
             restored_count=earlier.restored_count + self.restored_count,
@@ -135,12 +135,12 @@ class BlobRepair:
         self._missing.close()
 
     @property
-    def unkept_count(self) -> int:
-        """The blobs that are still missing after ``run``, although the backup has them."""
+    def still_missing_count(self) -> int:
+        """The number of blobs that are missing after ``run``, although the backup has them."""
         return self._missing.totals(State.WANTED)[0]
 
     async def run(
-        self, selection: Callable[[], Iterable[BlobId]] | None = None, *, checks_room: bool = True
+        self, selection: Callable[[], Iterable[BlobId]] | None = None, *, checks_space: bool = True
     ) -> RestoredBlobs:
         """Restore the missing blobs, or only those that ``selection`` yields."""
         checked_count = await self._survey("finding the missing blobs", selection)
@@ -148,7 +148,7 @@ class BlobRepair:
             count, size_bytes = self._missing.totals(State.WANTED)
             if not count:
                 break
-            if checks_room:
+            if checks_space:
                 _check_room(await self._read_status(), size_bytes + count * BODY_OVERHEAD_BYTES)
             self._meter.begin("restoring", total_bytes=size_bytes, total_count=count, unit="blobs")
             await self._sender.send(chain.from_iterable(self._missing.pages(State.WANTED)))
@@ -192,7 +192,7 @@ class BlobRepair:
 
 
 async def read_status(bulk: BulkClient) -> ClusterStatus:
-    """Return the cluster's status, once it has the free space. Raises: BulkInterrupted."""
+    """Return the cluster's status, once it reports the free space. Raises: BulkInterrupted."""
 
     async def attempt() -> ClusterStatus:
         try:
@@ -208,7 +208,7 @@ async def read_status(bulk: BulkClient) -> ClusterStatus:
 
 
 def _reclaimable_bytes(status: ClusterStatus) -> int:
-    """Return at most how much usable space the remaining fragments of lost blobs give back."""
+    """Return an upper bound on the usable space that the fragments of lost blobs still occupy."""
     blobs = status.replication
     if blobs is None or (scheme := blobs.scheme) is None:
         return 0
@@ -258,7 +258,7 @@ class MissingList:
         self._database.execute("INSERT OR IGNORE INTO damaged VALUES (?)", (blob,))
 
     def select(self, blobs: Iterable[BlobId]) -> None:
-        """Make those of ``blobs`` that were not selected wanted."""
+        """Change the state of ``blobs`` from NOT_SELECTED to WANTED."""
         self._database.executemany(
             "UPDATE missing SET state = ? WHERE blob = ? AND state = ?",
             ((State.WANTED, blob, State.NOT_SELECTED) for blob in blobs),

@@ -242,7 +242,7 @@ def check_request(manifest: Manifest, request: NodeRequest) -> None:
 
 
 def _member(node: NodeId, address: Address) -> Member:
-    """The only member of a cluster corrects its addresses when it starts."""
+    """Return the new cluster's only member. It corrects its own addresses when it starts."""
     return Member(
         node=node,
         address=str(address),

@@ -71,15 +71,18 @@ class Original:
         found = compare(self.protection, copy)
         if (source := self._mirrored) is None:
             return found
-        # The source says what may be granted. The mirror can only have added restrictions.
+        # The mirror's source decides what the policy grants, and the mirror can only have added
+        # restrictions. So if the copy has all restrictions, its policy is compared with the
+        # source's alone.
         if not lacking_restriction(self.protection, copy):
-            found = [one for one in found if one.aspect != "policy"]
+            found = [difference for difference in found if difference.aspect != "policy"]
         # The plan also names what no comparison shows, such as the source's older versions.
         compared = compare(source, self.protection)
         found += [
-            replace(one, bucket=copy.bucket)
-            for one in self._unmirrored
-            if one not in compared and one.aspect in (*source.unknown, *NEVER_MIRRORED)
+            replace(difference, bucket=copy.bucket)
+            for difference in self._unmirrored
+            if difference not in compared
+            and difference.aspect in (*source.unknown, *NEVER_MIRRORED)
         ]
         return list(dict.fromkeys(compare(source, copy) + found))
 
@@ -94,7 +97,7 @@ class Original:
         if count := self._bucket.upload_count:
             yield "uploads", Consequence.OTHER, f"Unfinished uploads ({count:,}) were not restored."
         lacking = lacking_restriction(self.protection, copy)
-        if lacking and any(one.acl not in OWNER_ONLY_ACLS for one in versions()):
+        if lacking and any(record.acl not in OWNER_ONLY_ACLS for record in versions()):
             text = f"Objects lose their ACLs, because {lacking}."
             yield "object_acls", Consequence.STRICTER, text
         elif copy.root_id != self.protection.root_id and any(map(_names_account, versions())):

@@ -159,7 +159,9 @@ def snapshot_versions(
 ) -> Iterator[tuple[str, ObjectRecord]]:
     """Yield a snapshot's objects, without older versions or ACLs. Raises: StartRefused."""
     with decoding_rows():
-        numbers = {one.name: one.number for one in snapshots_of(rows, bucket.bucket_id)}
+        numbers = {
+            snapshot.name: snapshot.number for snapshot in snapshots_of(rows, bucket.bucket_id)
+        }
         if name not in numbers:
             newest = ", ".join(list(numbers)[-REPORTED_MAX:])
             raise StartRefused(

@@ -35,12 +35,13 @@ def free_node_address(first: Address, drive_count: int) -> Address:
     """Return ``first``, or the next address whose ports are free. Raises: StartRefused."""
     count = drive_count * PORTS_PER_DRIVE
     starts = range(first.port, EPHEMERAL_PORTS.start - count, _PORT_STEP)
-    for start in starts if is_loopback(str(first)) else ():
-        addresses = [Address(host=first.host, port=start + offset) for offset in range(count)]
-        with suppress(StartRefused):
-            for address in addresses:
-                open_listener(address, purpose="a drive", flag="--listen").close()
-            return addresses[0]
+    if is_loopback(str(first)):
+        for start in starts:
+            addresses = [Address(host=first.host, port=start + offset) for offset in range(count)]
+            with suppress(StartRefused):
+                for address in addresses:
+                    open_listener(address, purpose="a drive", flag="--listen").close()
+                return addresses[0]
     raise StartRefused(
         f"--listen {first}: the drives need {count} free loopback ports in a row, below "
         f"{EPHEMERAL_PORTS.start}: give an address such as 127.0.0.1:9300"

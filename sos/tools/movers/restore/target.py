@@ -40,6 +40,7 @@ _FILES: Final = (
     region_file.FILE_NAME,
     root_keys_file.FILE_NAME,
 )
+# The names that a restore creates. A repeated restore deletes nothing else.
 _WRITTEN: Final = frozenset({*PARTS, *_FILES, *(f"{name}.tmp" for name in _FILES)})
 # A new file system has ``lost+found``. The others remain if a restore is killed before its marker.
 _HARMLESS: Final = frozenset({"lost+found", LOCK_NAME, f"{RESTORING_NAME}.tmp"})
@@ -81,6 +82,7 @@ class Target:
         return marker.read_bytes() if marker.is_file() else b""
 
     def _is_resumed(self) -> bool:
+        """Whether the marker belongs to an earlier attempt to restore the same backup."""
         return self._read_marker().startswith(self._backup_line)
 
     def sizes(self) -> DiskSizes:
@@ -89,7 +91,7 @@ class Target:
         return sizes_for(space.total_bytes, TestConfig())
 
     def check_space(self, needed_bytes: int, *, sharers: int = 1) -> int:
-        """Return the space beside ``needed_bytes`` and the reserve. Raises: TooLittleSpace.
+        """Return the space left after ``needed_bytes`` and the reserve. Raises: TooLittleSpace.
 
         ``sharers`` is the number of drives that take their space from this directory's pool.
         """
@@ -143,7 +145,7 @@ class Target:
 
 
 def nearest_existing(path: Path) -> Path:
-    return next(one for one in (path, *path.parents) if one.exists())
+    return next(ancestor for ancestor in (path, *path.parents) if ancestor.exists())
 
 
 def used_bytes(path: Path) -> int:

@@ -1,7 +1,7 @@
 """Stores the versions of a backed-up bucket that the cluster lacks, each key's oldest first.
 
 A key is continued only if its current version is one that a restore of this bucket stored. So a
-run resumes an earlier one, and never replaces or buries anything else.
+run resumes an earlier one, and never replaces or hides a version that a client wrote.
 """
 
 from __future__ import annotations
@@ -148,7 +148,11 @@ class VersionRestore:
                 yield key
 
     def _compare(self, key: _Key, newest: ListedVersion, present: set[object]) -> None:
-        """Account for the versions up to the cluster's current one, or for all if it is foreign."""
+        """Count each version as present or omitted, up to the key's current version in the cluster.
+
+        If no restore of this bucket stored that current version, the loop covers all versions, and
+        none of them is copied.
+        """
         for record in self._history(key):
             key.done_count += 1
             origin = self._origin(record)
@@ -208,7 +212,7 @@ class VersionRestore:
             is_null=record.is_null,
             acl=self._acl_of(record),
             owner=record.owner,
-            lock=record.lock if self._has_lock else None,  # A removed mirror's are not in effect.
+            lock=record.lock if self._has_lock else None,  # A removed mirror has inactive locks.
         )
 
     def _acl_of(self, record: ObjectRecord) -> str:
@@ -267,5 +271,8 @@ def _is_small(record: ObjectRecord) -> bool:
 
 
 def _likeness(version: ObjectRecord | ListedVersion) -> tuple[int, str]:
-    """Identify a version without an origin, so that the original bucket's versions match."""
+    """Identify a version by its time and ETag.
+
+    A restore into the original bucket finds versions that clients wrote, which have no origin.
+    """
     return version.modified_ms, "" if version.is_marker else version.etag
