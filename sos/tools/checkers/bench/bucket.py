@@ -40,7 +40,7 @@ class Bucket:
         self.may_exist = False
 
     def client(self, number: int = 0, *, size_bytes: int = 0) -> Client:
-        """Return a new client. Consecutive numbers take turns among the endpoints."""
+        """Return a new client. Consecutive numbers rotate through the endpoints."""
         endpoint = self.store.endpoints[number % len(self.store.endpoints)]
         return Client(endpoint, self.store.credentials, self.name, size_bytes=size_bytes)
 

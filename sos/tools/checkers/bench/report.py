@@ -76,7 +76,7 @@ class Report:
         return lines + self.leftovers
 
     def to_document(self) -> dict[str, Any]:
-        """Return the report as a JSON value. It contains no keys."""
+        """Return the report as a JSON value. It contains no credentials."""
         return {
             "rounds": self.plan.rounds,
             "duration_s": self.plan.duration_s,
@@ -90,7 +90,9 @@ class Report:
                     "name": load.name,
                     **asdict(load),
                     "unit": load.unit,
-                    "results": {name: asdict(one) for name, one in self.results(load).items()},
+                    "results": {
+                        name: asdict(result) for name, result in self.results(load).items()
+                    },
                 }
                 for load in self.plan.loads
             ],

@@ -81,7 +81,7 @@ async def _remove_all(
 ) -> bool:  # fmt: skip
     """List and remove page by page. Returns False if listing fails or removal makes no progress.
 
-    Some stores ignore ``prefix``, so each key is checked: other keys are not ours to delete.
+    Some stores ignore ``prefix``, so each key is checked: only the run's own keys are deleted.
     """
     before: set[Row] = set()
     useless = 0

@@ -36,9 +36,7 @@ _ANSWERS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Line:
-    """One operation. Times are seconds since the first call. ``stop`` is None without a
-    response.
-    """
+    """One operation. Times are seconds since the first call. ``stop`` is None if unanswered."""
 
     start: float
     stop: float | None
@@ -89,7 +87,8 @@ def _summary(finding: Finding, names: _Names) -> str:
     text = f"{culprit.client.capitalize()} sent {request} and received: {response}."
     if violation.right:
         right = [
-            names.translate(_describe_response(culprit, one, names)) for one in violation.right[:3]
+            names.translate(_describe_response(culprit, allowed, names))
+            for allowed in violation.right[:3]
         ]
         text += f" Expected: {' or '.join(right)}."
     others = [op for op in violation.ops if op is not culprit and op.kind not in READS]

@@ -91,9 +91,7 @@ class Op:
 
 
 def part_name(upload: str, number: int) -> str:
-    """Return the register of a part. It is the ``key`` of a PART, and in the ``keys`` of a
-    PARTS.
-    """
+    """Return a part's register: the ``key`` of a PART, and one of the ``keys`` of a PARTS."""
     return f"{upload}#{number}"
 
 

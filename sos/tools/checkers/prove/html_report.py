@@ -103,8 +103,8 @@ def render(report: Report) -> str:
         f"<p>{escape(basis(report))}</p>"
         f"<p>{escape(broken_meanwhile(report))}</p></header>"
         f"{evidence}<h2>All properties</h2>"
-        f"<table>{''.join(_row(report, one) for one in report.rulings)}"
-        f"{''.join(_extension_row(one) for one in report.extensions)}</table>"
+        f"<table>{''.join(_row(report, ruling) for ruling in report.rulings)}"
+        f"{''.join(_extension_row(result) for result in report.extensions)}</table>"
         f"<h2>Interpretation and limits</h2><ul>{notes}</ul>{troubles}</main></body></html>\n"
     )
 

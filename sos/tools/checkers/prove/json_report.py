@@ -27,9 +27,10 @@ def to_document(report: Report) -> str:
         "undecided": report.undecided,
         "faults": report.faults,
         "properties": [
-            {**_property(one), "is_extra": one.property in report.extras} for one in report.rulings
+            {**_property(ruling), "is_extra": ruling.property in report.extras}
+            for ruling in report.rulings
         ],
-        "extensions": [_extension(one) for one in report.extensions],
+        "extensions": [_extension(result) for result in report.extensions],
         "limits": limits(report),
         "reasons": dict(reason_rows(report)),
     }

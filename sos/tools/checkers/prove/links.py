@@ -100,9 +100,7 @@ class LinkProxy:
         self.port = self._server.sockets[0].getsockname()[1]
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Handle a connection in a tracked task, so that ``close`` can cancel it while it
-        connects.
-        """
+        """Handle a connection in a tracked task, which ``close`` can cancel while it connects."""
         own = asyncio.current_task()
         assert own is not None
         self._tasks.add(own)
@@ -258,10 +256,14 @@ class Links:
         ends = {(source, target) for source, target, _ in self.proxies if source == name}
         return self._fault(ends, bytes_s=bytes_s)
 
-    def reset(self, one: str, other: str) -> int:
+    def reset(self, first: str, second: str) -> int:
         """Reset every connection between two nodes, and return the number of sockets."""
-        ways = ((one, other), (other, one))
-        return sum(p.reset() for (a, b, _), p in self.proxies.items() if (a, b) in ways)
+        ways = ((first, second), (second, first))
+        return sum(
+            proxy.reset()
+            for (source, target, _), proxy in self.proxies.items()
+            if (source, target) in ways
+        )
 
     def heal(self) -> None:
         for fault in self._faults:

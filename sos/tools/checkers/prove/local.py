@@ -133,7 +133,7 @@ class LocalCluster:
 
     def start_node(self, node: LocalNode) -> None:
         """Start a node without waiting for it. The node dies with this process."""
-        seeds = ",".join(f"{one.name}=127.0.0.1:{one.node_port}" for one in self.nodes)
+        seeds = ",".join(f"{seed.name}=127.0.0.1:{seed.node_port}" for seed in self.nodes)
         command = [
             *child_command("sos", "serve"),
             *("--data", str(node.data), "--name", node.name, "--seeds", seeds, "--gateways", "1"),

@@ -90,7 +90,7 @@ class _History:
     def is_violated(self, kept: Sequence[Op]) -> bool:
         """Whether ``kept`` is impossible even if all other writes have an unknown outcome."""
         ids = {id(op) for op in kept}
-        doubts = [doubt for one, doubt in self._unknown_writes.items() if one not in ids]
+        doubts = [doubt for op_id, doubt in self._unknown_writes.items() if op_id not in ids]
         return _find([*kept, *doubts], is_start_known=self.is_start_known) is not None
 
     def since(self, begin: float) -> _History:
@@ -195,11 +195,13 @@ def _shown(kept: Sequence[Op], group: list[Op]) -> list[Op]:
     for op in kept:
         if op.condition == NONE and op.answer == "412":
             before = [
-                one
-                for one in group
-                if one.key == op.key and _has_written(one) and one.called < op.called
+                write
+                for write in group
+                if write.key == op.key and _has_written(write) and write.called < op.called
             ]
-            ids |= {id(one) for one in sorted(before, key=lambda one: one.returned or 0.0)[-1:]}
+            ids |= {
+                id(write) for write in sorted(before, key=lambda write: write.returned or 0.0)[-1:]
+            }
     keys = {key for op in kept for key in op.touched()}
     for value in named:  # copies can write one value to many keys
         writes = [op for op in group if op.value == value and op.kind not in READS]

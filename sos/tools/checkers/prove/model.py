@@ -121,7 +121,8 @@ def _upload_step(op: Op, index: Mapping[str, int]) -> Step:
 
 
 def _complete(op: Op, index: Mapping[str, int]) -> Step:
-    upload, key = index[op.upload], index[op.key]
+    upload = index[op.upload]
+    key = index[op.key]
     named = [(index[part_name(op.upload, number)], value) for number, value in op.parts]
 
     def step(state: State) -> State | None:

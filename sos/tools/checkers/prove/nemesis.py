@@ -97,13 +97,13 @@ class Nemesis:
         return code == 0
 
     async def _cut_off(self, node: LocalNode) -> bool:
-        """Isolate a node. Every second time it is the leader, the likeliest to serve stale data."""
+        """Isolate a node. Every second time, choose the leader: it is likeliest to be stale."""
         if self.hits["cut-off"] % 2 == 0:
             node = await self._cluster.leader() or node
         return await self._cut(self._cluster.links.isolate(node.name))
 
     async def _cut_one_way(self, node: LocalNode) -> bool:
-        other = self._random.choice([one for one in self._cluster.nodes if one is not node])
+        other = self._random.choice([peer for peer in self._cluster.nodes if peer is not node])
         return await self._cut(self._cluster.links.cut_one_way(node.name, other.name))
 
     async def _cut(self, cut: LinkFault) -> bool:

@@ -215,20 +215,20 @@ def find_broken(
     """
     broken: dict[Property, Violation] = {}
     trusted = set(_BY_THEMSELVES)
-    first = [one for one in Property if one in _WRITTEN or one not in known_broken]
-    for one in (*first, *(one for one in Property if one not in first)):
-        if one in _BY_THEMSELVES or NEEDS.get(one) in known_broken | broken.keys():
+    first = [prop for prop in Property if prop in _WRITTEN or prop not in known_broken]
+    for prop in (*first, *(prop for prop in Property if prop not in first)):
+        if prop in _BY_THEMSELVES or NEEDS.get(prop) in known_broken | broken.keys():
             continue
         try:
-            history = list(_weaken(group, trusted | {one}, known_broken - {one}))
+            history = list(_weaken(group, trusted | {prop}, known_broken - {prop}))
             found = shortest(history, is_thorough=is_thorough)
         except Undecided:
             continue
         if found is None:
-            trusted.add(one)
+            trusted.add(prop)
             continue
-        broken[one] = _with_original_ops(found, group)
-        if one is Property.KEPT:
+        broken[prop] = _with_original_ops(found, group)
+        if prop is Property.KEPT:
             break  # a history with lost writes is no evidence for anything else
     return broken, trusted
 
@@ -240,7 +240,7 @@ def breaks_only_extras(group: list[Op]) -> bool:
 
 def breaks_more(group: list[Op], broken: frozenset[Property]) -> bool:
     """Whether ``group`` is not linearizable even if ``broken`` is ignored. Raises: Undecided."""
-    trusted = {one for one in Property if broken.isdisjoint({one, NEEDS.get(one)})}
+    trusted = {prop for prop in Property if broken.isdisjoint({prop, NEEDS.get(prop)})}
     return find_culprit(list(_weaken(group, trusted, broken))) is not None
 
 
@@ -257,22 +257,22 @@ def contradicts_writes(ops: list[Op]) -> bool:
         return True
 
 
-def is_plain(one: Property, violation: Violation) -> bool:
+def is_plain(prop: Property, violation: Violation) -> bool:
     """Whether only responses of this property contradict the writes, so the blame is certain."""
-    own = {one, NEEDS.get(one), Property.KEPT}
+    own = {prop, NEEDS.get(prop), Property.KEPT}
     return all(
         property_of(op) in own or (op.kind in WRITES and op.answer in ("ok", None))
         for op in violation.ops
     )
 
 
-def find_plain(group: list[Op], one: Property) -> Violation | None:
-    """Return the shortest history in which only responses of ``one`` contradict the writes."""
-    trusted = {*_BY_THEMSELVES, *_WRITTEN, one, NEEDS.get(one, one)}
+def find_plain(group: list[Op], prop: Property) -> Violation | None:
+    """Return the shortest history in which only responses of ``prop`` contradict the writes."""
+    trusted = {*_BY_THEMSELVES, *_WRITTEN, prop, NEEDS.get(prop, prop)}
     try:
         history = list(_weaken(group, trusted, frozenset()))
         # A thorough search over several keys can take minutes.
-        found = shortest(history, is_thorough=one not in EXTRAS)
+        found = shortest(history, is_thorough=prop not in EXTRAS)
     except Undecided:
         return None
     return None if found is None else _with_original_ops(found, group)
@@ -292,7 +292,7 @@ def _with_original_ops(found: Violation, group: list[Op]) -> Violation:
         )
     if culprit.kind is not found.culprit.kind and property_of(culprit) is Property.MULTIPART:
         right = ()  # only one step of the operation was checked
-    return Violation(ops=tuple(original[one] for one in ids), culprit=culprit, right=right)
+    return Violation(ops=tuple(original[op_id] for op_id in ids), culprit=culprit, right=right)
 
 
 def _weaken(
@@ -329,10 +329,12 @@ def _weaker(op: Op, group: list[Op], trusted: set[Property]) -> Iterable[Op]:
         case Kind.LIST:
             if Property.LIST_AT_ONCE in trusted:
                 return [op]
+            if Property.LIST not in trusted:
+                return []
             listed = op.listed or {}
             return [
                 replace(op, kind=Kind.GET, key=key, keys=(), listed=None, answer=listed.get(key))
-                for key in (op.keys if Property.LIST in trusted else ())
+                for key in op.keys
             ]
         case Kind.COPY:
             return [op] if Property.COPY_AT_ONCE in trusted else _copy_in_steps(op, group, trusted)
@@ -355,15 +357,15 @@ def _made_by_upload(op: Op, group: list[Op]) -> list[Op]:
     if not made or op.returned is None:
         return made
     same = [
-        one for one in group
-        if one.kind is Kind.COMPLETE and one.upload == op.upload
-        and (one.returned is None or one.answer == "ok")
+        attempt for attempt in group
+        if attempt.kind is Kind.COMPLETE and attempt.upload == op.upload
+        and (attempt.returned is None or attempt.answer == "ok")
     ]  # fmt: skip
-    first = min(one.returned for one in same if one.returned is not None)
-    makers = [one for one in same if one.called < first]
-    if op.returned > first or any(one.value != op.value for one in makers):
+    first = min(attempt.returned for attempt in same if attempt.returned is not None)
+    makers = [attempt for attempt in same if attempt.called < first]
+    if op.returned > first or any(attempt.value != op.value for attempt in makers):
         return [replace(made[0], returned=None)]
-    return [replace(made[0], called=min(one.called for one in makers))]
+    return [replace(made[0], called=min(attempt.called for attempt in makers))]
 
 
 def _copy_in_steps(op: Op, group: list[Op], trusted: set[Property]) -> list[Op]:
@@ -386,8 +388,9 @@ def _copied(op: Op, group: list[Op]) -> tuple[str, ...]:
     unobserved value. That one represents all others, each of which would only double the search.
     """
     later = [
-        one for one in group
-        if one.returned is not None and one.returned > op.called and op.key in one.touched()
+        request for request in group
+        if request.returned is not None and request.returned > op.called
+        and op.key in request.touched()
     ]  # fmt: skip
     possible = values_of(op.source, group)
     seen = noticed_values(later)
@@ -408,19 +411,21 @@ def _upload_in_steps(op: Op, group: list[Op]) -> list[Op]:
         return _reads(op, op.listed or {})
     if op.kind is Kind.PART:
         if op.returned is not None and op.answer != "ok":
-            # The upload was closed
+            # A refused part shows only that the upload was closed.
             return [replace(op, kind=Kind.PARTS, key="", value="", answer=None)]
         part = replace(op, kind=Kind.PUT, upload="", answer="ok")
         return [part] if op.returned is None else [part, *_reads(op, {op.upload: None})]
     if op.condition and op.returned is not None and op.answer != "ok":
         return []
-    # A register that is never read
+    # The object goes to a register that is never read, so this step affects only the upload.
     end = replace(op, key=f"{op.upload} as an object", condition="")
     if op.returned is None or op.answer != "ok":
         return [end if op.answer == "400" else replace(end, parts=())]
     is_repeated = any(
-        one.kind is Kind.COMPLETE and one.upload == op.upload and one.answer in ("ok", None)
-        and one is not op and one.called < (op.returned or 0.0) for one in group
+        request.kind is Kind.COMPLETE and request.upload == op.upload
+        and request.answer in ("ok", None) and request is not op
+        and request.called < (op.returned or 0.0)
+        for request in group
     )  # fmt: skip
     named = {} if is_repeated else {part_name(op.upload, n): value for n, value in op.parts}
     return [replace(end, parts=()), *_reads(op, named)]
@@ -437,6 +442,8 @@ def _is_ending(op: Op, group: list[Op]) -> bool:
     """Whether a request to complete or abort the upload was sent before ``op`` returned."""
     ends = (Kind.COMPLETE, Kind.ABORT)
     return any(
-        one.kind in ends and one.upload == op.upload and one.called < (op.returned or 0.0)
-        for one in group
+        request.kind in ends
+        and request.upload == op.upload
+        and request.called < (op.returned or 0.0)
+        for request in group
     )

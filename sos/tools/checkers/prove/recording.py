@@ -167,12 +167,12 @@ class Cell:
     def wake(self) -> None:
         """Treat the final reads so far as ordinary reads."""
         self.ops = [replace(op, is_final_read=False) for op in self.ops]
-        self.flaws = [replace(one, op=replace(one.op, is_final_read=False)) for one in self.flaws]
+        self.flaws = [
+            replace(flaw, op=replace(flaw.op, is_final_read=False)) for flaw in self.flaws
+        ]
 
     def lost_with_bucket(self) -> Iterator[tuple[Op, Op]]:
-        """Yield each undeleted write whose last final read received NoSuchBucket, with that
-        read.
-        """
+        """Yield each undeleted write with its last final read, if that got NoSuchBucket."""
         last = {(op.client, op.key): op for op in self.ops if op.is_final_read}
         for read in last.values():
             writes = [op for op in self.ops if op.key == read.key and op.kind in WRITES]
@@ -257,13 +257,13 @@ class Cell:
                         yield refused.pop(value), op
 
 
-def _common_bytes(one: bytes, other: bytes) -> int:
+def _common_bytes(first: bytes, second: bytes) -> int:
     """Return the length of the common prefix."""
     low = 0
-    high = min(len(one), len(other))
+    high = min(len(first), len(second))
     while low < high:
         middle = (low + high + 1) // 2
-        if one[:middle] == other[:middle]:
+        if first[:middle] == second[:middle]:
             low = middle
         else:
             high = middle - 1

@@ -91,9 +91,9 @@ class Report:
 
     @property
     def verdict(self) -> Verdict:
-        if any(one.verdict is Verdict.VIOLATED for one in self.extensions):
+        if any(result.verdict is Verdict.VIOLATED for result in self.extensions):
             return Verdict.VIOLATED
-        verdict = worst(one for one in self.rulings if one.property not in self.extras)
+        verdict = worst(ruling for ruling in self.rulings if ruling.property not in self.extras)
         return Verdict.INCONCLUSIVE if self.doubts and verdict is Verdict.HELD else verdict
 
 
@@ -108,7 +108,7 @@ class Run:
         self.phase = "probing the endpoints"
         self.is_removing = False  # only the cleanup remains
         self.notes: list[str] = []
-        self._doubts: list[str] = []  # about endpoints
+        self._doubts: list[str] = []  # see ``Report.doubts``
         self.started = time.monotonic()
         self._ids: Iterator[int] = count(1)
         self._random = random.Random(secrets.randbits(64))  # noqa: S311 - no secret
@@ -119,7 +119,7 @@ class Run:
         self._prefix = f"sos-prove/{secrets.token_hex(4)}/"
         self._is_bucket_ours = False  # whether cleanup is needed
         self._is_bucket_there = not self._is_own_bucket  # true only if that is certain
-        self._further_buckets: list[str] = []  # which the check of snapshots may have created
+        self._further_buckets: list[str] = []  # buckets that the snapshot check may have created
         self._seconds = 0.0
         self.began = asyncio.Event()
         self.may_end = asyncio.Event()  # while this is cleared, the load runs past its time
@@ -187,15 +187,16 @@ class Run:
     def _report(self, rulings: list[PropertyResult]) -> Report:
         endpoints = self._endpoints or self.plan.endpoints
         return Report(
-            rulings=rulings, endpoints=tuple(one.name for one in endpoints), seconds=self._seconds,
-            clients=self.plan.clients, tally=self.tally, operations=self.judge.operations,
+            rulings=rulings, endpoints=tuple(endpoint.name for endpoint in endpoints),
+            seconds=self._seconds, clients=self.plan.clients, tally=self.tally,
+            operations=self.judge.operations,
             keys=self.judge.keys, undecided=self.judge.undecided, notes=tuple(self.notes),
             extras=self.plan.extras, doubts=tuple(self._doubts), extensions=self._extensions,
         )  # fmt: skip
 
     def _undertested_endpoints(self) -> Iterator[str]:
         """Describe the endpoints with too few successful requests to support a verdict."""
-        for name in dict.fromkeys(one.name for one in self._endpoints):
+        for name in dict.fromkeys(endpoint.name for endpoint in self._endpoints):
             reasons = self.tally.troubles.get(name, Counter()).most_common(1)
             why = f" ({reasons[0][0]})" if reasons else ""
             reads, writes = (self.judge.heard[name, kind] for kind in (Kind.GET, Kind.PUT))
@@ -233,7 +234,9 @@ class Run:
         """Create the bucket through the first endpoint that can. Raises: _NoUsableEndpoint."""
         reasons = []
         for store in stores:
-            was_ours, self._is_bucket_ours = self._is_bucket_ours, True  # the response may be lost
+            was_ours = self._is_bucket_ours
+            # The request may create the bucket even if it is cancelled or its response is lost.
+            self._is_bucket_ours = True
             made = await with_retries(partial(store.create_bucket, self.plan.credentials.region))
             if made.is_ok or "AlreadyOwnedByYou" in made.reason:
                 self._is_bucket_there = True
@@ -286,7 +289,7 @@ class Run:
             async with asyncio.timeout(self.plan.seconds):
                 await self._stopping.wait()
         except TimeoutError:
-            ends = [asyncio.create_task(one.wait()) for one in (self.may_end, self._stopping)]
+            ends = [asyncio.create_task(event.wait()) for event in (self.may_end, self._stopping)]
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             for end in ends:
                 end.cancel()
@@ -302,7 +305,9 @@ class Run:
 
     async def _work(self, client: Client) -> None:
         while not self._stopping.is_set():
-            family = client.random.choices(WORKLOADS, [one.weight for one in WORKLOADS])[0]
+            family = client.random.choices(WORKLOADS, [workload.weight for workload in WORKLOADS])[
+                0
+            ]
             cell = self._cell(family)
             if cell is None:
                 await asyncio.sleep(0)  # try another workload
@@ -355,9 +360,9 @@ class Run:
         await check.run(grace_s=plan.final_read_s_max + plan.reread_pause_s)
         self._extensions = self.evidence.results()
         self._doubts += [
-            f"{one.extension.value}: {one.reason}"
-            for one in self._extensions
-            if plan.requires_extensions and one.verdict not in (Verdict.HELD, Verdict.VIOLATED)
+            f"{result.extension.value}: {result.reason}"
+            for result in self._extensions
+            if plan.requires_extensions and result.verdict not in (Verdict.HELD, Verdict.VIOLATED)
         ]
 
     # --- finishing a cell ---
@@ -395,9 +400,7 @@ class Run:
 
     # --- cleanup ---
     async def _clean(self) -> None:
-        """Delete the run's data, and the bucket if the run created it. Note anything left
-        behind.
-        """
+        """Delete the run's data, and the bucket if the run created it. Report what remains."""
         self._cleaning = asyncio.create_task(self._clean_through_any())
         # Deleting takes about as long as writing
         seconds_max = self.plan.clean_s_min + self.elapsed_s
@@ -430,8 +433,8 @@ class Run:
 
 def _inconclusive(reason: str) -> list[PropertyResult]:
     return [
-        PropertyResult(property=one, verdict=Verdict.INCONCLUSIVE, answers=0, reason=reason)
-        for one in Property
+        PropertyResult(property=prop, verdict=Verdict.INCONCLUSIVE, answers=0, reason=reason)
+        for prop in Property
     ]
 
 

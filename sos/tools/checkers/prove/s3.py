@@ -134,7 +134,7 @@ def xml_rows(document: str, element: str) -> Iterator[str]:
 
 def _printable(text: str) -> str:
     """Replace control characters, so that text from the store is safe to print."""
-    return "".join(one if one.isprintable() else " " for one in text)
+    return "".join(character if character.isprintable() else " " for character in text)
 
 
 def _strong(etag: str) -> str:

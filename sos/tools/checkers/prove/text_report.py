@@ -13,12 +13,14 @@ from sos.tools.checkers.prove.verdict import PropertyResult, Verdict
 def headline(report: Report) -> str:
     """Return the overall verdict as one line."""
     broken = [
-        PROPERTY_TEXTS[one.property].failure for one in report.rulings if is_breach(report, one)
+        PROPERTY_TEXTS[ruling.property].failure
+        for ruling in report.rulings
+        if is_breach(report, ruling)
     ]
     broken += [
-        EXTENSION_TEXTS[one.extension].failure
-        for one in report.extensions
-        if one.verdict is Verdict.VIOLATED
+        EXTENSION_TEXTS[result.extension].failure
+        for result in report.extensions
+        if result.verdict is Verdict.VIOLATED
     ]
     if broken:
         return f"Consistency violated: {', '.join(broken)}"
@@ -27,10 +29,12 @@ def headline(report: Report) -> str:
     return "No violation was found"
 
 
-def title_of(report: Report, one: Property) -> str:
+def title_of(report: Report, prop: Property) -> str:
     """Return the title of a property, marked as an extra if it does not affect the verdict."""
     return (
-        f"Extra: {PROPERTY_TEXTS[one].title}" if one in report.extras else PROPERTY_TEXTS[one].title
+        f"Extra: {PROPERTY_TEXTS[prop].title}"
+        if prop in report.extras
+        else PROPERTY_TEXTS[prop].title
     )
 
 

@@ -17,7 +17,7 @@ def draw(story: Explanation) -> str:
     """Return an ``<svg>`` element that uses the CSS classes ``write``, ``read`` and ``wrong``."""
     lanes = list(dict.fromkeys((line.who, line.through) for line in story.lines))
     place = _places(story)
-    width = max([*place.values(), *(place[one.start] + _width(one) for one in story.lines)]) + 30
+    width = max([*place.values(), *(place[line.start] + _width(line) for line in story.lines)]) + 30
     height = _TOP + len(lanes) * _LANE + 8
     parts = [
         f'<svg viewBox="0 0 {width} {height}" width="{width}" height="{height}" role="img" '
@@ -42,7 +42,7 @@ def _places(story: Explanation) -> dict[float, int]:
     place: dict[float, int] = {}
     at = _LEFT - _STEP_MIN
     for moment in moments:
-        ending = [place[one.start] + _width(one) for one in story.lines if one.stop == moment]
+        ending = [place[line.start] + _width(line) for line in story.lines if line.stop == moment]
         at = place[moment] = max([at + _STEP_MIN, *ending])
     return place
 

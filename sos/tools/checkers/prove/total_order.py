@@ -46,7 +46,7 @@ def finds_order(group: list[Op], *, tries_max: int = _TRIES_MAX) -> bool:
         ]
         harmless = [move for move in moves if changes_nothing(ops[move[0]])]
         for n, after in harmless[:1] or sorted(moves, key=lambda move: -ops[move[0]].called):
-            if (one := (after, placed | 1 << n)) not in tried:
-                tried.add(one)
-                stack.append(one)
+            if (successor := (after, placed | 1 << n)) not in tried:
+                tried.add(successor)
+                stack.append(successor)
     return False

@@ -148,19 +148,18 @@ class HistoryChecker:
 
     def broken(self) -> set[Property]:
         """Return the properties that are known to be violated so far."""
-        found = {one for one, _ in self._direct} | self._certainly_broken()
+        found = {prop for prop, _ in self._direct} | self._certainly_broken()
         return found - BY_ETAG if Property.ETAG in found else found
 
     def rule(self, tally: Tally) -> list[PropertyResult]:
         """Return the verdict on each property."""
         known_broken = self._certainly_broken()
-        if (
-            known_broken
-        ):  # analyze again: a correct response may have been blamed before these were known
+        if known_broken:
+            # Analyze again: a correct response may have been blamed before these were known.
             self._found.clear()
             for group in (*self._suspects, *self._mixed):
                 self._analyze(group, known_broken)
-        return [self._rule_on(one, tally) for one in Property]
+        return [self._rule_on(prop, tally) for prop in Property]
 
     def _take_broken(self, group: list[Op], cell: Cell) -> None:
         """Record a group that is not linearizable."""
@@ -173,14 +172,14 @@ class HistoryChecker:
             return
         if is_mixed:
             alike = [
-                one
-                for one in self._mixed
-                if _multi_register_kinds(one) == _multi_register_kinds(group)
+                earlier
+                for earlier in self._mixed
+                if _multi_register_kinds(earlier) == _multi_register_kinds(group)
             ]
-            is_one_more = len(alike) < _MIXED_MAX
+            is_below_limit = len(alike) < _MIXED_MAX
         else:
-            is_one_more = len(self._suspects) < _SUSPECTS_MAX
-        if is_one_more or self._is_new_violation(group):
+            is_below_limit = len(self._suspects) < _SUSPECTS_MAX
+        if is_below_limit or self._is_new_violation(group):
             (self._mixed if is_mixed else self._suspects).append(group)
             self._count(group, self._analyze(group, self._certainly_broken()))
         elif is_mixed:
@@ -190,7 +189,7 @@ class HistoryChecker:
         """Record an undecided group. No property that it could violate may be reported as held."""
         self.undecided += 1
         self._undecided_properties.update(
-            {one for _, decided in decisions(group) for one in decided}
+            {prop for _, decided in decisions(group) for prop in decided}
         )
         if any(op.is_final_read for op in group):  # a lost write looks like a deleted one
             self._undecided_properties.update({Property.KEPT, Property.DELETED})
@@ -198,7 +197,7 @@ class HistoryChecker:
     def _is_new_violation(self, group: list[Op]) -> bool:
         """Whether ``group`` shows a new violation, and the analysis budget is not used up."""
         try:
-            if not breaks_more(group, frozenset(one for one, _ in self._found)):
+            if not breaks_more(group, frozenset(prop for prop, _ in self._found)):
                 return False
         except Undecided:
             self._take_undecided(group)
@@ -223,30 +222,28 @@ class HistoryChecker:
     def _analyze(self, group: list[Op], known_broken: frozenset[Property]) -> set[Property]:
         """Record the properties that ``group`` violates, and return those that it supports."""
         broken, trusted = find_broken(group, known_broken)
-        if not broken and not trusted >= {
-            one for one in Property if NEEDS.get(one) not in known_broken
-        }:
+        checkable = {prop for prop in Property if NEEDS.get(prop) not in known_broken}
+        if not broken and not trusted >= checkable:
             found = shortest(group)  # too complex to attribute more precisely
             broken = {} if found is None else {property_of(found.culprit): found}
         self._found += [
-            (one, Finding(violation=violation, history=group)) for one, violation in broken.items()
+            (prop, Finding(violation=violation, history=group))
+            for prop, violation in broken.items()
         ]
         return trusted if Property.KEPT in trusted else set()
 
     def _certainly_broken(self) -> frozenset[Property]:
         """Return the properties whose violation is certain."""
-        return frozenset(one for one, found in self._found if is_plain(one, found.violation))
+        return frozenset(prop for prop, found in self._found if is_plain(prop, found.violation))
 
-    def _simplify(self, one: Property, finding: Finding) -> Finding:
-        """Simplify a finding. This may take seconds, so it is done only for the one that is
-        shown.
-        """
+    def _simplify(self, prop: Property, finding: Finding) -> Finding:
+        """Simplify a finding. This may take seconds, so only the reported finding is simplified."""
         if finding.history is None:
             return finding
-        plain = find_plain(finding.history, one)
+        plain = find_plain(finding.history, prop)
         if plain is None:
             return finding
-        return min(Finding(violation=plain), finding, key=lambda found: _effort(one, found))
+        return min(Finding(violation=plain), finding, key=lambda found: _effort(prop, found))
 
     def _take_flaws(self, cell: Cell) -> None:
         """Record the responses that are wrong in every order of operations."""
@@ -287,8 +284,8 @@ class HistoryChecker:
         refused = {op.id: op for op in cell.refused()}
         ids = {op.id for op in group}
         whole = next(
-            one for one in groups([*cell.history(), *refused.values()])
-            if any(op.id in ids for op in one)
+            candidate for candidate in groups([*cell.history(), *refused.values()])
+            if any(op.id in ids for op in candidate)
         )  # fmt: skip
         suspects = [op for op in whole if op.id in refused]
         certain = [op for op in whole if op.id not in refused]
@@ -310,59 +307,59 @@ class HistoryChecker:
         self._count(certain, set(Property))
         return True
 
-    def _doubt_on(self, one: Property, *, has_failed: bool) -> str:
+    def _doubt_on(self, prop: Property, *, has_failed: bool) -> str:
         """Return why the property cannot count as held despite its responses, or "".
 
         ``has_failed`` means that some of its requests failed.
         """
         if self.unexamined:
             return f"{self.unexamined} histories with violations were not analyzed"
-        if one in self._undecided_properties:
+        if prop in self._undecided_properties:
             return f"{self.undecided} histories were too complex to check"
-        if has_failed and one in _MUST_SUCCEED and self.answers[one] and not self.successes[one]:
+        if has_failed and prop in _MUST_SUCCEED and self.answers[prop] and not self.successes[prop]:
             return "the operation never succeeded"
-        unread = sum(own is one for own, _ in self.unread)
+        unread = sum(own is prop for own, _ in self.unread)
         if unread:
             return f"{unread} keys could not be read at the end"
-        if one is Property.MULTIPART and self.answers[one] and not self.joined:
+        if prop is Property.MULTIPART and self.answers[prop] and not self.joined:
             return "no two-part upload could be checked"
         return ""
 
-    def _rule_on(self, one: Property, tally: Tally) -> PropertyResult:
-        findings = [finding for own, finding in (*self._direct, *self._found) if own is one]
-        answers = self.answers[one]
-        needed = Property.ETAG if one in BY_ETAG else NEEDS.get(one)
-        if findings and one in BY_ETAG and needed in self.broken():
-            return _blocked_by(one, answers, needed)
+    def _rule_on(self, prop: Property, tally: Tally) -> PropertyResult:
+        findings = [finding for own, finding in (*self._direct, *self._found) if own is prop]
+        answers = self.answers[prop]
+        needed = Property.ETAG if prop in BY_ETAG else NEEDS.get(prop)
+        if findings and prop in BY_ETAG and needed in self.broken():
+            return _blocked_by(prop, answers, needed)
         if findings:
-            best = self._simplify(one, min(findings, key=lambda finding: _effort(one, finding)))
+            best = self._simplify(prop, min(findings, key=lambda finding: _effort(prop, finding)))
             return PropertyResult(
-                property=one, verdict=Verdict.VIOLATED, answers=answers, times=len(findings),
+                property=prop, verdict=Verdict.VIOLATED, answers=answers, times=len(findings),
                 finding=best
             )  # fmt: skip
-        asked = _REQUIRED_REQUESTS.get(one, ())
+        asked = _REQUIRED_REQUESTS.get(prop, ())
         reasons: Counter[str] = Counter()
         for (kind, condition, why), count in tally.reasons.items():
             if (kind, condition) in asked:
                 reasons[why] += count
         reason = reasons.most_common(1)[0][0] if reasons else ""
         is_unsupported = any(tally.fates[*request, OutcomeKind.UNSUPPORTED] for request in asked)
-        if is_unsupported and not self.successes[one] and one not in _INDISPENSABLE:
+        if is_unsupported and not self.successes[prop] and prop not in _INDISPENSABLE:
             return PropertyResult(
-                property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason
+                property=prop, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason
             )
-        if one is Property.REFUSED and not answers and all(
+        if prop is Property.REFUSED and not answers and all(
             self._rule_on(other, tally).verdict is Verdict.UNSUPPORTED for other in _REFUSABLE
         ):  # fmt: skip
             reason = "the store supports no request that could be rejected"
             return PropertyResult(
-                property=one, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason
+                property=prop, verdict=Verdict.UNSUPPORTED, answers=0, reason=reason
             )
-        doubt = self._doubt_on(one, has_failed=bool(reasons))
+        doubt = self._doubt_on(prop, has_failed=bool(reasons))
         if answers >= ANSWERS_MIN and not doubt:
-            return PropertyResult(property=one, verdict=Verdict.HELD, answers=answers)
+            return PropertyResult(property=prop, verdict=Verdict.HELD, answers=answers)
         if needed in self.broken():
-            return _blocked_by(one, answers, needed)
+            return _blocked_by(prop, answers, needed)
         few = (
             f"only {answers} responses could be checked"
             if answers
@@ -370,7 +367,7 @@ class HistoryChecker:
         )
         why = doubt or few
         return PropertyResult(
-            property=one, verdict=Verdict.INCONCLUSIVE, answers=answers,
+            property=prop, verdict=Verdict.INCONCLUSIVE, answers=answers,
             reason=f"{why}: {reason}" if reason else why,
         )  # fmt: skip
 
@@ -383,10 +380,10 @@ def _is_explained(group: list[Op]) -> bool | None:
         return finds_order(group, tries_max=_ORDERS_MAX) or None
 
 
-def _blocked_by(one: Property, answers: int, needed: Property) -> PropertyResult:
+def _blocked_by(prop: Property, answers: int, needed: Property) -> PropertyResult:
     reason = f"cannot be checked while this property is violated: {PROPERTY_TEXTS[needed].title}"
     return PropertyResult(
-        property=one, verdict=Verdict.INCONCLUSIVE, answers=answers, reason=reason
+        property=prop, verdict=Verdict.INCONCLUSIVE, answers=answers, reason=reason
     )
 
 
@@ -401,9 +398,9 @@ def _multi_register_kinds(group: list[Op]) -> set[Kind]:
     return {op.kind for op in group} & {Kind.COPY, Kind.LIST, Kind.COMPLETE}
 
 
-def _effort(one: Property, finding: Finding) -> tuple[bool, int]:
+def _effort(prop: Property, finding: Finding) -> tuple[bool, int]:
     """Rank a finding by how hard it is to read."""
-    return not is_plain(one, finding.violation), len(finding.violation.ops)
+    return not is_plain(prop, finding.violation), len(finding.violation.ops)
 
 
 def worst(rulings: Iterable[PropertyResult]) -> Verdict:

@@ -133,9 +133,7 @@ class Client:
 
     # --- uploads ---
     async def create_upload(self, cell: Cell, key: str) -> Upload | None:
-        """Create an upload. This is not recorded, because no client can use the id before it
-        returns.
-        """
+        """Create an upload. This is not recorded, because no client knows the id beforehand."""
         await self._limiter.acquire()
         outcome = await self.store.create_upload(key)
         self._note(Kind.COMPLETE, "", outcome, 0)
@@ -172,7 +170,7 @@ class Client:
         """Complete the upload with the latest parts that any client knows."""
         named = tuple(sorted(upload.newest.items()))
         values = tuple((number, cell.value_of_etag(etag)) for number, etag in named)
-        value = "+".join(one for _, one in values)
+        value = "+".join(part_value for _, part_value in values)
         cell.know(upload.whole(dict(named)), value)
         cell.learn(upload.etag(dict(named)), value)
         op = self._call(self.next_id(), Kind.COMPLETE, upload.key, value=value)
@@ -278,7 +276,7 @@ def _with_response(cell: Cell, op: Op, outcome: Outcome) -> Op:
         listed = {key: cell.value_of_size(e.size, e.etag) for key, e in outcome.entries.items()}
         covered = tuple(key for key in op.keys if _page_covers(key, outcome))
         op = replace(op, listed=listed, keys=covered)
-        cell.labels += [(op, listed[key], one.etag) for key, one in outcome.entries.items()]
+        cell.labels += [(op, listed[key], entry.etag) for key, entry in outcome.entries.items()]
         wrong = [f"{key.rpartition('/')[2]} twice" for key in outcome.repeated]
         # A store that keeps keys as files may list a directory.
         strange = [key for key in listed if key not in cell.keys and not key.endswith("/")]
@@ -308,11 +306,11 @@ async def run_final_read(
     ``seconds_max`` bounds the retries of one reader whose endpoint is failing.
     """
     keys = sorted({op.key for op in cell.ops if op.key in cell.keys})
-    await asyncio.gather(*(_read_keys(one, cell, keys, seconds_max) for one in readers))
+    await asyncio.gather(*(_read_keys(reader, cell, keys, seconds_max) for reader in readers))
     if await asyncio.to_thread(_is_something_lost, cell):
         cell.wake()
         await asyncio.sleep(pause_s)
-        await asyncio.gather(*(_read_keys(one, cell, keys, seconds_max) for one in readers))
+        await asyncio.gather(*(_read_keys(reader, cell, keys, seconds_max) for reader in readers))
 
 
 async def _read_keys(reader: Client, cell: Cell, keys: Iterable[str], seconds_max: float) -> None:
@@ -331,9 +329,7 @@ async def _read_keys(reader: Client, cell: Cell, keys: Iterable[str], seconds_ma
 
 
 def _is_something_lost(cell: Cell) -> bool:
-    """Whether a key is unreadable, or the final read shows a loss that no refused write
-    explains.
-    """
+    """Whether a key is unreadable, or a final read shows a loss that no refused write explains."""
     if cell.unread() or any(cell.lost_with_bucket()) or any(cell.lost_copies()):
         return True
     history = cell.history()

@@ -68,9 +68,7 @@ class Reporter:
         self._write({"begun": True})
 
     def finding(self, part: str, where: str, what: str, *, is_damage: bool = True) -> None:
-        """Report a finding. After ``FINDINGS_MAX`` of one part and kind, the rest are only
-        counted.
-        """
+        """Report a finding. Beyond ``FINDINGS_MAX`` for one part and kind, only count it."""
         self._counts[part, is_damage] += 1
         if self._counts[part, is_damage] <= FINDINGS_MAX:
             found = Finding(part=part, where=where, what=what, is_damage=is_damage)
@@ -189,21 +187,32 @@ def _verify_blobs(directory: Path, node: NodeId, stored: View, reporter: Reporte
     done = 0
     count = 0
     if view.has_holder_index():
-        total = sum(one.node_bytes for one in view.holder_sets() if node in one.holders)
+        total = sum(
+            holder_set.node_bytes for holder_set in view.holder_sets() if node in holder_set.holders
+        )
     redundancy = Redundancy(placement_policy(view), _members(directory, view))
 
-    def is_read(record: BlobRecord | None) -> bool:
-        """Whether this node should have the file, or the members cannot supply its bytes."""
+    def needs_check(record: BlobRecord | None) -> bool:
+        """Whether this node should have the file, or the catalog counts the blob as lost.
+
+        A lost blob is looked for too, because this node may have a replica that is not listed.
+        """
         if record is None:
             return False
         return node in record.holders or redundancy.of(record.scheme).is_lost(record.nodes)
 
     def is_released(record: BlobRecord | None) -> bool:
         """Whether a later entry, which may never commit, releases this node's replica."""
-        return record is not None and node in record.holders and not is_read(view.blob(record.blob))
+        return (
+            record is not None
+            and node in record.holders
+            and not needs_check(view.blob(record.blob))
+        )
 
+    # ``view`` includes the journal's unapplied entries, which may never commit. A replica that only
+    # those entries release must still be intact, so it is checked as well.
     released = () if view is stored else filter(is_released, blob_records(stored))
-    for record in chain(filter(is_read, blob_records(view)), released):
+    for record in chain(filter(needs_check, blob_records(view)), released):
         is_lost = redundancy.of(record.scheme).is_lost(record.nodes)
         expected = Expected(blob_id=record.blob, size_bytes=record.size_bytes, crc64=record.crc64)
         root, checked = _check_on_any_disk(roots, expected)
@@ -226,7 +235,7 @@ def _verify_blobs(directory: Path, node: NodeId, stored: View, reporter: Reporte
     unreferenced = [
         (root, blob)
         for root, blob in files
-        if not (is_read(view.blob(blob)) or is_released(stored.blob(blob)))
+        if not (needs_check(view.blob(blob)) or is_released(stored.blob(blob)))
     ]
     for root, blob in unreferenced[:_UNREFERENCED_MAX]:
         what = (
@@ -253,7 +262,7 @@ def _members(directory: Path, view: View) -> Sequence[ListedMember]:
 
 
 def _check_on_any_disk(roots: list[Path], expected: Expected) -> tuple[Path, Checked]:
-    """Return the disk with an intact file, else one with any file, else the first."""
+    """Check each disk. Prefer an intact file, then any file that exists, then the first disk."""
     results = []
     for root in roots:
         checked = check_replica(ReadOnlyDisk(), str(root), expected)
@@ -341,8 +350,8 @@ def _place(directory: Path, path: str) -> str:
 def blob_directories(data: Path, on_damage: Callable[[str, str], None]) -> list[Path]:
     """Return ``DIR/blobs`` and every disk in use that is present.
 
-    ``on_damage`` gets the place and a description of each disk that is not. Raises: NewerFormat,
-    Unreadable.
+    ``on_damage`` receives the path and a description of each missing or unreadable disk.
+    Raises: NewerFormat, Unreadable.
     """
     found = [data / "blobs"]
     try:

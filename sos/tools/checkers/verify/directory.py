@@ -298,7 +298,8 @@ class _Verification:
             self._damage("journal", "journal", cause_of(error))
             return None
         facts = self._report.facts
-        facts["journal_first"], facts["journal_last"] = journal.first_index, journal.last_index
+        facts["journal_first"] = journal.first_index
+        facts["journal_last"] = journal.last_index
         facts["term"] = journal.getCurrentTerm()
         if journal.recovered.torn_tail:
             what = "the tail was never synced: the next start truncates it without data loss"
@@ -338,9 +339,7 @@ class _Verification:
         return how
 
     def _take(self, document: dict[str, Any]) -> bool:
-        """Process one output line of the child. Returns True for the last. Raises:
-        NotVerifiable.
-        """
+        """Process a line of the child, and return whether it is the last. Raises: NotVerifiable."""
         if "finding" in document:
             self._found(Finding(**document["finding"]))
         elif "progress" in document:

@@ -26,24 +26,32 @@ from sos.tools.checkers.verify.replay import replay_journal
 
 
 def count_unavailable(reports: Mapping[str, VerifyReport]) -> int | None:
-    """Count by the newest catalog and journal, or return None if unknown. Raises: NotVerifiable."""
-    facts = {path: one.facts for path, one in reports.items() if "applied_index" in one.facts}
+    """Count the blobs that the directories together cannot supply. Raises: NotVerifiable.
+
+    The newest catalog and its journal decide which blobs exist. None means an unknown count.
+    """
+    facts = {
+        path: report.facts for path, report in reports.items() if "applied_index" in report.facts
+    }
     if not facts:
         return None
-    if len({one["cluster_id"] for one in facts.values()}) > 1:
+    if len({directory_facts["cluster_id"] for directory_facts in facts.values()}) > 1:
         raise NotVerifiable("these directories belong to different stores: verify each store alone")
     newest = max(facts, key=lambda path: _recency(reports[path]))
-    verified = {path: one.node if one.is_clean else "" for path, one in reports.items()}
+    verified = {path: report.node if report.is_clean else "" for path, report in reports.items()}
     command = child_command(__name__, newest, json.dumps(verified))
     done = subprocess.run(command, capture_output=True, check=False)  # noqa: S603 - our own module
     if done.returncode:
         return None
-    # The lost entries of a damaged journal may name further blobs.
-    return int(done.stdout) or (0 if _has_intact_journal(reports[newest]) else None)
+    count = int(done.stdout)
+    # The lost entries of a damaged journal may name further blobs, so a count of 0 proves nothing.
+    if count == 0 and not _has_intact_journal(reports[newest]):
+        return None
+    return count
 
 
 def _recency(report: VerifyReport) -> tuple[int, int, int, bool]:
-    """Order directories as an election orders logs."""
+    """Return a sort key: the recovery epoch, and then Raft's order of logs by term and index."""
     term = report.facts.get("replayed_term", report.facts["applied_term"])
     index = report.facts.get("replayed_index", report.facts["applied_index"])
     return report.epoch, term, index, _has_intact_journal(report)
@@ -54,7 +62,12 @@ def _has_intact_journal(report: VerifyReport) -> bool:
 
 
 def _count(catalog: Path, verified: Mapping[str, str]) -> int:
-    """``verified`` has each directory's node if its listed files need not be read again."""
+    """Count the unavailable blobs. This runs in the child process.
+
+    ``verified`` maps each directory to its node if the directory verified without damage, and
+    otherwise to "". A file that the catalog lists for such a node was already read, so it only has
+    to exist. Any other file is read and checked here.
+    """
     roots = {
         str(root): node
         for path, node in verified.items()
@@ -71,6 +84,7 @@ def _count(catalog: Path, verified: Mapping[str, str]) -> int:
         )
 
     def is_unavailable(record: BlobRecord) -> bool:
+        # An inline body is in the catalog, and a fragment is counted with its parent.
         if record.inline or record.parent is not None:
             return False
         if record.scheme and sum(map(has_file, record.fragment_records())) >= record.scheme.data:

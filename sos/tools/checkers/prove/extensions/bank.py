@@ -34,7 +34,7 @@ _HEADER_BYTES = 32  # random, so that no ETag of an account repeats
 _PARCEL_BYTES = 70_000  # too large for a store to keep with its metadata
 _PART_BYTES_MIN = 5 * 1024 * 1024
 _UPLOAD_TIMEOUT_S = 4.0  # per part, for the first attempt
-_REPEAT_SHARE = 0.5  # of the acknowledged transactions, which are sent again
+_REPEAT_SHARE = 0.5  # the share of acknowledged transactions that are sent again
 
 Operation = dict[str, str]
 
@@ -115,11 +115,13 @@ class Bank:
     async def move(self, session: Session) -> None:
         """Give a parcel a new key with a move, with a copy and a delete, or with RenameObject."""
         parcel = session.random.choice(self._parcels)
-        source, key = parcel.key, self._new_key(parcel.name)
+        source = parcel.key
+        key = self._new_key(parcel.name)
         method = session.random.choice(("move", "copy", "rename"))
         name = f"{method} {next(self._serials)}"
         if method == "rename":
-            token, called = secrets.token_hex(16), time.monotonic()
+            token = secrets.token_hex(16)
+            called = time.monotonic()
             outcome = await session.resolve(lambda store: store.rename(source, key, token))
             if outcome.is_ok:
                 self._record(name, called, [Change(key, parcel.etag), Change(source, None)], {})
@@ -145,7 +147,8 @@ class Bank:
 
         Each attempt has a new key, because a failed attempt may still take effect later.
         """
-        key, called = "", time.monotonic()
+        key = ""
+        called = time.monotonic()
 
         async def put(store: Store) -> Outcome:
             nonlocal key
@@ -166,7 +169,8 @@ class Bank:
 
     async def _upload(self, session: Session, parts: Sequence[bytes]) -> tuple[str, str]:
         """Like ``write``, with a multipart upload."""
-        key, called = "", time.monotonic()
+        key = ""
+        called = time.monotonic()
 
         async def upload(store: Store) -> Outcome:
             nonlocal key
@@ -206,10 +210,12 @@ class Bank:
         results = json_rows(outcome, "results")
         if results is None or len(results) != len(operations):
             raise self._violation(Extension.TRANSACTION, f"{name} lacks a result per operation")
-        changes = [Change(one["from"], None) for one in operations if one["op"] == "move"]
+        changes = [
+            Change(operation["from"], None) for operation in operations if operation["op"] == "move"
+        ]
         changes += [
-            Change(one["key"], None if one["op"] == "delete" else etag_in(result))
-            for one, result in zip(operations, results, strict=True)
+            Change(operation["key"], None if operation["op"] == "delete" else etag_in(result))
+            for operation, result in zip(operations, results, strict=True)
         ]
         self._record(name, called, changes, conditions)
         if session.random.random() < _REPEAT_SHARE:

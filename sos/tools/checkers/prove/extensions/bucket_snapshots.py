@@ -86,7 +86,8 @@ class SnapshotRound:
     async def _call(self, method: str, resource: str, arguments: dict[str, str]) -> Outcome:
         """Send a request until the store decides. Its headers make the retries idempotent."""
         query = urlencode(sorted({resource: "", **arguments}.items()))
-        invocation, attempts = ("amz-sdk-invocation-id", str(uuid4())), count(1)
+        invocation = ("amz-sdk-invocation-id", str(uuid4()))
+        attempts = count(1)
 
         async def attempt(store: Store) -> Outcome:
             number = ("amz-sdk-request", f"attempt={next(attempts)}")
@@ -126,12 +127,14 @@ class SnapshotRound:
         last_failure = self._evidence.last_failure
         page = await self._rival.resolve(lambda store: store.at(bucket).list_keys(self._prefix))
         if page.reason == NO_BUCKET:
-            self._evidence.last_failure = last_failure  # this response is an answer
+            self._evidence.last_failure = last_failure  # an absent bucket is no failure here
         elif not page.is_ok:
             raise RoundAbandoned
-        listed = {key.removeprefix(self._prefix): one.size for key, one in page.entries.items()}
+        listed = {key.removeprefix(self._prefix): entry.size for key, entry in page.entries.items()}
         found = listed if page.is_ok else None
-        sizes = [None if one is None else {key: len(one[key]) for key in one} for one in allowed]
+        sizes = [
+            None if state is None else {key: len(state[key]) for key in state} for state in allowed
+        ]
         self._require(found in sizes, f"{what} listed the sizes {found}; expected one of {sizes}")
         return allowed[sizes.index(found)] or {}
 

@@ -21,7 +21,7 @@ from sos.tools.checkers.prove.s3 import Outcome, Store
 NOT_ENABLED = "404 ChangeFeedNotEnabled"  # a value of ``Outcome.reason``
 _EXPIRED = "410 CursorExpired"
 _LIMITS = (3, 10, 1000)  # a small limit may fall inside a transaction
-_EMPTY_PAGES_MIN = 3  # before an event counts as missing
+_EMPTY_PAGES_MIN = 3  # an event counts as missing only after this many empty pages
 _PAUSE_S = 0.05  # after an empty page, in case the store does not wait
 _RECONNECT_S = 0.5
 

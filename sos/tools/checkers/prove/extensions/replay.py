@@ -48,7 +48,7 @@ def find_violations(
         yield from miscounted
         return
     places = {event.change: place for place, event in enumerate(events)}
-    ordered = sorted(commits, key=lambda commit: min(places[one] for one in commit.changes))
+    ordered = sorted(commits, key=lambda commit: min(places[change] for change in commit.changes))
     yield from _misgrouped(events, ordered, places)
     state: dict[str, str] = {}
     latest: Commit | None = None  # of the commits so far, the one that began last

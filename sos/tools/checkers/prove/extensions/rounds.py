@@ -146,7 +146,7 @@ class ExtensionCheck:
     async def _start_consumer(self, prefix: str) -> Consumer | None:
         """Return a consumer at the end of the feed, or None if the bucket has no feed.
 
-        Only an operator can enable the feed for good, but a listener needs only S3 keys.
+        Only an operator can enable the feed permanently, but a listener needs only S3 keys.
         """
         if Extension.FEED in self._evidence.unsupported:
             return None
@@ -208,7 +208,8 @@ class ExtensionCheck:
                 is_abandoned = True
 
         await asyncio.gather(
-            repeat(bank.move, self._mover), *(repeat(bank.transfer, one) for one in self._tellers)
+            repeat(bank.move, self._mover),
+            *(repeat(bank.transfer, teller) for teller in self._tellers),
         )
         if is_abandoned:
             raise RoundAbandoned
@@ -229,7 +230,7 @@ class ExtensionCheck:
     def _check_feed(self, consumer: Consumer, bank: Bank, listing: dict[str, str]) -> None:
         uncertain = bank.uncertain_keys
         events = [event for event in consumer.events if event.change.key not in uncertain]
-        commits = [one for one in bank.commits if one.changes[0].key not in uncertain]
+        commits = [commit for commit in bank.commits if commit.changes[0].key not in uncertain]
         listed = {key: etag for key, etag in listing.items() if key not in uncertain}
         self._evidence.answers[Extension.FEED] += len(events)
         if violation := next(find_violations(events, commits, listed), ""):

@@ -45,7 +45,7 @@ class Session:
         self, request: Request, *, store: Store | None = None, timeout_s: float = _FIRST_TIMEOUT_S
     ) -> Outcome:
         """Make one attempt. After a failure, back off and prefer another endpoint."""
-        others = [one for one in self.stores if one is not self._failed]
+        others = [candidate for candidate in self.stores if candidate is not self._failed]
         store = store or self.random.choice(others or self.stores)
         await asyncio.sleep(self._back_off_s)
         await self._limiter.acquire()
