@@ -60,7 +60,7 @@ def describe_feed(feed: FeedRow) -> str:
         return "disabled"
     state = "enabled" if feed.is_enabled else "disabled"
     is_reading = {"notifications": feed.has_notifications, "listeners": feed.has_listeners}
-    if readers := [each for each in is_reading if is_reading[each]]:
+    if readers := [reader for reader in is_reading if is_reading[reader]]:
         state += f", recording for {' and '.join(readers)}"
     return f"{state}, keeps events for {format_duration(feed.keep_s)}"
 

@@ -237,7 +237,8 @@ def send_signed(
     Raises: AdminUnreachable, AdminRefused, and what ``source`` raises.
     """
     with closing(_Connection(address, method, timeout_s)) as connection:
-        challenge, nonce = connection.challenge(), secrets.token_hex(RANDOM_BYTES)
+        challenge = connection.challenge()
+        nonce = secrets.token_hex(RANDOM_BYTES)
         endpoint = AdminEndpoint.of(address)
         with source(challenge) as given:
             secret = endpoint.renewed(given)

@@ -175,7 +175,8 @@ class Connection(web.RequestHandler):
         self._progress += bool(data)
         data = self._withheld + data
         allowed_bytes = max(2 * _KEEP_ALIVE_BYTES_MAX - self._received_bytes, 0)
-        data, self._withheld = data[:allowed_bytes], data[allowed_bytes:]
+        self._withheld = data[allowed_bytes:]
+        data = data[:allowed_bytes]
         self._received_bytes += len(data)
         if self._withheld:
             self._socket_transport.pause_reading()

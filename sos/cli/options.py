@@ -53,7 +53,7 @@ class NodeCommand(click.Command):
 
 def with_switch_values(args: list[str]) -> list[str]:
     """Give the value true to each true|false flag that has none."""
-    switches = {each.option.flag for each in SETTINGS if each.option.format is BOOLEAN}
+    switches = {setting.option.flag for setting in SETTINGS if setting.option.format is BOOLEAN}
     words = list(args)
     for at, word in enumerate(args):
         if word == "--":

@@ -31,9 +31,9 @@ def report_differences(
     found = list(differences)
     if found and not as_json:
         click.echo("Differences in protection:", err=True)
-        for each in found:
-            consequence = each.consequence.value.replace("_", " ")
-            subject = f"{each.bucket or 'all buckets'}, {each.aspect} ({consequence})"
-            click.echo(f"  {for_terminal(f'{subject}: {each.message}')}", err=True)
+        for difference in found:
+            consequence = difference.consequence.value.replace("_", " ")
+            subject = f"{difference.bucket or 'all buckets'}, {difference.aspect} ({consequence})"
+            click.echo(f"  {for_terminal(f'{subject}: {difference.message}')}", err=True)
     if found and strict:
         fail("the protection differs, and --strict was given. Nothing was undone.")

@@ -78,7 +78,8 @@ def _exit_on_signals() -> None:
 
 
 def _serve(start: _Start) -> NoReturn:
-    config, stop = start.config, asyncio.Event()
+    config = start.config
+    stop = asyncio.Event()
     restart = Restart("sos.node.single_process", json.dumps(msgspec.to_builtins(start)).encode())
     prepare_start(config)
     launcher = SystemLauncher(config, flags=start.port_flags)

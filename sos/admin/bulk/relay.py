@@ -65,7 +65,8 @@ async def relay(transport: asyncio.Transport, request: Request, address: Private
             return
         transport.set_protocol(client)
         client.connection_made(transport)
-        client.other, gateway.other = gateway, client
+        client.other = gateway
+        gateway.other = client
         opening = {"headers": request.headers, "body": request.body.hex(), "client": request.client}
         gateway.transport.write(json.dumps(opening).encode() + b"\n")
         transport.write(_SWITCHING)

@@ -155,7 +155,8 @@ class BulkServer:
         try:
             async with asyncio.timeout(STALL_S_MAX):
                 opening = json.loads(await reader.readuntil())
-            client, root = opening["client"], self._root_key()
+            client = opening["client"]
+            root = self._root_key()
             proof = RequestSignature.verified(
                 root.secret_key,
                 method="POST",

@@ -20,8 +20,10 @@ async def run_actions(call: Call, body: ops.Actions) -> Response:
     """
     identities = await call.stores.identities()
     steps = [
-        identities.step(one.action, one.arguments, one.sealed_arguments, call.caller.secret)
-        for one in body.actions
+        identities.step(
+            requested.action, requested.arguments, requested.sealed_arguments, call.caller.secret
+        )
+        for requested in body.actions
     ]
     return await identities.run(
         body.account, steps, call.caller, client=call.client, notices=call.notices
@@ -40,8 +42,11 @@ async def manage_own_keys(call: Call, body: ops.OwnAction) -> Response:
         return error_response(403, "the root key belongs to no user: name a user")
     if not call.stores.serves_iam_api:
         return error_response(403, "with --s3-iam-api false, only an administrator manages keys")
-    identities, [one] = await call.stores.identities(), body.actions
-    step = identities.step(one.action, one.arguments, one.sealed_arguments, call.caller.secret)
+    identities = await call.stores.identities()
+    [requested] = body.actions
+    step = identities.step(
+        requested.action, requested.arguments, requested.sealed_arguments, call.caller.secret
+    )
     return await identities.run_own(
         call.caller.login,
         step,

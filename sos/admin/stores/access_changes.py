@@ -220,10 +220,12 @@ def _subject(view: View, record: IdentityRecord) -> Subject:
         label,
         principal,
         suspension="" if record.enabled else f"{label} is disabled",
+        # An inline policy is left out, because its name already includes the group.
         groups={
-            policy.name: group
-            for group, policy in _attached(reader, record)
-            if group and not policy.name.startswith("inline ")  # Such a name includes the group.
+            policy.name: group.name
+            for group in filter(None, map(reader.identity, record.groups))
+            if group.enabled
+            for policy in managed_policies(reader, group.attached_policies)
         },
         members=tuple(_subject(view, member) for member in members),
     )

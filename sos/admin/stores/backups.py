@@ -97,7 +97,7 @@ class LifecyclePauses:
     async def of_buckets(self, after: str) -> list[PauseRow]:
         """Return the page of paused buckets after the name ``after``. An empty page is the end."""
         with await self._catalog.view() as view:
-            return [_row(*each) for each in view.paused_buckets(after=after, limit=_PAGE_ROWS)]
+            return [_row(*paused) for paused in view.paused_buckets(after=after, limit=_PAGE_ROWS)]
 
     async def pause(self, bucket: str | None, reason: str) -> bool:
         """Pause the rules, and return whether that changed anything."""

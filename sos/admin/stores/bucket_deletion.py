@@ -156,7 +156,9 @@ class BucketDeletion:
         if not isinstance(result, DeletedMany):
             return position  # The access settings changed. The next step reads them again.
         self._batch_size(command.bucket).note(len(command.entries), began_s)
-        deleted = position.deleted + sum(not isinstance(one, Rejection) for one in result.outcomes)
+        deleted = position.deleted + sum(
+            not isinstance(outcome, Rejection) for outcome in result.outcomes
+        )
         if Rejection.OBJECT_LOCKED in result.outcomes:
             key = command.entries[result.outcomes.index(Rejection.OBJECT_LOCKED)].key
             async with self._catalog.bucket(command.bucket) as (_, bucket):

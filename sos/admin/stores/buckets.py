@@ -243,14 +243,15 @@ class Buckets:
         """Confirm the grants of a carried policy. Return the confirmed names, and those left."""
         for _ in conflict_attempts(self._catalog.slowdown):
             async with self._catalog.bucket(name) as (view, bucket):
-                old, signer = describe(view, bucket), signer_for(view, bucket.owner)
+                old = describe(view, bucket)
+                signer = signer_for(view, bucket.owner)
                 new = carry(view, old, bucket=name, owner=bucket.owner, allows_namesakes=True)
             if bucket.is_mirror:
                 raise Conflict(f"{name} is a mirror: use `sos mirror promote --allow-namesakes`")
             if not has_same_statements(old, new):
                 raise Conflict(f"the policy of {name} would exceed its limits: shorten it first")
             left = unconfirmed_names(new)
-            confirmed = [each for each in unconfirmed_names(old) if each not in left]
+            confirmed = [namesake for namesake in unconfirmed_names(old) if namesake not in left]
             command = PutBucketSetting(
                 access_key=signer,
                 bucket=name,

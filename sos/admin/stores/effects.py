@@ -180,8 +180,10 @@ class _Review:
     async def _obstacle_to_all(self, subject: Subject, right: Right) -> str:
         if not (cause := self._obstacle(subject, right)):
             return ""
+        if subject.suspension:
+            return cause
         # A bucket policy can name a member, but never a group.
-        for member in () if subject.suspension else subject.members:
+        for member in subject.members:
             if not await self._may_check() or not self._obstacle(member, right):
                 return ""
         return cause

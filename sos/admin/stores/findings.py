@@ -52,7 +52,7 @@ def _checks(view: View, has_level: bool) -> Iterator[_Check]:
     """Each check must be short, because it runs on Raft's event loop."""
     yield _check_skipped
     yield _check_secrets
-    yield from (partial(_check_differences, one.bucket, has_level) for one in mirrors(view))
+    yield from (partial(_check_differences, mirror.bucket, has_level) for mirror in mirrors(view))
     for policy in (*bucket_policies(view), *identity_policies(view, "Deny")):
         yield partial(_check_denies, policy)
     for policy in identity_policies(view, "Federated"):
@@ -73,25 +73,29 @@ def _check_differences(name: str, has_level: bool, view: View) -> Iterator[Findi
     if mirror is None or name == ALL_BUCKETS or not mirror.states:
         return
     if current := current_differences(view, mirror):
-        what = f"mirror of {name}: {' '.join(one.message for one in current)}"
+        what = f"mirror of {name}: {' '.join(difference.message for difference in current)}"
         do = f"correct that, or run `sos mirror set {name} --access own` if it is intended"
         note = strict_note(Runbook.MIRROR_OPEN, what, do)
         if mirror.access is MirrorAccess.OWN:
             note = replace(note, do="nothing, if `--access own` is intended", fails_strict=False)
         yield note
     if planned := plan_promotion(view, mirror, has_level=has_level).differences:
-        what = f"after a promotion of {name}: {' '.join(one.message for one in planned)}"
+        what = (
+            f"after a promotion of {name}: {' '.join(difference.message for difference in planned)}"
+        )
         do = f"see `sos mirror promote {name} --dry-run`, and prepare this cluster"
-        is_avoidable = not all(one.is_usual_for_mirror for one in planned)
+        is_avoidable = not all(difference.is_usual_for_mirror for difference in planned)
         yield replace(strict_note(Runbook.MIRROR_PROMOTION, what, do), fails_strict=is_avoidable)
 
 
 def _check_skipped(view: View) -> Iterator[Finding]:
     search = view.get(MIRRORS, ALL_BUCKETS)
-    for one in skipped_buckets(view, search) if search else ():
+    if search is None:
+        return
+    for skipped in skipped_buckets(view, search):
         do = "a failover would lack what is skipped: include it, unless that is intended"
-        note = strict_note(Runbook.MIRROR_SKIPS, f"sos mirror {one.describe()}", do)
-        yield replace(note, fails_strict=not one.is_excluded)
+        note = strict_note(Runbook.MIRROR_SKIPS, f"sos mirror {skipped.describe()}", do)
+        yield replace(note, fails_strict=not skipped.is_excluded)
 
 
 def _check_denies(policy: StoredPolicy, _: View) -> Iterator[Finding]:
@@ -108,9 +112,13 @@ def _check_trust(policy: StoredPolicy, _: View) -> Iterator[Finding]:
 
 def _check_secrets(view: View) -> Iterator[Finding]:
     selections = {
-        (one.source.access_key, one.source.url, ALL_BUCKETS if one.is_from_all else one.bucket)
-        for one in mirrors(view)
-        if not one.source.secret.key_id
+        (
+            mirror.source.access_key,
+            mirror.source.url,
+            ALL_BUCKETS if mirror.is_from_all else mirror.bucket,
+        )
+        for mirror in mirrors(view)
+        if not mirror.source.secret.key_id
     }
     for access_key, url, name in sorted(selections):
         selection = "--all" if name == ALL_BUCKETS else name

@@ -124,7 +124,7 @@ class Identities:
             return error_response(error.status, f"{error.code}: {error.message}", error.code)
         grants = stated_grants(operator.account, steps)
         notices += await self.effects.of_actions(changes, grants, caller)
-        return json_response({"results": [msgspec.to_builtins(one) or {} for one in results]})
+        return json_response({"results": [msgspec.to_builtins(result) or {} for result in results]})
 
     async def existing_names(self, account: str, texts: Sequence[str]) -> list[str]:
         """Return the ``texts`` that name an IAM action, identity, policy, key or webhook."""

@@ -104,10 +104,10 @@ class Mirrors:
         with await self._catalog.view() as view:
             names = offered.names_for(cluster_name(view)) if name == ALL_BUCKETS else [name]
             valid = filter(is_bucket_name, names[: MIRRORS_MAX + 1])
-            new = [each for each in valid if view.get(MIRRORS, each) is None]
+            new = [bucket for bucket in valid if view.get(MIRRORS, bucket) is None]
             if adopts and not is_forced:
-                _check_direction([each for each in new if has_objects(view, each)], offered)
-            existing = [each for each in new if view.bucket(each) is not None]
+                _check_direction([bucket for bucket in new if has_objects(view, bucket)], offered)
+            existing = [bucket for bucket in new if view.bucket(bucket) is not None]
         await authorize(new)
         if existing and not adopts:
             raise Conflict(
@@ -135,7 +135,7 @@ class Mirrors:
             refused = await self._propose([first])
         if refused:
             raise Conflict(f"{name}: {_reason(refused[name])}")
-        rest = [replace(first, bucket=each, source=None) for each in new if each != name]
+        rest = [replace(first, bucket=bucket, source=None) for bucket in new if bucket != name]
         # The leader may have found a bucket first.
         refused = await self._propose(rest, ignored=Rejection.MIRROR_EXISTS)
         if name == ALL_BUCKETS:
@@ -160,18 +160,23 @@ class Mirrors:
         for _ in range(2):  # Another master key can become current after the secret is sealed.
             with await self._catalog.view() as view:
                 selected = _select(view, name)
-            chosen = [one for one in selected if one.is_from_all or one.bucket == name]
-            sources = {each: self._changed(each, change) for each in {one.source for one in chosen}}
+            chosen = [mirror for mirror in selected if mirror.is_from_all or mirror.bucket == name]
+            sources = {
+                source: self._changed(source, change)
+                for source in {mirror.source for mirror in chosen}
+            }
             if _access(change) is MirrorAccess.OWN:
                 await self._keep_former_denies(chosen)
             commands = [
-                ChangeMirror(bucket=one.bucket, source=sources[one.source], access=_access(change))
-                for one in chosen
+                ChangeMirror(
+                    bucket=mirror.bucket, source=sources[mirror.source], access=_access(change)
+                )
+                for mirror in chosen
             ]
             refused = await self._propose(commands)
             if Rejection.MASTER_KEY_NOT_IN_USE not in refused.values():
                 break
-        return await self._outcome(name, {one.bucket for one in chosen}, refused) | checked
+        return await self._outcome(name, {mirror.bucket for mirror in chosen}, refused) | checked
 
     async def _keep_former_denies(self, chosen: list[MirrorRecord]) -> None:
         """These Denies apply already, so access stays the same if the switch then fails."""
@@ -191,7 +196,7 @@ class Mirrors:
             # A rejection means that the mirror has ended, or that it has another base by now.
             await self._propose([*filter(None, map(invalidation_of, selected))])
         names = [mirror.bucket for mirror in selected]
-        commands = [ChangeMirror(bucket=each, is_paused=is_paused) for each in names]
+        commands = [ChangeMirror(bucket=bucket, is_paused=is_paused) for bucket in names]
         return await self._outcome(name, set(names), await self._propose(commands))
 
     async def preview(self, asked: Preview) -> MirrorReply:
@@ -218,7 +223,7 @@ class Mirrors:
         rows = {}
         handovers = {}
         with await self._catalog.view() as view:
-            names = [one.bucket for one in _select(view, asked.bucket)]
+            names = [mirror.bucket for mirror in _select(view, asked.bucket)]
         for name in names:
             await asyncio.sleep(0)  # Each plan scans the identities, and Raft shares this loop.
             with self._store.view() as view:
@@ -238,13 +243,17 @@ class Mirrors:
         """The mirrors that are changing just now are listed in ``busy``, for another attempt."""
         name = asked.bucket
         rows, refused = await self._hand_over(asked)
-        ended = [one for one in rows if one.bucket not in refused]
+        ended = [mirror for mirror in rows if mirror.bucket not in refused]
         with self._store.view() as view:
-            ids = {one: mirror_name(view, one) for one in ended if one.bucket != ALL_BUCKETS}
+            ids = {
+                mirror: mirror_name(view, mirror)
+                for mirror in ended
+                if mirror.bucket != ALL_BUCKETS
+            }
         await self._release(ids)
-        busy = [each for each, why in refused.items() if why in _TRANSIENT]
-        final = {each: why for each, why in refused.items() if each not in busy}
-        return _document(name, [rows[one] for one in ended], final) | {"busy": busy}
+        busy = [bucket for bucket, why in refused.items() if why in _TRANSIENT]
+        final = {bucket: why for bucket, why in refused.items() if bucket not in busy}
+        return _document(name, [rows[mirror] for mirror in ended], final) | {"busy": busy}
 
     async def _hand_over(
         self, asked: Preview
@@ -254,7 +263,9 @@ class Mirrors:
         end = partial(EndMirror, promotes=asked.command == "promote")
         now_ms = self._clock.wall_ms()
         rows, handovers = await self._plan(asked, fetched, has_level=True)
-        commands = [end(bucket=each, handover=handovers[each], now_ms=now_ms) for each in handovers]
+        commands = [
+            end(bucket=bucket, handover=handovers[bucket], now_ms=now_ms) for bucket in handovers
+        ]
         if self._gate.applied_level() >= LEVEL_PROTECTION:
             return rows, await self._propose(commands)
         older_rows, older_handovers = await self._plan(asked, fetched, has_level=False)
@@ -262,10 +273,10 @@ class Mirrors:
             with suppress(FeatureNotEnabled):
                 return rows, await self._propose(commands)
         pause = LifecyclePause(reason=PauseReason.OPERATOR, since_ms=now_ms)
-        for each, handover in older_handovers.items():
+        for bucket, handover in older_handovers.items():
             if handover and handover.pauses_lifecycle:
-                await self._catalog.propose(each, PauseLifecycle(bucket=each, pause=pause))
-        return older_rows, await self._propose([end(bucket=each) for each in older_handovers])
+                await self._catalog.propose(bucket, PauseLifecycle(bucket=bucket, pause=pause))
+        return older_rows, await self._propose([end(bucket=bucket) for bucket in older_handovers])
 
     async def _release(self, ids: dict[MirrorRecord, str]) -> None:
         """Try to delete the source's snapshots, which otherwise expire."""
@@ -273,10 +284,10 @@ class Mirrors:
         async def release(source: MirrorSource) -> None:
             with suppress(Conflict, Unavailable, TimeoutError):
                 async with self._client(source) as client, asyncio.timeout(_RELEASE_S_MAX):
-                    for mirror in (one for one in ids if one.source == source):
+                    for mirror in (mirror for mirror in ids if mirror.source == source):
                         await client.release(mirror.bucket, ids[mirror])
 
-        await asyncio.gather(*map(release, {one.source for one in ids}))
+        await asyncio.gather(*map(release, {mirror.source for mirror in ids}))
 
     def _changed(self, source: MirrorSource, change: Connection) -> MirrorSource:
         if change.url is not None:
@@ -339,8 +350,8 @@ class Mirrors:
         self, name: str, chosen: set[str], refused: dict[str, Rejection]
     ) -> MirrorReply:
         with await self._catalog.view() as view:
-            found = (view.get(MIRRORS, each) for each in sorted(chosen - refused.keys()))
-            return _document(name, [self._row(view, one) for one in found if one], refused)
+            found = (view.get(MIRRORS, bucket) for bucket in sorted(chosen - refused.keys()))
+            return _document(name, [self._row(view, mirror) for mirror in found if mirror], refused)
 
     def _row(self, view: View, mirror: MirrorRecord) -> MirrorRow:
         skipped = skipped_buckets(view, mirror) if mirror.bucket == ALL_BUCKETS else []
@@ -367,7 +378,7 @@ def _check_direction(adopted: list[str], offered: Buckets) -> None:
     """Refuse to replace objects if the operator has probably confused the two sites."""
     doubts = dict.fromkeys(offered.empty, "empty")
     doubts |= {name: "itself a read-only mirror" for name, _ in offered.mirrors}
-    if name := next((each for each in adopted if each in doubts), None):
+    if name := next((bucket for bucket in adopted if bucket in doubts), None):
         raise Conflict(
             f"--adopt would replace the objects of {name} in this cluster, but the source's bucket "
             f"is {doubts[name]}: check the direction, or add --force"
@@ -403,7 +414,7 @@ def _select(view: View, name: str) -> list[MirrorRecord]:
 def _document(name: str, rows: list[MirrorRow], refused: dict[str, Rejection]) -> MirrorReply:
     if name in refused:
         raise Conflict(f"{name}: {_reason(refused[name])}")
-    return {"mirrors": rows, "refused": {each: _reason(why) for each, why in refused.items()}}
+    return {"mirrors": rows, "refused": {bucket: _reason(why) for bucket, why in refused.items()}}
 
 
 def _reason(rejection: Rejection) -> str:

@@ -57,7 +57,8 @@ class ReplicationSettings:
         """Set the number of replicas. None means every member. Raises: Conflict."""
         encoded = await self._encoded_space(None)
         with await self._catalog.view() as view:
-            policy, members = placement_policy(view), view.members()
+            policy = placement_policy(view)
+            members = view.members()
             staying = [member for member in members if not member.leaving]
             before = policy.replicas or len(staying)
             after = replicas or len(staying)
@@ -91,15 +92,18 @@ class ReplicationSettings:
         """
         encoded = await self._encoded_space(scheme)
         with await self._catalog.view() as view:
-            policy, members, level = placement_policy(view), view.members(), view.level()
-            encodable, blob_bytes = view.encodable(), view.counters().blob_bytes
+            policy = placement_policy(view)
+            members = view.members()
+            level = view.level()
+            encodable = view.encodable()
+            blob_bytes = view.counters().blob_bytes
         if encodable is not None and encodable.position is not None:
             encodable = None
         before = self._describe(policy, members, encoded.schemes)
         changed = replace(policy, erasure=scheme)
         after = self._describe(changed, members)
         storage = self._storage()
-        staying = {one.node for one in members if not one.leaving}
+        staying = {member.node for member in members if not member.leaving}
         conversion = encoded.conversion(
             encodable_bytes=blob_bytes if encodable is None else encodable.size_bytes,
             copies=after.survives_when_replicated + 1,
@@ -164,7 +168,8 @@ class ReplicationSettings:
     async def set_erasure_age(self, age_s: int | None) -> Replication:
         """Set the age at which a blob is encoded. None returns to encoding on arrival."""
         with await self._catalog.view() as view:
-            policy, level = placement_policy(view), view.level()
+            policy = placement_policy(view)
+            level = view.level()
         # A lower level encodes nothing on arrival, and this setting must not rule out a downgrade.
         is_explicit = age_s == ERASURE_AFTER_DEFAULT_S and level >= LEVEL_ENCODED_BODIES
         command = SetErasureAge(after_s=age_s or ERASURE_AFTER_DEFAULT_S, is_explicit=is_explicit)
@@ -182,7 +187,7 @@ class ReplicationSettings:
     async def set_retiring(self, name: str, *, is_retiring: bool) -> bool:
         """Return False if the record was left out, because it would rule out a downgrade."""
         with await self._catalog.view() as view:
-            node = next((one.node for one in view.members() if one.name == name), None)
+            node = next((member.node for member in view.members() if member.name == name), None)
             can_record = view.level() >= LEVEL_ENCODED_BODIES
         if node is None:
             raise NotFound(f"the store has no member {name!r}")
@@ -265,10 +270,12 @@ class ReplicationSettings:
         copies = min(policy.replicas or len(staying), len(staying))
         quorum = write_quorum(members, policy.replicas)
         reported = {node: report.zone for node, report in self._storage().items()}
-        zones = {one: reported.get(one.node, policy.node(one.name).zone) for one in members}
-        voters = Counter(zone or one.node for one, zone in zones.items() if one.is_voter)
+        zones = {
+            member: reported.get(member.node, policy.node(member.name).zone) for member in members
+        }
+        voters = Counter(zone or member.node for member, zone in zones.items() if member.is_voter)
         voter_losses = (voters.total() - 1) // 2
-        zone_sizes = Counter(zones[one] or one.node for one in staying).values()
+        zone_sizes = Counter(zones[member] or member.node for member in staying).values()
         spans_zones = any(zones.values()) and len(zone_sizes) > 1 and copies > 1
         overhead = float(copies)
         settled_losses = copies - 1
@@ -276,7 +283,7 @@ class ReplicationSettings:
             overhead = scheme.total / scheme.data
             settled_losses = scheme.parity
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
-        losses = min([settled_losses, *(one.parity for one in stored)])
+        losses = min([settled_losses, *(stored_scheme.parity for stored_scheme in stored)])
         level = level or self._member.consensus.feature_gate.applied_level()
         encodes_on_arrival = policy.encodes_on_arrival and level >= LEVEL_ENCODED_BODIES
         fresh_losses = settled_losses if encodes_on_arrival else copies - 1

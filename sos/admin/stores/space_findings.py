@@ -41,8 +41,11 @@ async def space_findings(
     after = ""
     while True:
         with open_view() as view:
-            page, is_held = view.buckets(after=after, limit=_PAGE), view.hold_index() is not None
-            uses = nlargest(_SHOWN_MAX, uses + [use for one in page for use in _uses(view, one)])
+            page = view.buckets(after=after, limit=_PAGE)
+            is_held = view.hold_index() is not None
+            uses = nlargest(
+                _SHOWN_MAX, uses + [use for bucket in page for use in _uses(view, bucket)]
+            )
         if len(page) < _PAGE:
             break
         after = page[-1].name

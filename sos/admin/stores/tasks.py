@@ -29,14 +29,14 @@ class Tasks:
 
     async def pending(self) -> list[Pending]:
         with await self._catalog.view() as view:
-            return [each for source in self._sources for each in source(view)]
+            return [task for source in self._sources for task in source(view)]
 
     async def cancel(self, name: str) -> None:
         """Start to revert the task with this id. Raises: NotFound, Conflict."""
         with await self._catalog.view() as view:
             task = task_named(view, name)
         if task is None:
-            if any(each.id == name for each in await self.pending()):
+            if any(task.id == name for task in await self.pending()):
                 raise Conflict(f"{name} ends by itself: only a rollback or fork can be cancelled")
             raise NotFound(f"there is no task {name}: `sos task list` shows the tasks")
         if task.kind is TaskKind.MIRROR:

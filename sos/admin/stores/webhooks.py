@@ -98,7 +98,8 @@ class Webhooks:
         """
         # The barrier also makes the master key of this node's catalog the current one.
         with await self._catalog.view() as view:
-            names, old = webhook_names(view), view.get(WEBHOOKS, name)
+            names = webhook_names(view)
+            old = view.get(WEBHOOKS, name)
         if name in names and not replaces:
             raise Conflict(f"the webhook {name} exists: --replace changes its URL and its secret")
         if name not in names and len(names) >= WEBHOOKS_MAX:

@@ -235,8 +235,8 @@ def allow_namesakes(admin: Address, data: str | None, as_json: bool, name: str) 
     Denies, that the policy of NAME has for those of the same name.
     """
     reply, document = ask(admin, data, ALLOW_NAMESAKES, ExistingBucket(name))
-    lines = [f"allowed: {each}" for each in reply.allowed]
-    lines += [f"no namesake: {each}" for each in reply.missing]
+    lines = [f"allowed: {name}" for name in reply.allowed]
+    lines += [f"no namesake: {name}" for name in reply.missing]
     text = "\n".join(map(for_terminal, lines))
     print_reply(document, as_json, text or f"the policy of {name} has nothing to confirm")
 

@@ -140,7 +140,7 @@ def delete(api: SnapshotApi, rule: str) -> Output:
     if rule not in _read_rules(api):
         fail(f"{api.bucket} has no rule {rule!r}: `sos bucket expiry show {api.bucket}` lists them")
     confirm(f"Delete the lifecycle rule {rule!r} of {api.bucket}?")
-    rules = {name: each for name, each in _read_rules(api).items() if name != rule}
+    rules = {name: kept for name, kept in _read_rules(api).items() if name != rule}
     _write_rules(api, rules)
     return _rules_output(api)
 
@@ -171,8 +171,8 @@ def _write_rules(api: SnapshotApi, rules: dict[str, LifecycleRule]) -> None:
 def _rules_output(api: SnapshotApi) -> Output:
     rules, pause = _read_lifecycle(api)
     documents = [asdict(rule) for rule in rules.values()]
-    for each in documents:
-        del each["form"]
+    for fields in documents:
+        del fields["form"]
     rows = [(name, describe_scope(rule), describe_actions(rule)) for name, rule in rules.items()]
     table = columns([("rule", "applies to", "deletes"), *rows])
     lines = table if rules else [f"nothing expires in {api.bucket}"]

@@ -329,7 +329,7 @@ def check(client: Client, token_file: str | None, url: str | None) -> None:
         CHECK_ISSUER, IssuerQuestion(url or "", sealed_token, client.account)
     )
     steps = reply.steps
-    client.report(answer, *columns((one.result, one.step, one.detail) for one in steps))
+    client.report(answer, *columns((step.result, step.step, step.detail) for step in steps))
     if steps[-1].result == "failed":
         raise SystemExit(1)
 

@@ -133,8 +133,9 @@ def _key_arguments(function: Callable[..., None]) -> Callable[..., None]:
         if name is None:
             raise click.UsageError("Missing argument 'ACCESS_KEY'.")
         if access_key is None:
-            name, access_key = None, name
-        function(client, name, access_key)
+            function(client, None, name)  # A single argument is the access key.
+        else:
+            function(client, name, access_key)
 
     return command
 
@@ -179,16 +180,16 @@ def list_keys(client: Client, name: str | None) -> None:
     reply = _run(client, name, action("ListAccessKeys"))
     rows = rows_of(results_of(reply), "AccessKeyMetadata")
     keys = decode(rows, list[AccessKey])
-    ids = [one.access_key_id for one in keys]
+    ids = [listed_key.access_key_id for listed_key in keys]
     rights = (
         reply.get("rights", {})
         if name is None
         else fetch_rights(client.post, Subjects("key", tuple(ids), client.account))
     )
     cells = [("access key", "state", "created", "expires", "may")]
-    for row, one in zip(rows, keys, strict=True):
-        found = row["Rights"] = rights.get(one.access_key_id)
-        cells.append((*_key_cells(one), rights_text(found)))
+    for row, listed_key in zip(rows, keys, strict=True):
+        found = row["Rights"] = rights.get(listed_key.access_key_id)
+        cells.append((*_key_cells(listed_key), rights_text(found)))
     client.report(rows, *columns(cells))
 
 

@@ -31,7 +31,7 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
             if pairs := _pairs_in(path, variables):
                 return pairs, ""
             folders = (path, *_subfolders(path), *path.glob("live/*"))  # The last are Certbot's.
-            misnamed += [(path, file) for each in folders for file in _tls_files(each)]
+            misnamed += [(path, file) for folder in folders for file in _tls_files(folder)]
         except OSError as error:
             if os.path.lexists(directory) or (given and type(error) is PermissionError):
                 variables.problems.append(f"--certs-dir {error.filename}: {error.strerror}")

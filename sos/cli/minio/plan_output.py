@@ -122,6 +122,7 @@ def _verdict(plan: Plan) -> str:
 def print_json(plan: Plan) -> None:
     """Print the findings one by one, because there may be millions."""
     survey = plan.survey
+    disk_needs = survey.disk_needs if survey else []
     summary = {
         "action": plan.route.action if plan.route else None,
         "estimate": plan.is_estimate,
@@ -135,7 +136,7 @@ def print_json(plan: Plan) -> None:
                 "needed_bytes": need.needed_bytes,
                 "free_bytes": need.free_bytes,
             }
-            for need in (survey.disk_needs if survey else ())
+            for need in disk_needs
         ],
         "obstacles": plan.refusals_and_waits + plan.conversion_obstacles,
         "warnings": plan.objections.warnings,

@@ -74,7 +74,9 @@ def _anonymous_policy(bucket: str, access: str) -> str:
 def reserved_folders(data: str) -> list[str]:
     """Return the empty folders that ask for a bucket, but that a new store will take over."""
     folders = [] if has_store(data) else [Path(data, name) for name in OWN_FOLDERS]
-    return [each.name for each in folders if os.path.isdir(each) and not any(each.glob("*"))]
+    return [
+        folder.name for folder in folders if os.path.isdir(folder) and not any(folder.glob("*"))
+    ]
 
 
 def webhooks(variables: Variables) -> tuple[DeclaredWebhook, ...]:

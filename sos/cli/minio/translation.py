@@ -86,7 +86,7 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
     redirect = _redirect_url(variables)
     redirects = variables.switch("BROWSER_REDIRECT", is_strict=False) is not False and bool(console)
     # The brackets of an IPv6 address are no pattern.
-    origins = [each.replace("[", "[[]") for each in _listed(variables, "API_CORS_ALLOW_ORIGIN")]
+    origins = [origin.replace("[", "[[]") for origin in _listed(variables, "API_CORS_ALLOW_ORIGIN")]
     if flags.anonymous:
         variables.warnings.append("--anonymous: warnings and errors can still name keys and hosts")
     variables.report_unused()
@@ -114,7 +114,9 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
             cors_origins=tuple(origins or ["*"]),
             serves_metrics=serves_metrics,
         ),
-        dual_stack_ports=tuple(int(each[1:]) for each in addresses if re.fullmatch(r":\d+", each)),
+        dual_stack_ports=tuple(
+            int(address[1:]) for address in addresses if re.fullmatch(r":\d+", address)
+        ),
         other_certificates=tuple(pairs[1:]),
         provisioning=Provisioning(
             buckets=dict.fromkeys((*config.s3.buckets, *folders), "") | buckets,

@@ -51,7 +51,9 @@ class Variables:
         if path and not self._is_absent("CONFIG_ENV_FILE", path):
             lines = self._read("MINIO_CONFIG_ENV_FILE", path, lambda: decode_text(read_file(path)))
             given |= parse_assignments(lines)
-            self.doubts = [f"MINIO_CONFIG_ENV_FILE {path}: {one}" for one in doubtful_lines(lines)]
+            self.doubts = [
+                f"MINIO_CONFIG_ENV_FILE {path}: {doubt}" for doubt in doubtful_lines(lines)
+            ]
         self.others = {name: text for name, text in given.items() if not name.startswith("MINIO_")}
         self.unused = {
             name.removeprefix("MINIO_"): text
@@ -101,7 +103,9 @@ class Variables:
 
     def default_secret(self, name: str, *, unless: str) -> str:
         """Return a secret that MinIO's image finds, unless a variable starts with ``unless``."""
-        if not self._has_default_secrets or any(each.startswith(unless) for each in self.others):
+        if not self._has_default_secrets or any(
+            variable.startswith(unless) for variable in self.others
+        ):
             return ""
         path = os.path.join(_SECRETS_DIRECTORY, name)
         return self._read_secret("the secret", path) if os.path.exists(path) else ""

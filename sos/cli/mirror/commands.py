@@ -239,7 +239,7 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
         click.echo(json.dumps(rows, indent=2))
     elif rows or remote:
         table = columns([heads, *map(_cells, rows)]) if rows else []
-        click.echo("\n".join([*table, *(one.describe() for one in remote)]))
+        click.echo("\n".join([*table, *(follower.describe() for follower in remote)]))
     else:
         click.echo("There are no mirrors. `sos mirror create BUCKET --from URL` creates one.")
     warn_of_skipped(rows)
@@ -344,9 +344,10 @@ def promote(
     warn_of_skipped(client.rows())
     if rows and rows[0]["bucket"] == ALL_BUCKETS:
         warn(f"the source may have buckets without a mirror ({describe(rows.pop(0))})")
-    for row in rows:
-        for warning in () if allow_namesakes else row["promotion_warnings"]:
-            warn(warning)
+    if not allow_namesakes:
+        for row in rows:
+            for warning in row["promotion_warnings"]:
+                warn(warning)
     if dry_run:
         lines = _preview_promotion(client, rows, allow_namesakes)
         incomplete = [row["bucket"] for row in rows if row["reached_ms"] is None]
@@ -396,7 +397,7 @@ def delete(client: MirrorClient, yes: bool) -> None:
 
 
 def _add_differences(rows: list[MirrorRow], previews: list[MirrorRow]) -> None:
-    by_bucket = {one["bucket"]: one for one in previews}
+    by_bucket = {preview["bucket"]: preview for preview in previews}
     for row in rows:
         preview = by_bucket.get(row["bucket"], {})
         row["protection_differences"] = preview.get("protection_differences", [])
@@ -414,7 +415,7 @@ def _preview_promotion(
 
 
 def _differences(rows: list[MirrorRow]) -> list[ProtectionDifference]:
-    found = (one for row in rows for one in row.get("protection_differences", ()))
+    found = (difference for row in rows for difference in row.get("protection_differences", ()))
     return [*map(ProtectionDifference.from_json, found)]
 
 
@@ -484,7 +485,7 @@ def _report(
     refused = result.get("refused", {})
     reasons = [*failures, *(f"{bucket}: {reason}" for bucket, reason in refused.items())]
     differences = _differences(result["mirrors"])
-    is_avoidable = not all(one.is_usual_for_mirror for one in differences)
+    is_avoidable = not all(difference.is_usual_for_mirror for difference in differences)
     is_strict = bool(flags.get("strict")) and is_avoidable and not reasons
     report_differences(differences, strict=is_strict, as_json=flags["as_json"])
     if reasons:

@@ -20,10 +20,12 @@ def warn_of_skipped(rows: list[MirrorRow]) -> None:
     """Print to standard error, because the JSON of these commands is a list of mirrors."""
     for search in (row for row in rows if row["bucket"] == ALL_BUCKETS):
         skipped = decode(search.get("skipped", [_UNKNOWN]), list[SkippedBucket])
-        for one in skipped:
-            warn(one.describe())
+        for bucket in skipped:
+            warn(bucket.describe())
         click.echo(f"note: {OTHER_ACCOUNTS_NOTE}", err=True)
-        click.get_current_context().meta[_HAS_SKIPPED] = not all(one.is_excluded for one in skipped)
+        click.get_current_context().meta[_HAS_SKIPPED] = not all(
+            bucket.is_excluded for bucket in skipped
+        )
 
 
 def fail_if_strict_and_skipped() -> None:

@@ -35,7 +35,10 @@ class Report:
     error: str | None = None  # Why the comparison is incomplete.
 
     def lines(self) -> list[str]:
-        lines = [f"{self.bucket}/{one['key']}: {one['problem']}" for one in self.differences]
+        lines = [
+            f"{self.bucket}/{difference['key']}: {difference['problem']}"
+            for difference in self.differences
+        ]
         lines += [f"{self.bucket}/{key}: not compared" for key in self.not_compared]
         lines.append(f"{self.bucket}: {self.equal:,} equal, {self.different:,} different")
         if self.changing:
@@ -82,12 +85,13 @@ class _Verification:
 
     def _recheck(self, suspects: list[Mismatch]) -> None:
         report = self.report
-        samples = {one.key: [one] for one in suspects}
+        samples = {suspect.key: [suspect] for suspect in suspects}
         for _ in range(_RECHECKS):
             if not samples or not self._catch_up():
                 break
             samples = {
-                one.key: [*samples[one.key], one] for one in self._compare([*samples]).mismatches
+                mismatch.key: [*samples[mismatch.key], mismatch]
+                for mismatch in self._compare([*samples]).mismatches
             }
         report.equal += len(suspects) - len(samples)
         for key, seen in samples.items():
@@ -129,8 +133,11 @@ class _Verification:
 
 def is_changing(samples: list[Mismatch]) -> bool:
     """Whether writes explain a key's mismatches. The mirror caught up between any two samples."""
-    if len({one.copy for one in samples[1:]}) > 1:
+    if len({sample.copy for sample in samples[1:]}) > 1:
         return True
     # A copy that stays as it is can be right only if the source keeps returning to it.
-    is_source_changing = len({one.original for one in samples[1:]}) > 1
-    return is_source_changing and samples[-1].copy in (b"", *(one.original for one in samples[1:]))
+    is_source_changing = len({sample.original for sample in samples[1:]}) > 1
+    return is_source_changing and samples[-1].copy in (
+        b"",
+        *(sample.original for sample in samples[1:]),
+    )

@@ -71,16 +71,20 @@ def choose_survivors(surveys: Mapping[str, Survey], only: Collection[str]) -> di
 
     Without ``only``, these are all members of the newest list.
     """
-    named = {path: one for path, one in surveys.items() if not only or name_of(one.node) in only}
-    listed = [one for one in named.values() if one.node in one.members.nodes]
+    named = {
+        path: survey for path, survey in surveys.items() if not only or name_of(survey.node) in only
+    }
+    listed = [survey for survey in named.values() if survey.node in survey.members.nodes]
     if not listed:
         raise StartRefused("none of these drives is a member: mount the store's other drives")
-    newest = max(listed, key=lambda one: (one.epoch, one.applied_index, one.last_index))
-    kept = {path: one for path, one in named.items() if one.node in newest.members.nodes}
-    if unknown := set(only) - {name_of(one.node) for one in kept.values()}:
+    newest = max(listed, key=lambda survey: (survey.epoch, survey.applied_index, survey.last_index))
+    kept = {path: survey for path, survey in named.items() if survey.node in newest.members.nodes}
+    if unknown := set(only) - {name_of(survey.node) for survey in kept.values()}:
         raise StartRefused(f"--only: none of these drives is the member {min(unknown)!r}")
-    intact = {one.node for one in kept.values() if one.salvage is None and not one.knows_more}
-    is_interrupted = any(one.epoch != newest.epoch for one in kept.values())
+    intact = {
+        survey.node for survey in kept.values() if survey.salvage is None and not survey.knows_more
+    }
+    is_interrupted = any(survey.epoch != newest.epoch for survey in kept.values())
     if newest.members.is_majority(intact) and not (only or is_interrupted):
         raise StartRefused(
             "a majority of the drives is intact, so the store needs no recovery: start it. To "
@@ -89,7 +93,7 @@ def choose_survivors(surveys: Mapping[str, Survey], only: Collection[str]) -> di
 
     def precedence(path: str) -> tuple[bool, bool, bool]:
         """The first drive needs the newest list, and must be damaged if no member is lost."""
-        one = kept[path]
-        return one.members != newest.members, one.salvage is None, one is not newest
+        survey = kept[path]
+        return survey.members != newest.members, survey.salvage is None, survey is not newest
 
     return {path: kept[path] for path in sorted(kept, key=precedence)}

@@ -102,9 +102,11 @@ def recover(
         surveys = survey_drives(paths)
         kept = choose_survivors(surveys, names)
         paths = list(kept)
-        names = [one.node for one in kept.values()]
-        waiting += (name_of(one.node) for one in surveys.values() if one.node not in names)
-        if len(epochs := {one.epoch for one in kept.values()}) > 1:  # Finish an interrupted run.
+        names = [drive.node for drive in kept.values()]
+        waiting += (name_of(drive.node) for drive in surveys.values() if drive.node not in names)
+        if (
+            len(epochs := {drive.epoch for drive in kept.values()}) > 1
+        ):  # Finish an interrupted run.
             epoch = epoch or count_of(max(epochs))
     elif not names:
         raise click.UsageError("Missing option '--only': name the survivors, or give all drives")
@@ -124,7 +126,7 @@ def recover(
     if not plan.is_done:
         if not force:
             refuse_running_members(survey, plan)
-        for line in dict.fromkeys(line for one in plans for line in describe_plan(*one)):
+        for line in dict.fromkeys(line for pair in plans for line in describe_plan(*pair)):
             click.echo(line)
         if not yes:
             confirm(
@@ -151,7 +153,8 @@ def refuse_running_members(survey: Survey, plan: RecoveryPlan) -> None:
     """
     with ThreadPoolExecutor() as pool:
         probes = {
-            f"{one.name} at {one.address}": pool.submit(_probe, one.address) for one in plan.idle
+            f"{member.name} at {member.address}": pool.submit(_probe, member.address)
+            for member in plan.idle
         }
     living = [who for who, what in probes.items() if what.result() is _Probe.RUNNING]
     silent = [who for who, what in probes.items() if what.result() is _Probe.HUNG]
@@ -270,14 +273,14 @@ def describe_plan(survey: Survey, plan: RecoveryPlan) -> list[str]:
 
 def _describe_roles(survey: Survey, plan: RecoveryPlan) -> list[str]:
     """Describe what happens to the surviving storage nodes."""
-    storage = {one.node for one in survey.members.members if one.role is not Role.VOTER}
-    kept = [one for one in plan.survivors.members if one.node in storage]
+    storage = {member.node for member in survey.members.members if member.role is not Role.VOTER}
+    kept = [member for member in plan.survivors.members if member.node in storage]
     lines = [
-        f"no voter is left, so {one.name} becomes one: `sos member promote` two more afterwards"
-        for one in kept
-        if one.role is Role.VOTER
+        f"no voter is left, so {member.name} becomes one: `sos member promote` two more afterwards"
+        for member in kept
+        if member.role is Role.VOTER
     ]
-    if temporary := [one.name for one in kept if one.role is not Role.VOTER]:
+    if temporary := [member.name for member in kept if member.role is not Role.VOTER]:
         lines.append(f"storage nodes that vote until there is a leader: {', '.join(temporary)}")
     return lines
 

@@ -94,10 +94,10 @@ def _choose_drives(paths: list[str], *, moved: bool) -> list[str]:
     nodes = stored_nodes(paths)
     roster = newest_roster(nodes.values())
     chosen = []
-    for path, one in nodes.items():
-        if moved and one.may_have_more_than(roster):  # Accepting it would remove its fence.
+    for path, stored in nodes.items():
+        if moved and stored.may_have_more_than(roster):  # Accepting it would remove its fence.
             warn(f"skipping {path}, which may have writes that the others lack: give it alone")
-        elif one.node and (moved or one.is_left_out_of(roster)):
+        elif stored.node and (moved or stored.is_left_out_of(roster)):
             chosen.append(path)
     if not chosen:
         raise click.UsageError(
@@ -141,7 +141,7 @@ def _reset(disk: OwnerPreservingDisk, directory: str, name: str | None, force: b
 
 def is_served_by(members: MemberList, name: str) -> bool:
     """Whether the cluster has a quorum without node ``name``, judged by its S3 endpoints."""
-    others = [one for one in members.members if one.s3_address and one.name != name]
+    others = [member for member in members.members if member.s3_address and member.name != name]
     answers: SimpleQueue[bool] = SimpleQueue()
 
     def ask(member: Member) -> None:

@@ -235,11 +235,13 @@ def _comparison(change: ErasureChange) -> list[str]:
         row(f"{_count(after.members, 'node')}, replicas {after.replicas}", ("before", "after")),
         row("Erasure coding", (side.erasure for side in sides)),
         row("Disk space for 1 TB of large blobs", (f"{side.overhead:.2f} TB" for side in sides)),
-        row("Lost nodes that all data survives", (one.survives for one in sides)),
-        row("  large blobs (1 MiB or more)", (one.survives_when_settled for one in sides)),
-        row("  small and other replicated blobs", (one.survives_when_replicated for one in sides)),
-        row("  a write that was just acknowledged", (one.survives_at_once for one in sides)),
-        row("  the catalog (voters)", (one.survives_voters for one in sides)),
+        row("Lost nodes that all data survives", (side.survives for side in sides)),
+        row("  large blobs (1 MiB or more)", (side.survives_when_settled for side in sides)),
+        row(
+            "  small and other replicated blobs", (side.survives_when_replicated for side in sides)
+        ),
+        row("  a write that was just acknowledged", (side.survives_at_once for side in sides)),
+        row("  the catalog (voters)", (side.survives_voters for side in sides)),
     ]
     if after.zones:
         answers = ("yes" if side.survives_zone else "no" for side in sides)

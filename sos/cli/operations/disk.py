@@ -118,7 +118,7 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
             while row.state == "draining":
                 line.show(_progress(row))
                 time.sleep(_POLL_S)
-                listed = {decode(one, DiskRow).path: one for one in _list(admin, data)}
+                listed = {decode(listing, DiskRow).path: listing for listing in _list(admin, data)}
                 document = listed.get(path, document)
                 row = decode(document, DiskRow)
     except KeyboardInterrupt:

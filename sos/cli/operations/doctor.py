@@ -41,7 +41,8 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
     status = None
     try:
         document = fetch(admin)
-        status, findings = parse_status(document), diagnose(document)
+        status = parse_status(document)
+        findings = diagnose(document)
     except WaitingForDiskSpace as error:
         do = (
             "free space on that file system, or enlarge it (and mount it, if it is not mounted): "
@@ -72,7 +73,10 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
         _show(findings, "drive" if status and status.drives else "member")
         if isinstance(status, ClusterStatus):
             _show_facts(status, findings)
-    if any(one.severity is not Severity.NOTE or (strict and one.fails_strict) for one in findings):
+    if any(
+        finding.severity is not Severity.NOTE or (strict and finding.fails_strict)
+        for finding in findings
+    ):
         raise SystemExit(1)
 
 

@@ -64,7 +64,7 @@ def retire(
     drive = _find(parse_status(fetch(admin)).drives, which)
     try:
         status = _wait(admin, _counting)
-        row = next((one for one in status.members if one.name == drive.name), None)
+        row = next((member for member in status.members if member.name == drive.name), None)
         if cancel:
             _cancel(admin, data, row, status.drives)
             return
@@ -94,12 +94,14 @@ def _find(drives: list[DriveStatus], which: str) -> DriveStatus:
     if not drives:
         fail("this node reports no drives: see `sos disk drain` and `sos member remove`")
     path = os.path.abspath(os.path.expanduser(which))
-    named = [one for one in drives if one.name]
+    named = [drive for drive in drives if drive.name]
     found = [
-        one for one in named if which and (one.name == which or path in (one.path, one.inner_store))
+        drive
+        for drive in named
+        if which and (drive.name == which or path in (drive.path, drive.inner_store))
     ]
     if len(found) != 1:
-        listed = ", ".join(f"{one.path} ({one.name})" for one in named)
+        listed = ", ".join(f"{drive.path} ({drive.name})" for drive in named)
         fail(f"{which!r} names {'two drives' if found else 'no drive'}: give one of {listed}", 2)
     return found[0]
 
@@ -187,8 +189,8 @@ def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterSta
 
 
 def _counting(status: ClusterStatus) -> str:
-    rows = [one for one in status.members if one.reachable and one.is_listed]
-    is_known = status.unreachable_blobs is not None and all(one.storage for one in rows)
+    rows = [member for member in status.members if member.reachable and member.is_listed]
+    is_known = status.unreachable_blobs is not None and all(row.storage for row in rows)
     return "" if is_known else "the data and the free space are being counted"
 
 
@@ -204,5 +206,5 @@ def _converting(status: ClusterStatus, lost: int) -> str:
 
 def _stopping(status: ClusterStatus, drive: DriveStatus) -> str:
     """The status no longer lists a retired drive whose path was left out."""
-    now = next((one for one in status.drives if one.path == drive.path), None)
+    now = next((listed for listed in status.drives if listed.path == drive.path), None)
     return "" if now is None or now.state == DriveState.RETIRED else now.describe()

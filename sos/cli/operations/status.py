@@ -140,7 +140,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = 
     """Format the JSON of /status for a terminal. ``is_narrow`` leaves out some columns."""
     state = parse_status(body)
     findings = diagnose(body)
-    problems = [one for one in findings if _is_problem(one)]
+    problems = [finding for finding in findings if _is_problem(finding)]
     if isinstance(state, UnformedStatus):
         return Group(_health_word("unavailable"), *_unformed_parts(state, problems, is_verbose))
     if not problems and state.warnings:  # A note explains why the health is degraded.
@@ -229,7 +229,7 @@ def _feature_lines(state: ClusterStatus) -> Iterator[str]:
         yield state.clock.describe()
     yield from _history_lines(state)
     yield from _mirror_lines(state.mirrors)
-    yield from (one.describe() for one in state.mirrored_by[:MIRRORS_SHOWN_MAX])
+    yield from (mirror.describe() for mirror in state.mirrored_by[:MIRRORS_SHOWN_MAX])
     if state.master_key is not None:
         yield state.master_key.describe()
 

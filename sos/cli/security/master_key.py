@@ -87,7 +87,8 @@ def _wait_for_rotation(admin: AdminEndpoint, keys: MasterKeyStatus) -> MasterKey
                 break
             time.sleep(_POLL_S)
             try:
-                keys, answered_s = _status_of(admin), time.monotonic()
+                keys = _status_of(admin)
+                answered_s = time.monotonic()
             except AdminUnreachable as error:
                 if time.monotonic() - answered_s > _UNREACHABLE_S_MAX:
                     fail(f"{error}; the rotation continues: run this command again at any node")

@@ -104,7 +104,7 @@ class Coverage:
 
     def _announcement(self) -> list[str]:
         """Return the opening note, once it is known of every member whether it is traced."""
-        if self._is_announced or any(one.problem is None for one in self._members.values()):
+        if self._is_announced or any(member.problem is None for member in self._members.values()):
             return []
         self._is_announced = True
         traced = [name for name, member in self._members.items() if not member.problem]

@@ -61,7 +61,7 @@ def list_backups(
     The exit code is 1 if the description of a backup is damaged.
     """
     manifests = run_tool(_read(location, endpoint, passphrase_file))
-    intact = [each for each in manifests.values() if isinstance(each, Manifest)]
+    intact = [manifest for manifest in manifests.values() if isinstance(manifest, Manifest)]
     if as_json:
         click.echo(json.dumps([_as_json(manifest) for manifest in intact], indent=2))
     elif intact:
@@ -82,7 +82,9 @@ def list_backups(
             click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
     elif not manifests:
         click.echo("no complete backup: `sos backup create` resumes an interrupted one")
-    if errors := [str(each) for each in manifests.values() if isinstance(each, DamagedFile)]:
+    if errors := [
+        str(manifest) for manifest in manifests.values() if isinstance(manifest, DamagedFile)
+    ]:
         fail(f"{'; '.join(errors)}: run `sos backup verify`")
 
 

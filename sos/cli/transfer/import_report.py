@@ -80,7 +80,7 @@ def print_json(report: Report, options: Options, *, is_finished: bool) -> None:
             "buckets": {name: asdict(counts) for name, counts in report.comparisons.items()},
         },
         "identities": {kind: asdict(counts) for kind, counts in report.identities.items()},
-        "protection_differences": [each.as_json() for each in report.differences],
+        "protection_differences": [difference.as_json() for difference in report.differences],
         "notes": _notes(report, options),
     }
     click.echo(json.dumps(summary, indent=2).removesuffix("\n}") + ',\n  "problems": [', nl=False)

@@ -79,7 +79,7 @@ class RestoreReport:
             fields = {"is_finished": True, **asdict(self.result)}
         elif self.result is not None:
             fields |= {**asdict(self.result), "is_lifecycle_paused": True}
-        fields["protection_differences"] = [one.as_json() for one in self.differences]
+        fields["protection_differences"] = [difference.as_json() for difference in self.differences]
         head = json.dumps(fields, indent=2).removesuffix("\n}")
         click.echo(f'{head},\n  "omitted": [', nl=False)
         for number, line in enumerate(self._spool):

@@ -49,10 +49,10 @@ def preparing(directory: str, count: int) -> Iterator[None]:
         if is_first:
             with suppress(OSError):
                 os.unlink(state_path)
-            for path in [
-                *(os.path.join(directory, name) for name in _names(count)),
-                *([directory] if is_new else []),
-            ]:
+            created = [os.path.join(directory, name) for name in _names(count)]
+            if is_new:
+                created.append(directory)
+            for path in created:
                 with suppress(OSError):  # The directory is not empty, or belongs to another user.
                     os.rmdir(path)
         raise

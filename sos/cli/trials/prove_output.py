@@ -89,8 +89,8 @@ async def show_progress(run: Run, console: Console) -> None:
 
 def _line(run: Run) -> str:
     found = run.judge.broken() - run.plan.extras
-    titles = [PROPERTY_TEXTS[one].title for one in Property if one in found]
-    titles += [EXTENSION_TEXTS[one].title for one in run.evidence.violations]
+    titles = [PROPERTY_TEXTS[guarantee].title for guarantee in Property if guarantee in found]
+    titles += [EXTENSION_TEXTS[extension].title for extension in run.evidence.violations]
     violations = f"; VIOLATED so far: {', '.join(titles)}" if titles else ""
     return f"  {run.elapsed_s:.0f} s: {run.phase}, {run.tally.requests} requests{violations}"
 
@@ -98,14 +98,14 @@ def _line(run: Run) -> str:
 def _live(run: Run) -> RenderableType:
     table = Table(box=None, pad_edge=False, show_header=False)
     broken = run.judge.broken()
-    for one in Property:
-        count = run.judge.answers[one]
+    for guarantee in Property:
+        count = run.judge.answers[guarantee]
         state = Text("no violation yet" if count else "", "green")
-        if one in broken:
-            is_extra = one in run.plan.extras
+        if guarantee in broken:
+            is_extra = guarantee in run.plan.extras
             state = Text("not kept, not promised") if is_extra else Text("violated", "bold red")
         table.add_row(
-            PROPERTY_TEXTS[one].title,
+            PROPERTY_TEXTS[guarantee].title,
             state,
             Text(f"{count:,} answers judged" if count else "...", "dim"),
         )

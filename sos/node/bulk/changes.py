@@ -108,11 +108,13 @@ class Changes:
 
     async def outcomes(self) -> list[Outcome]:
         """Wait for all changes. Raises: the error of the first that failed."""
-        return [one if isinstance(one, Outcome) else await one for one in self._outcomes]
+        return [
+            outcome if isinstance(outcome, Outcome) else await outcome for outcome in self._outcomes
+        ]
 
     async def cancel(self) -> None:
         """Stop the changes that are still running."""
-        tasks = [one for one in self._outcomes if not isinstance(one, Outcome)]
+        tasks = [outcome for outcome in self._outcomes if not isinstance(outcome, Outcome)]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

@@ -146,7 +146,7 @@ class IngestRoutes:
             raise ValueError(f"a prefix has at most {KEY_BYTES_MAX} bytes")
         start = None if after is None else decode(VersionPosition, after)
         listed, end = await self._ingest.list_versions(*await self._open(call), prefix, start)
-        await call.send_message([[encode(one) for one in listed], end and encode(end)])
+        await call.send_message([[encode(version) for version in listed], end and encode(end)])
 
     async def _version_ids(self, call: BulkCall) -> None:
         (versions,) = call.arguments

@@ -166,7 +166,7 @@ class CoreAdminBackend:
 
     async def scrape_drives(self) -> bytes:
         member = self._state.member
-        paths = {one.name: one.path for one in self._drives()}
+        paths = {drive.name: drive.path for drive in self._drives()}
         if member is None or not paths:
             return await self.scrape()
         peers: list[str] = [node for node in member.connected() if name_of(node) in paths]
@@ -195,7 +195,11 @@ class CoreAdminBackend:
     def _other_warnings(self) -> list[str]:
         replica = self._state.replica
         # Both ports may use the same certificate.
-        warnings = [*dict.fromkeys(text for one in self._certificates for text in one.warnings())]
+        warnings = [
+            *dict.fromkeys(
+                text for certificate in self._certificates for text in certificate.warnings()
+            )
+        ]
         if replica is None:
             return warnings
         member = replica.member
@@ -235,7 +239,7 @@ class CoreAdminBackend:
         directory = self._directory
         waiting = self._state.waiting_for
         if directory.damage is not None:
-            waiting += tuple(one.text for one in self.connection_warnings())
+            waiting += tuple(warning.text for warning in self.connection_warnings())
         elif isinstance(directory.identity.formation, Empty) and not waiting:
             waiting = ("waiting for the other nodes of the seed list",)
         quarantined = rebuild.warnings(self._disk, self._config.node.data, is_member=False)

@@ -28,7 +28,8 @@ async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
     while drive_count >= REPLICAS:
         with suppress(Unavailable, OutcomeUnknown):
             with await OperatorCatalog(member).view() as view:
-                policy, joined = placement_policy(view), len(view.members())
+                policy = placement_policy(view)
+                joined = len(view.members())
             if policy.may_have_fragments or (policy.revision and policy.replicas != REPLICAS):
                 return
             if member.raft.is_leader and joined >= scheme.total:

@@ -42,12 +42,12 @@ class IssuerProvisioner:
         """Raises: Unavailable, OutcomeUnknown."""
         await self._change(partial(withdraw_others, wanted=wanted))
         await OperatorCatalog(self._member).await_first_level()  # for the defaults of an issuer
-        for each in wanted:
+        for issuer in wanted:
             try:
-                await self._change(partial(declare, wanted=each))
-                self._pending.append(each)
+                await self._change(partial(declare, wanted=issuer))
+                self._pending.append(issuer)
             except (S3Error, FeatureNotEnabled) as error:
-                self._warn(each, error)
+                self._warn(issuer, error)
 
     async def complete(self) -> None:
         """Retry until each issuer has told its public URL, and its role policies exist."""
@@ -55,7 +55,7 @@ class IssuerProvisioner:
         while self._pending:
             await asyncio.sleep(delay_s)
             delay_s = min(delay_s + 1, _RETRY_S_MAX)
-            self._pending = [each for each in self._pending if await self._needs_retry(each)]
+            self._pending = [issuer for issuer in self._pending if await self._needs_retry(issuer)]
 
     async def _needs_retry(self, wanted: DeclaredIssuer) -> bool:
         try:

@@ -80,7 +80,7 @@ class LeaderTasks:
 
     def pending(self, view: View) -> list[Pending]:
         """Return the unfinished stepwise work of the cluster. This also works on a follower."""
-        return [each for runner in self._runners for each in runner.work.pending(view)]
+        return [task for runner in self._runners for task in runner.work.pending(view)]
 
     def on_step_down(self) -> None:
         self._transfer_policy.stepped_down()
@@ -156,7 +156,7 @@ class LeaderTasks:
         if not member.raft.is_leader:
             return False
         views = [view for view in member_views(member) if not view.is_disk_low]
-        target = fastest([one for one in self._successors(views) if not one.disk.is_rolled_back])
+        target = fastest([peer for peer in self._successors(views) if not peer.disk.is_rolled_back])
         if target is None or not member.raft.transfer_leadership(target):
             return False
         log.info("core.leader.hands_over", to=target, why="the leader is compacting its catalog")
@@ -280,7 +280,9 @@ class LeaderTasks:
     def _balance(self, views: list[MemberView]) -> None:
         """Keep repair and rebalancing running, and mark members as out or back."""
         member = self._member
-        storage = {one.node: report for one in views if (report := member.peers.storage(one.node))}
+        storage = {
+            view.node: report for view in views if (report := member.peers.storage(view.node))
+        }
         away_s = member.membership.discovery.away_s()
         self._wanted_mark = member.replication.balance.update(views, away_s, storage)
 

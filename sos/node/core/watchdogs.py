@@ -77,7 +77,8 @@ def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
     find.
     """
     loop = asyncio.get_running_loop()
-    directory, events = DirectoryMark(path), PathEvents(path)
+    directory = DirectoryMark(path)
+    events = PathEvents(path)
 
     def check() -> None:
         events.clear()

@@ -80,9 +80,9 @@ def check_blob_dirs(config: Config, others: Sequence[str]) -> None:
     remembered = [disk.path for disk in record.disks] if record else []
     for blob_dir in (*config.node.blob_dirs, *remembered):
         for path in others:
-            one = Path(blob_dir).resolve()
-            other = Path(path).resolve()
-            if one.is_relative_to(other) or other.is_relative_to(one):
+            blob_path = Path(blob_dir).resolve()
+            drive_path = Path(path).resolve()
+            if blob_path.is_relative_to(drive_path) or drive_path.is_relative_to(blob_path):
                 raise StartRefused(f"{path} overlaps --blob-dir {blob_dir}: give another path")
 
 
@@ -114,9 +114,12 @@ def check_space(directory: DataDirectory, blob_bytes: int, others: Sequence[str]
 
 def lacking_bytes(blob_bytes: int, rooms: Sequence[int]) -> int:
     """Return the space that new drives lack. A negative room is too small for the catalog."""
-    files, file_bytes = 1, blob_bytes  # What the new drives hold together, one file each at most.
+    share_count = 1
+    share_bytes = blob_bytes
     if len(rooms) + 1 >= REPLICAS:
         scheme = default_scheme(len(rooms) + 1)
-        files = scheme.total - 1
-        file_bytes = blob_bytes // scheme.data
-    return max(files * file_bytes - sum(min(room, file_bytes) for room in rooms), -min(rooms), 0)
+        share_count = scheme.total - 1
+        share_bytes = blob_bytes // scheme.data
+    return max(
+        share_count * share_bytes - sum(min(room, share_bytes) for room in rooms), -min(rooms), 0
+    )

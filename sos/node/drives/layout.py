@@ -128,7 +128,9 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     if not layouts:
         return None
     # A file system counts once, so that a store on bare mount points cannot outvote a real drive.
-    votes = {(one.store_id, findings[path].volume.pool or path) for path, one in layouts.items()}
+    votes = {
+        (layout.store_id, findings[path].volume.pool or path) for path, layout in layouts.items()
+    }
     ((store_id, count),) = Counter(store_id for store_id, _ in votes).most_common(1)
     if count * 2 <= len(votes):
         paths = ", ".join(given_path(path, findings) for path in layouts)

@@ -86,7 +86,7 @@ class DriveReport:
         if not self._has_summary and any(self._health.healthy_at):
             self._has_summary = True
             failed = [
-                drives[path].describe() for path, one in self._paths.items() if one.has_failed
+                drives[path].describe() for path, status in self._paths.items() if status.has_failed
             ]
             running = sorted(map(layout.given, self._started_at))
             log.info("drives.serving", running=running, failed=failed)

@@ -83,23 +83,25 @@ def read_node(
 
 
 def _roster_of(view: View, epoch: int) -> Roster:
-    members = frozenset(one.node for one in view.members())
-    removals = [one for one in view.removals() if one.node not in members]
+    members = frozenset(member.node for member in view.members())
+    removals = [removal for removal in view.removals() if removal.node not in members]
     redundancy = Redundancy(placement_policy(view), view.members())
     sets = view.holder_sets() if view.has_holder_index() else ()
     return Roster(
         epoch=epoch,
         applied_index=view.applied_index,
         members=members,
-        removed=frozenset(one.node for one in removals),
-        retired=frozenset(one.node for one in removals if one.leaving),
-        has_lost_blobs=any(redundancy.of(one.scheme).is_lost(one.holders) for one in sets),
+        removed=frozenset(removal.node for removal in removals),
+        retired=frozenset(removal.node for removal in removals if removal.leaving),
+        has_lost_blobs=any(
+            redundancy.of(holder_set.scheme).is_lost(holder_set.holders) for holder_set in sets
+        ),
     )
 
 
 def newest_roster(nodes: Iterable[StoredNode]) -> Roster:
-    rosters = (one.roster for one in nodes)
-    return max(rosters, key=lambda one: (one.epoch, one.applied_index), default=Roster())
+    rosters = (stored.roster for stored in nodes)
+    return max(rosters, key=lambda roster: (roster.epoch, roster.applied_index), default=Roster())
 
 
 @value()
@@ -151,13 +153,13 @@ def place(
 
 
 def _by_given_path(nodes: Mapping[str, StoredNode]) -> dict[str, StoredNode]:
-    return {given_path(path, nodes): one for path, one in nodes.items()}
+    return {given_path(path, nodes): stored for path, stored in nodes.items()}
 
 
 def check_not_copies(nodes: Mapping[str, StoredNode]) -> None:
     """Raise StartRefused if all drives are copies. Only an operator knows if they are current."""
     nodes = _by_given_path(nodes)
-    paths = [path for path, one in nodes.items() if one.node]
+    paths = [path for path, stored in nodes.items() if stored.node]
     if paths and all(nodes[path].is_copy for path in paths):
         raise StartRefused(
             "these drives are copies. If they were copied while the store was stopped, and the "
@@ -172,12 +174,12 @@ def check_not_divided(nodes: Mapping[str, StoredNode]) -> None:
     """
     nodes = _by_given_path(nodes)
     epoch = newest_roster(nodes.values()).epoch
-    readable = {path: one for path, one in nodes.items() if one.roster.members}
-    left_out = {path: one for path, one in readable.items() if one.roster.epoch < epoch}
+    readable = {path: stored for path, stored in nodes.items() if stored.roster.members}
+    left_out = {path: stored for path, stored in readable.items() if stored.roster.epoch < epoch}
     members = newest_roster(left_out.values()).members
-    present = members & {one.node for one in left_out.values()}
+    present = members & {stored.node for stored in left_out.values()}
     if 2 * len(present) > len(members):
-        recovered = ", ".join(path for path, one in nodes.items() if one.epoch == epoch)
+        recovered = ", ".join(path for path, stored in nodes.items() if stored.epoch == epoch)
         rejoin = " and ".join(f"`sos rejoin --force {shlex.quote(path)}`" for path in left_out)
         raise StartRefused(
             f"`sos recover` on {recovered} left out a majority of the drives, which may have later "

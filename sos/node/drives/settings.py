@@ -36,8 +36,8 @@ def absolute_paths(arguments: Sequence[str]) -> list[str]:
 
 def _check_distinct(paths: Sequence[tuple[str, str]]) -> None:
     """Each pair is a path as it was given, and the directory that it leads to."""
-    for (first, one), (second, other) in combinations(paths, 2):
-        if os.path.commonpath((one, other)) in (one, other):
+    for (first, first_real), (second, second_real) in combinations(paths, 2):
+        if os.path.commonpath((first_real, second_real)) in (first_real, second_real):
             raise ConfigProblems([f"{first} and {second} overlap: give each drive once"])
 
 
@@ -83,7 +83,8 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
             "with two drives, reads and writes stop if either fails: give a third path, or accept "
             "that with `--allow-two-drives true` (SOS_ALLOW_TWO_DRIVES=true)"
         )
-    count = len({*findings, *(drive.path for drive in (layout.drives if layout else ()))})
+    recorded_paths = [drive.path for drive in layout.drives] if layout else []
+    count = len({*findings, *recorded_paths})
     ports = range(node.listen.port, node.listen.port + count * PORTS_PER_DRIVE)
     taken = (config.s3.listen.port, config.admin.listen.port, min(EPHEMERAL_PORTS), 65536)
     if any(port in ports for port in taken):
@@ -105,7 +106,11 @@ def check_settings(config: Config, findings: Mapping[str, Finding], layout: Layo
 
 def _files_on_drives(config: Config, paths: Sequence[str]) -> list[str]:
     own = (config.node.data, HttpsFiles.of(config.node.data).server)
-    files = {one.option.flag: one.value_in(config) for one in SETTINGS if one.option.format.is_path}
+    files = {
+        setting.option.flag: setting.value_in(config)
+        for setting in SETTINGS
+        if setting.option.format.is_path
+    }
     return [
         f"{flag} {file} would be lost with the drive {path}: keep the file elsewhere"
         for flag, file in files.items()
@@ -145,14 +150,16 @@ def drive_config(
     ]
     # A node without seeds never forms a cluster, even if all founders have been emptied.
     is_founding = index < layout.founders and (phase is Phase.PREPARED or not layout.is_formed)
-    older_count = sum(one.name not in retired for one in peers[:index])
+    older_count = sum(peer.name not in retired for peer in peers[:index])
     node = replace(
         config.node,
         data=path,
         name=layout.name_of(index),
         blob_dirs=() if index else config.node.blob_dirs,
         seeds=tuple(peers[: layout.founders]) if is_founding else (),
-        join=() if is_founding else tuple(one.address for one in peers if one.address != address),
+        join=()
+        if is_founding
+        else tuple(peer.address for peer in peers if peer.address != address),
         role="voter" if index < layout.founders or older_count < 3 else "storage",
         listen=address,
         address=address,

@@ -102,7 +102,7 @@ def serve_drives(
     if config.node.https:
         from sos.node.startup import https  # Imported late: others do not need it in memory.
 
-        authority = https.common_authority(config, [one.authority for one in findings.values()])
+        authority = https.common_authority(config, [found.authority for found in findings.values()])
     if first is not None:
         layout = replace(layout, is_formed=True, first_name=findings[first].node_name)
         grow(config, layout)
@@ -204,7 +204,9 @@ class _Supervisor:
         return 0 if self._has_served else min(codes, default=EXIT_DISK)
 
     def _running(self) -> list[int]:
-        return [one.index for one in self._slots.values() if one.process and one.index is not None]
+        return [
+            slot.index for slot in self._slots.values() if slot.process and slot.index is not None
+        ]
 
     def _is_retired(self, path: str) -> bool:
         index = self._layout.index_of(path)
@@ -217,7 +219,9 @@ class _Supervisor:
             self._reap(path, slot, now)
         self._reap_orphan()
         self._health.choose_admin(self._running())
-        due = [path for path, one in self._slots.items() if not one.process and one.due_at <= now]
+        due = [
+            path for path, slot in self._slots.items() if not slot.process and slot.due_at <= now
+        ]
         findings = self._inspector.inspect(due, create_inner_store)
         reviews = [self._needs_review(path, found) for path, found in findings.items()]
         self._start_usable(findings if any(reviews) else {})
@@ -269,10 +273,11 @@ class _Supervisor:
                 os.waitpid(ended.si_pid, 0)
 
     def _start_usable(self, findings: Mapping[str, Finding]) -> None:
-        layout, usable = self._layout, dict[str, Placement]()
+        layout = self._layout
+        usable = dict[str, Placement]()
         for record in (found.record for found in findings.values() if found.record):
             if record.layout.store_id == layout.store_id:
-                layout = max(layout, record.layout, key=lambda one: one.revision)
+                layout = max(layout, record.layout, key=lambda candidate: candidate.revision)
         nodes = self._read_nodes(findings)
         if not any(slot.started_at for slot in self._slots.values()):
             returning.check_not_copies(nodes)
@@ -351,7 +356,7 @@ class _Supervisor:
     ) -> Placement:
         """Decide how the drive at ``path`` starts now. Raises: UnusableDrive."""
         index = rules.identify(layout, path, found, may_grow=self._has_majority())
-        taken = [*self._running(), *(one.index for one in starting)]
+        taken = [*self._running(), *(placement.index for placement in starting)]
         is_serving = self._is_serving()
         placed = returning.place(layout, path, index, nodes, taken=taken, is_serving=is_serving)
         if placed.displaces:

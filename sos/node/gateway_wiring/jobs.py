@@ -124,7 +124,8 @@ async def _check_idle_forever(gateway: Gateway) -> None:
 
 
 async def _pull_mirrors(gateway: Gateway, serving: asyncio.Future[Services]) -> None:
-    services, upload_bytes = await asyncio.shield(serving), memory_sizes(gateway.config).uploads
+    services = await asyncio.shield(serving)
+    upload_bytes = memory_sizes(gateway.config).uploads
 
     def load() -> Callable[[], Awaitable[None]]:
         from sos.mirror.job import pull_mirrors  # Only mirrors need aiohttp.

@@ -56,7 +56,9 @@ class FolderBuckets:
         return self._catalog.peek(lambda view: lookups.bucket(view, target.bucket) is None)
 
     async def scan(self) -> None:
-        if scans := [asyncio.create_task(one.scan()) for one in self._volumes if not one.is_hung]:
+        if scans := [
+            asyncio.create_task(volume.scan()) for volume in self._volumes if not volume.is_hung
+        ]:
             await asyncio.wait(scans, timeout=FOLDER_SCAN_S_MAX)
 
     async def watch(self) -> None:

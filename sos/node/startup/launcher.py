@@ -139,7 +139,9 @@ class SystemLauncher:
         node = config.node
         check_drive_record(config)
         if self._shared is not None:
-            self._sockets = {role: each.dup() for role, each in self._shared.listeners.items()}
+            self._sockets = {
+                role: listener.dup() for role, listener in self._shared.listeners.items()
+            }
             self._open_local_ports(self._shared.local)
         for warning in config.warnings:
             log.warning("config.warning", text=warning)
@@ -290,7 +292,8 @@ def check_reachable(config: Config, listener: socket.socket) -> None:
 
 def _open_temporary_socket(config: Config) -> tuple[socket.socket, int] | None:
     """Drives prefer memory: a connect touches the socket's file system, and a disk can hang."""
-    memory, temporary = "/dev/shm", os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - random names
+    memory = "/dev/shm"  # noqa: S108 - random names
+    temporary = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - random names
     for directory in (memory, temporary) if config.drive else (temporary,):
         with suppress(OSError):
             return open_private_socket(directory)
