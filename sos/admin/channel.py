@@ -59,7 +59,7 @@ class ChannelClient:
 
 
 class ChannelServer:
-    """The core's end of the channel. No error of a request reaches the loop, which would stop."""
+    """The core's end of the channel. It catches every error, which would stop the core."""
 
     def __init__(self, handler: RequestHandler, *, listener: socket.socket) -> None:
         self._handler = handler
@@ -119,7 +119,7 @@ async def open_stream(
     reader = asyncio.StreamReader(buffer_bytes)
     writers: list[asyncio.StreamWriter] = []
     await adopt(sock, asyncio.StreamReaderProtocol(reader, lambda _, new: writers.append(new)))
-    return reader, writers.pop()  # In the list, it would form a cycle with its protocol.
+    return reader, writers.pop()  # Left in the list, the writer would form a reference cycle.
 
 
 async def _wait_for_close(reader: asyncio.StreamReader) -> None:

@@ -262,7 +262,7 @@ def send_signed(
 
 
 def describe_refusal(address: Address, status: int, cause: str) -> str:
-    """Word an error response. The cause comes first, because the reader acts on it."""
+    """Format an error response. The cause comes first, because the reader acts on it."""
     return f"{cause or 'the request failed'} (HTTP {status} from {address})"
 
 

@@ -42,7 +42,7 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
 
 
 async def _is_root(stores: Stores, access_key: str, secret_key: str) -> JsonObject:
-    """This node's catalog decides without a read barrier, so that it works without a majority."""
+    """Say whether this is the root key. No read barrier is used, so no majority is needed."""
     root = stores.keys.root_key()
     is_same_secret = hmac.compare_digest(root.secret_key.encode(), secret_key.encode())
     return {"is_root": root.enabled and root.access_key == access_key and is_same_secret}

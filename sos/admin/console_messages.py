@@ -1,4 +1,4 @@
-"""What the console and the core tell each other about a login, in ``console_calls``."""
+"""The messages about a login that the console and the core exchange in ``console_calls``."""
 
 from __future__ import annotations
 

@@ -81,7 +81,7 @@ class HttpServer:
         self._certificate = certificate
         self._accepting: list[asyncio.Server | TlsAcceptor] = []
         self._console: ConsoleApp | None = None
-        self._console_lock = asyncio.Lock()  # the console takes its turns like one host
+        self._console_lock = asyncio.Lock()  # the rate limit counts the console as one host
         self._stall_s_max = stall_s_max
         self._transfer_s_max = transfer_s_max
         self._rate_limit = _RateLimit(request_interval_s)

@@ -14,7 +14,7 @@ JsonObject = dict[str, Any]
 
 READ_METHODS: Final = ("GET", "HEAD")
 CREDENTIAL_FIELD: Final = "needs_credential"  # marks the 401 of `--admin-auth all`
-NOTICES_FIELD: Final = "notices"  # in a reply: why a change lacks its effect, for a person
+NOTICES_FIELD: Final = "notices"  # in a reply: texts that say why a change has no effect
 ROOT_ACCOUNT: Final = "root"  # the account that every cluster has from its formation
 ACCESS_LEVELS: Final = ("read", "write", "admin")
 HOLD_LEASE_S: Final = 300  # the default time for which a GC hold outlives its last renewal

@@ -1,4 +1,4 @@
-"""Fetches and words what identities and keys may do, for the listings."""
+"""Fetches and formats what identities and keys may do, for the listings."""
 
 from __future__ import annotations
 

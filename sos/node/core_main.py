@@ -86,8 +86,7 @@ def open_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
 def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
     """Check the data directory, run the core, and return the exit code.
 
-    Raises: OSError, MemoryError, Shortage. These can also occur while recording damage or cleaning
-    up.
+    Raises: OSError, MemoryError, Shortage, also while it records damage or cleans up.
     """
     config = inheritance.config
     opened: OpenDirectory | None = None
@@ -97,6 +96,8 @@ def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
         startup.check_inodes(config.node.data)
         opened = startup.open_directory(config, disk=SystemDisk(), ids=SystemIds(), clock=clock)
         log.configure(level=config.log.level, node=opened.directory.identity.node, process=process)
+        # A damaged node will be rebuilt. Until then, it needs what it can still read of its cluster
+        # id, its epoch and its members.
         if opened.directory.damage is not None:
             opened = recall(opened, SystemDisk(), config.node.data, clock)
         elif has_catalog(opened.directory):
@@ -112,6 +113,7 @@ def _start_and_run(inheritance: Inheritance, process: str, run: _Run) -> int:
             startup.undo_first_start(opened, config.node.data)
             if _note_damage(config, opened, error):
                 return error.exit_code
+            # No rebuild will follow, so the message must say what the operator can do.
             is_damage = error.exit_code == EXIT_DAMAGE
             if is_damage and isinstance(error, StartRefused) and not error.advice:
                 advice = f": {LOST_DIRECTORY_ADVICE}"

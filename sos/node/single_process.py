@@ -72,7 +72,7 @@ def serve(config: Config, port_flags: Mapping[str, str]) -> NoReturn:
 
 
 def _exit_on_signals() -> None:
-    """Until the loop runs, there is nothing to drain."""
+    """Exit at once on a stop signal. There is nothing to drain until the event loop runs."""
     for number in STOP_SIGNALS:
         signal.signal(number, lambda *_: os._exit(0))
 
@@ -86,7 +86,7 @@ def _serve(start: _Start) -> NoReturn:
     ports = launcher.open_ports()
     directory = DirectoryMark(config.node.data)
     if config.node.https:
-        from sos.node.startup import https  # Imported late: others do not need X.509 in memory.
+        from sos.node.startup import https  # Imported late: only --https needs X.509 in memory.
 
         https.prepare_certificate(config)
     anchor_directory(config.node.data)

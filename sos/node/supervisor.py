@@ -151,7 +151,10 @@ def preload_node_tls() -> None:
 
 
 def _supervise_drive(path: str, supervision: SupervisorLoop) -> int:
-    """Run the node, but stop it once its drive is detached or emptied, which open files hide."""
+    """Run the node, and stop it if its drive is detached or emptied.
+
+    The node itself may not notice, because its open files keep working.
+    """
     events = PathEvents(path)
     supervision.wake_on(events.fileno())
 
@@ -180,7 +183,7 @@ def serve(
     supervision = SupervisorLoop([node])
     supervision.on_dead = RestartPolicy(supervision).on_dead
     if config.node.https:
-        from sos.node.startup import https  # Imported late: others do not need X.509 in memory.
+        from sos.node.startup import https  # Imported late: only --https needs X.509 in memory.
 
         https.prepare_certificate(config)
         https.keep_renewed(config, supervision.later)

@@ -108,7 +108,7 @@ class BulkCall:
     async def _send(self, kind: Kind, payload: Buffer) -> None:
         self._check()
         await self._stream.send(kind, payload)
-        await asyncio.sleep(0)  # Neither must a client that reads fast.
+        await asyncio.sleep(0)  # A client that reads fast must not delay S3 requests.
 
 
 BulkHandler = Callable[[BulkCall], Awaitable[None]]
@@ -120,7 +120,7 @@ class BulkServer:
     def __init__(self, listener: socket.socket, root_key: Callable[[], AccessKeyRecord]) -> None:
         """``root_key`` reads the local catalog, and may raise Unavailable."""
         self._root_key = root_key
-        # One connection for each turn spreads a client's sessions over the gateways.
+        # Accepting one connection per loop iteration spreads a client's sessions over the gateways.
         self._listener = Listener(listener, self._accept, name="bulk", accepts_per_turn=1)
         self._routes: dict[str, BulkHandler] = {}
         self._tasks: set[asyncio.Task[None]] = set()

@@ -1,4 +1,4 @@
-"""Derives from the records that a request has changed who should have gained or lost which rights.
+"""Derives from the changed records which rights each identity should have gained or lost.
 
 No IAM action needs a case here. ``effects`` then checks each change against the authorizer.
 """
@@ -89,7 +89,11 @@ def restated_grant(view: View, grant: StatedGrant) -> Iterator[AccessChange]:
 
 
 def limits_change(view: View, access_key: str, now_ms: int) -> Iterator[AccessChange]:
-    """Limits and a key's policy only narrow, so a removal from them always takes effect."""
+    """Yield the rights that a key's limits and policy grant.
+
+    Removals are not checked: limits and a key's policy only narrow, so a removal always takes
+    effect.
+    """
     reader = IdentityReader(view)
     if (key := reader.access_key(access_key)) is None:
         return
@@ -104,7 +108,7 @@ def limits_change(view: View, access_key: str, now_ms: int) -> Iterator[AccessCh
 
 
 def access_changes(view: View, change: RecordChange, now_ms: int) -> Iterator[AccessChange]:
-    """``view`` shows the state after the change."""
+    """Yield the changes of access that follow from ``change``. ``view`` has the state after it."""
     old, new = change
     if isinstance(new, IdentityRecord):
         assert old is None or isinstance(old, IdentityRecord)
@@ -123,7 +127,7 @@ def access_changes(view: View, change: RecordChange, now_ms: int) -> Iterator[Ac
 
 
 def _group_ended(view: View, group: IdentityRecord) -> Iterator[AccessChange]:
-    """The members of a disabled or deleted group still refer to it."""
+    """Yield the losses of a disabled or deleted group's members, who still refer to it."""
     reader = IdentityReader(view)
     for member in reader.referrers(group.account, group.unique_id, limit=_HOLDERS_MAX):
         yield _difference(_subject(view, member), _attached(reader, group), [])
@@ -183,7 +187,11 @@ def _attached(reader: IdentityReader, record: IdentityRecord) -> list[_Attached]
 
 
 def _difference(subject: Subject, before: list[_Attached], after: list[_Attached]) -> AccessChange:
-    """Compare each attachment by itself, so that a right which another one keeps is examined."""
+    """Return the rights that differ between two sets of attached policies.
+
+    Each attachment is compared by itself. So a removed right is examined even if another attachment
+    still grants it.
+    """
 
     def rights(own: list[_Attached], other: list[_Attached]) -> dict[tuple[str, str, Right], None]:
         return dict.fromkeys(

@@ -53,7 +53,7 @@ _UNKNOWN_RIGHTS: Final = "whatever the policies of that sign-in allow"
 
 
 class _Evaluator:
-    """Evaluates principals in one bucket, and those that nothing tells apart only once."""
+    """Evaluates principals in one bucket. Equivalent principals are evaluated only once."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class _Evaluator:
         return self._known[likeness]
 
     async def _is_open_to(self, account: AccountId) -> bool:
-        """Whether whoever manages the identities of ``account`` can obtain access."""
+        """Whether an administrator of the identities of ``account`` can obtain access."""
         if account not in self._open_accounts:
             named = self._rules.policy.principals if self._rules.policy else ()
             with self._store.view() as view:

@@ -75,7 +75,8 @@ class BucketDeletion:
             if isinstance(command, DeleteObjects):
                 position = await self._delete_batch(command, position)
             elif not isinstance(command, DeleteBucket):
-                await self._catalog.propose(name, command)  # A rejected step is repeated.
+                # If it is rejected, the loop retries it.
+                await self._catalog.propose(name, command)
             elif await self._delete_bucket(command):
                 return DeletionProgress(name=name, state="deleted", position=position, left=0)
         assert position is not None
@@ -116,14 +117,19 @@ class BucketDeletion:
         )
 
     def _history_step(self, view: View, bucket: BucketRecord) -> Command | None:
-        """Return the next command that discards the past, which would retain deleted objects."""
+        """Return the next command that discards the bucket's history, or None if none is left.
+
+        This precedes the deletion of the objects, which snapshots and history would otherwise
+        retain.
+        """
         signer = signer_for(view, bucket.owner)
         name = bucket.name
         epoch = bucket.access_epoch
         now_ms = self._clock.wall_ms()
-        if leases_of(view, bucket).leases:  # Otherwise the deletions would empty its mirrors.
+        # End the leases first, or the mirrors would copy the deletions and become empty too.
+        if leases_of(view, bucket).leases:
             return EndMirrorLeases(bucket=name, now_ms=now_ms, revokes=True)
-        if website_of(view, bucket) is not None:  # It may pin a snapshot.
+        if website_of(view, bucket) is not None:  # A website may pin a snapshot.
             return SetWebsite(access_key=signer, bucket=name, website=None, access_epoch=epoch)
         if view.get(SCHEDULES, name) is not None:
             return SetSnapshotSchedule(
@@ -179,12 +185,16 @@ class BucketDeletion:
         return not isinstance(result, Rejection)
 
     def _clock_note(self, lock: ObjectLock) -> str:
+        """Explain a lock that has expired by the local clock, but not by the trusted time."""
         if is_locked(lock, self._clock.wall_ms(), bypasses=False):
             return ""
         return "; the store's trusted time has not reached that date, and `sos doctor` says why"
 
     def _now_ms(self, bucket: BucketRecord) -> int:
-        """Return the time that locks are compared with. No fast clock may end a retention."""
+        """Return the time that locks are compared with. Raises: Unavailable.
+
+        It is the earlier of the local and the trusted time, so a fast clock cannot end a retention.
+        """
         time = self._trusted_clock.update()
         if time is None and has_lock(bucket):
             raise Unavailable("the clocks of a majority are not known yet: try again")

@@ -55,7 +55,7 @@ class BucketDenies:
             await asyncio.sleep(0)  # Many buckets must not delay Raft's heartbeats.
 
     def _rules_of(self, name: str) -> BucketRules:
-        """A missing bucket has no policy, but the caller's policies can name it."""
+        """Return a bucket's rules, also for a missing one, which the caller's policies can name."""
         with self._member.store.view() as view:
             bucket = view.bucket(name)
             if bucket is not None:

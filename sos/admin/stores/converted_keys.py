@@ -29,10 +29,15 @@ async def converted_key_findings(
 ) -> list[Finding]:
     """Name the usable keys that still have the secret from the conversion.
 
-    No record lists those keys, but they precede the conversion's end, which has two upper bounds.
-    One is the time of its list of losses, which is later on a drive that got a copy. The other is
-    the log entry that recorded the last bucket, which 0.7.0 left to a cleanup. A backup has only
-    the second bound. Without either, any key may stem from a conversion or an import.
+    No record lists those keys, so this function looks for keys that are older than the end of the
+    conversion. That end has two upper bounds:
+
+    - The modification time of the conversion's list of losses. It is later on a drive that got a
+      copy of the list, and a restored backup lacks it.
+    - The log entry that recorded the last converted bucket. Release 0.7.0 wrote it only during a
+      cleanup.
+
+    Without either bound, any key may stem from a conversion or an import.
     """
     try:
         end_ms = await asyncio.to_thread(os.path.getmtime, member.data / CONVERSION_LOSSES) * 1000
@@ -50,7 +55,7 @@ async def converted_key_findings(
                 key.access_key
                 for key in page
                 if 0 < key.incarnation < end_number and key.created_ms <= end_ms
-                if (key.user or not authority.spares_root) and _works(view, key)
+                if (key.user or not authority.spares_root) and _can_sign(view, key)
             )
         if len(page) < PAGE_ROWS:
             return [_describe(names, authority, is_converted=is_converted)] if names else []
@@ -59,13 +64,13 @@ async def converted_key_findings(
 
 
 def _last_recorded(view: View) -> float:
-    """Return the place in the log, in the unit of a key's ``incarnation``."""
+    """Return the log position after the last conversion record, in the unit of ``incarnation``."""
     rows = view.scan_rows(CONVERSIONS.prefix, CONVERSIONS.prefix)
     index = max((CONVERSIONS.decode(*row).index for row in rows), default=0)
     return Position(index=index + 1, ordinal=0).number if index else math.inf
 
 
-def _works(view: View, key: AccessKeyRecord) -> bool:
+def _can_sign(view: View, key: AccessKeyRecord) -> bool:
     owner = IdentityReader(view).identity(key.user) if key.user else None
     is_expired = key.is_expired(SystemClock().wall_ms())
     return key.is_usable and not is_expired and (owner is None or owner.enabled)

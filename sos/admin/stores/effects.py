@@ -1,6 +1,6 @@
-"""Words the notices about grants and removals that lack their effect.
+"""Builds the notices about grants and removals that do not have their intended effect.
 
-It pauses after each decision, because Raft shares the event loop.
+It yields to the event loop after each decision, because Raft shares that loop.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ async def protection_findings(open_view: Callable[[], View], *, has_level: bool)
 
 
 def _checks(view: View, has_level: bool) -> Iterator[_Check]:
-    """Each check must be short, because it runs on Raft's event loop."""
+    """Yield the checks. Each must be short, because it runs on Raft's event loop."""
     yield _check_skipped
     yield _check_secrets
     yield from (partial(_check_differences, mirror.bucket, has_level) for mirror in mirrors(view))

@@ -99,7 +99,7 @@ def merge_former_denies(view: View, mirror: MirrorRecord) -> PutBucketSetting | 
 
 
 def promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:
-    """Yield what needs no plan, for the rows that are polled and for the commands of 0.6.0."""
+    """Yield the warnings that need no plan, for polled rows and for the commands of 0.6.0."""
     name = mirror.bucket
     policy = mirror.settings.get(BucketSetting.POLICY)
     if mirror.base is None or (bucket := view.bucket(name)) is None:

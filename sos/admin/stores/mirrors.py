@@ -179,7 +179,10 @@ class Mirrors:
         return await self._outcome(name, {mirror.bucket for mirror in chosen}, refused) | checked
 
     async def _keep_former_denies(self, chosen: list[MirrorRecord]) -> None:
-        """These Denies apply already, so access stays the same if the switch then fails."""
+        """Merge the Denies that were set aside into each bucket's policy.
+
+        They apply already, so access stays the same if the change of the mirror then fails.
+        """
         for mirror in chosen:
             with self._store.view() as view:
                 command = merge_former_denies(view, mirror)
@@ -205,7 +208,7 @@ class Mirrors:
         return {"mirrors": [*rows.values()]}
 
     async def _present_rights(self, asked: Preview) -> dict[int, Fetched]:
-        """The console polls the preview, and so does not ask the sources."""
+        """Fetch the sources' rights, except for a plain preview, which the console polls."""
         if not (asked.fetch_rights or asked.command == "promote"):
             return {}
         with await self._catalog.view() as view:
@@ -240,7 +243,7 @@ class Mirrors:
         return rows, handovers
 
     async def end(self, asked: Preview) -> MirrorReply:
-        """The mirrors that are changing just now are listed in ``busy``, for another attempt."""
+        """Promote or remove mirrors. Those that are changing now are listed in ``busy``."""
         name = asked.bucket
         rows, refused = await self._hand_over(asked)
         ended = [mirror for mirror in rows if mirror.bucket not in refused]
@@ -258,7 +261,10 @@ class Mirrors:
     async def _hand_over(
         self, asked: Preview
     ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Rejection]]:
-        """Raise the feature level only if the outcome needs it, and every member supports it."""
+        """End the mirrors, and return their rows and the rejections by bucket.
+
+        The feature level is raised only if the outcome needs it, and every member supports it.
+        """
         fetched = await self._present_rights(asked)
         end = partial(EndMirror, promotes=asked.command == "promote")
         now_ms = self._clock.wall_ms()

@@ -1,4 +1,4 @@
-"""Words the note on public buckets that follows a list of rights.
+"""Builds the note on public buckets that follows a list of rights.
 
 It pauses often, because Raft shares the event loop.
 """

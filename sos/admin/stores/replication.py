@@ -98,7 +98,7 @@ class ReplicationSettings:
             encodable = view.encodable()
             blob_bytes = view.counters().blob_bytes
         if encodable is not None and encodable.position is not None:
-            encodable = None
+            encodable = None  # The index is still being filled, so its totals are too low.
         before = self._describe(policy, members, encoded.schemes)
         changed = replace(policy, erasure=scheme)
         after = self._describe(changed, members)
@@ -124,7 +124,8 @@ class ReplicationSettings:
                     "set `confirm` to do it"
                 )
             nodes = changed_capacities(policy, members, storage.get)
-            # This comes first, so that repeating an interrupted request completes both steps.
+            # The level is raised before the scheme is set. In the other order, a repeat of an
+            # interrupted request would find the scheme unchanged, and skip the level.
             enables_arrival = enables_arrival and await self._enable_arrival()
             await self._commit("the erasure scheme", SetErasure(scheme=scheme, nodes=nodes))
         if enables_arrival:
@@ -155,6 +156,7 @@ class ReplicationSettings:
         return True
 
     def _obstacle(self, scheme: Scheme | None) -> str:
+        """Return a message if too few members are up to encode a blob, and otherwise nothing."""
         rows = [row for row in leader_rows(self._member) or () if row.is_listed and not row.leaving]
         paths = {drive.name: drive.path for drive in self._member.drives()}
         away = [paths.get(row.name, row.name) for row in rows if not row.reachable]
@@ -170,7 +172,9 @@ class ReplicationSettings:
         with await self._catalog.view() as view:
             policy = placement_policy(view)
             level = view.level()
-        # A lower level encodes nothing on arrival, and this setting must not rule out a downgrade.
+        # The default age means encoding on arrival, unless it is marked as explicit. The mark needs
+        # LEVEL_ENCODED_BODIES. Below that level nothing is encoded on arrival, so the mark is left
+        # out, and a downgrade stays possible.
         is_explicit = age_s == ERASURE_AFTER_DEFAULT_S and level >= LEVEL_ENCODED_BODIES
         command = SetErasureAge(after_s=age_s or ERASURE_AFTER_DEFAULT_S, is_explicit=is_explicit)
         if (command.after_s, is_explicit) != (policy.erasure_after_s, policy.is_age_explicit):
@@ -185,7 +189,11 @@ class ReplicationSettings:
         return replace(current, repair_after_s=delay_s)
 
     async def set_retiring(self, name: str, *, is_retiring: bool) -> bool:
-        """Return False if the record was left out, because it would rule out a downgrade."""
+        """Mark a member as retiring, or clear the mark. Raises: NotFound.
+
+        Return False, and change nothing, if the command would raise the feature level and so rule
+        out a downgrade.
+        """
         with await self._catalog.view() as view:
             node = next((member.node for member in view.members() if member.name == name), None)
             can_record = view.level() >= LEVEL_ENCODED_BODIES
@@ -237,6 +245,7 @@ class ReplicationSettings:
         share_bytes = blob_bytes * (placement_policy(view).replicas or len(staying)) // len(staying)
         storage = self._storage()
         reports = {member: storage.get(member.node) for member in staying}
+        # A member holds at most one replica of each blob, so room beyond that does not count.
         usable_bytes = sum(
             min(
                 held.get(member.node, share_bytes) + (0 if report is None else report.room_bytes),
@@ -246,13 +255,13 @@ class ReplicationSettings:
         )
         if usable_bytes >= replicas * blob_bytes:
             return
-        silent = ", ".join(member.name for member, report in reports.items() if report is None)
+        unreported = ", ".join(member.name for member, report in reports.items() if report is None)
         raise Conflict(
             f"{replicas} replicas of {_size(blob_bytes)} do not fit: the members lack "
             f"{_size(replicas * blob_bytes - usable_bytes)}. "
             + (
-                f"The free space of {silent} is unknown: start or remove what is down"
-                if silent
+                f"The free space of {unreported} is unknown: start or remove what is down"
+                if unreported
                 else "Add a node or a disk, or delete objects"
             )
         )
@@ -265,7 +274,11 @@ class ReplicationSettings:
         *,
         level: int | None = None,
     ) -> Replication:
-        """``stored`` has the schemes of the existing blobs. Without it, all count as converted."""
+        """Compute which losses the data survives with ``policy`` on ``members``.
+
+        ``stored`` has the schemes of the existing blobs. If it is empty, all blobs count as
+        converted to the policy's scheme.
+        """
         staying = [member for member in members if not member.leaving]
         copies = min(policy.replicas or len(staying), len(staying))
         quorum = write_quorum(members, policy.replicas)
@@ -273,6 +286,7 @@ class ReplicationSettings:
         zones = {
             member: reported.get(member.node, policy.node(member.name).zone) for member in members
         }
+        # A member without a zone counts as a zone of its own.
         voters = Counter(zone or member.node for member, zone in zones.items() if member.is_voter)
         voter_losses = (voters.total() - 1) // 2
         zone_sizes = Counter(zones[member] or member.node for member in staying).values()
@@ -282,6 +296,7 @@ class ReplicationSettings:
         if (scheme := policy.erasure) is not None:
             overhead = scheme.total / scheme.data
             settled_losses = scheme.parity
+            # To survive the loss of a zone, no zone may hold more than ``parity`` fragments.
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
         losses = min([settled_losses, *(stored_scheme.parity for stored_scheme in stored)])
         level = level or self._member.consensus.feature_gate.applied_level()

@@ -66,7 +66,7 @@ def _note(what: str, do: str) -> Finding:
 
 
 def _is_short(row: MemberStatus) -> bool:
-    """Large uploads fail before a small disk counts as low."""
+    """Whether a member is short of space. Large uploads fail before a small disk counts as low."""
     disks = row.storage.file_systems if row.storage else []
     return any(
         row.is_short_of_space or disk.is_nearly_full or disk.room_bytes < disk.reserve_bytes

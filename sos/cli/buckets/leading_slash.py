@@ -71,7 +71,11 @@ def disable(api: SnapshotApi) -> Output:
 
 
 def _is_enabled(api: SnapshotApi) -> bool:
-    """This fails on another store, which could take the DELETE for that of the bucket."""
+    """Return whether the bucket drops leading slashes.
+
+    Call this before the setting's DELETE. It fails on a store other than SOS, which could take that
+    request for DeleteBucket.
+    """
     try:
         api.setting("GET", SELECTOR).xml(ROOT)
     except S3Refused as error:

@@ -9,7 +9,10 @@ from sos.base.text.units import format_bytes
 
 
 def shorter_history(bucket: str, listing: JsonObject | None, keep_s: int) -> str | None:
-    """``listing`` is None if the key may not read the snapshots. A ``keep_s`` of 0 means off."""
+    """Return the question before the history is shortened. A ``keep_s`` of 0 turns it off.
+
+    ``listing`` is None if the key may not read the snapshots.
+    """
     kept = "may keep a longer history"
     if listing is not None:
         if not listing["history"] or listing["history"]["keep_s"] <= keep_s:
@@ -19,7 +22,7 @@ def shorter_history(bucket: str, listing: JsonObject | None, keep_s: int) -> str
 
 
 def shorter_feed(bucket: str, feed: FeedRow, keep_s: int) -> str | None:
-    """A ``keep_s`` of 0 disables the feed."""
+    """Return the question before the feed is shortened. A ``keep_s`` of 0 disables it."""
     if not feed.keep_s or feed.keep_s <= keep_s or not (keep_s or feed.is_enabled):
         return None
     has_readers = feed.has_notifications or feed.has_listeners
@@ -37,7 +40,10 @@ def _discard(what: str, keep_s: int) -> str:
 def shorter_schedule(
     bucket: str, listing: JsonObject | None, every_s: int, keep: int
 ) -> str | None:
-    """A shorter interval also loses snapshots, because the new ones replace them sooner."""
+    """Return the question before a new schedule keeps less.
+
+    A shorter interval also loses snapshots, because the new ones replace them sooner.
+    """
     existing = "may have scheduled snapshots"
     if listing is not None:
         rows = listing["snapshots"]
@@ -54,7 +60,10 @@ def shorter_schedule(
 
 
 def deleted_bucket(row: BucketRow) -> str | None:
-    """Without --force, the node refuses a bucket that has objects, versions or snapshots."""
+    """Return the question before a bucket is deleted.
+
+    Without --force, the node refuses a bucket that has objects, versions or snapshots.
+    """
     if row.objects or row.versions or row.snapshots:
         return None
     retained_bytes = row.retained_bytes

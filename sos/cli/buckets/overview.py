@@ -87,7 +87,7 @@ def _fetch_access(admin: Address, data: str | None, name: str) -> list[AccessRow
 
 
 def _access_lines(rows: list[AccessRow], owner: str) -> Iterator[str]:
-    """Yield one line for all of a kind and an account who have the same rights."""
+    """Yield one line for each set of holders with the same kind, account and rights."""
     alike = defaultdict(list)
     for row in rows:
         title = f"{row.name} ({row.label})".strip() if row.label else row.name

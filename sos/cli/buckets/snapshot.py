@@ -237,7 +237,10 @@ def rollback(
 
 
 def _lost_objects(api: SnapshotApi, task: JsonObject) -> list[JsonObject]:
-    """A task names only its first lost objects. The others are in the diff that it has undone."""
+    """Return the objects whose data a rollback has found to be lost.
+
+    The task names only the first ones. The diff between its snapshot and its undo snapshot has all.
+    """
     found = {row["key"]: row["is_kept"] for row in task["lost_objects"]}
     if len(found) < task["lost_count"]:
         for row in _changes(api, task["snapshot"], task["undo_snapshot"], task["prefix"] or None):

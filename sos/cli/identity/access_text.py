@@ -1,4 +1,4 @@
-"""Words the results of `set-access`, `add-access`, `remove-access` and `create --access`."""
+"""Formats the results of `set-access`, `add-access`, `remove-access` and `create --access`."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
         try:
             if pairs := _pairs_in(path, variables):
                 return pairs, ""
-            folders = (path, *_subfolders(path), *path.glob("live/*"))  # The last are Certbot's.
+            folders = (path, *_subfolders(path), *path.glob("live/*"))  # Certbot uses live/*.
             misnamed += [(path, file) for folder in folders for file in _tls_files(folder)]
         except OSError as error:
             if os.path.lexists(directory) or (given and type(error) is PermissionError):

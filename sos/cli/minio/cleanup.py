@@ -1,4 +1,4 @@
-"""`sos minio cleanup`, which finds a volume's store and deletes what that store has carried."""
+"""`sos minio cleanup`: deletes the files of MinIO that a conversion has copied into the store."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
     def show_kept(path: Path, reason: str) -> None:
         click.echo(printable(f"{'would keep' if dry_run else 'kept'} {path}: {reason}"))
 
-    MinioWatch(request)
+    MinioWatch(request)  # This raises StartRefused if MinIO runs on the drives.
     store = _find_store(request)
     cleanup = Cleanup(request, store, show_kept, dry_run=dry_run)
     if not dry_run:
@@ -65,6 +65,11 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
 
 
 def _find_store(request: Request) -> ConvertedStore:
+    """Return the one store whose conversion has finished on these drives. Raises: StartRefused.
+
+    The cleanup deletes MinIO's files because this store has their content, so there must be no
+    doubt which store it is.
+    """
     for path in request.stores:
         if os.path.isdir(path) and not os.access(path, os.R_OK | os.X_OK):
             raise StartRefused(f"cannot read {path!r}: run the cleanup as the server's user")
@@ -79,13 +84,17 @@ def _find_store(request: Request) -> ConvertedStore:
     if len(set(clusters.values())) > 1:
         raise StartRefused("these drives belong to different stores: give the drives of one store")
     cluster_id = clusters[volumes[0]]
-    answers = (_reach(store_of(volume), cluster_id) for volume in volumes)
-    running = next(filter(None, answers), None)
+    candidates = (_running_store(store_of(volume), cluster_id) for volume in volumes)
+    running = next(filter(None, candidates), None)
     return ConvertedStore(volumes=volumes, cluster_id=cluster_id, running=running)
 
 
-def _reach(data: str, cluster_id: str) -> RunningStore | None:
-    """Return the node of a directory if it runs. No variable can select another store."""
+def _running_store(data: str, cluster_id: str) -> RunningStore | None:
+    """Return the store in the directory ``data``, or None if its node does not run.
+
+    The address comes only from the directory. SOS_ADMIN or SOS_DATA could name another store, whose
+    objects would then count as proof that MinIO's files were copied.
+    """
     node = read_addresses(data)
     if node is None or not is_listening(data):
         return None
@@ -93,7 +102,8 @@ def _reach(data: str, cluster_id: str) -> RunningStore | None:
         admin_flags=(node.admin_url,), data_flag=data, ca=None, token_file=None, uses_sos_data=False
     )
     with suppress(AdminUnreachable):  # Another program may have taken the port.
-        # Without valid keys the cluster is unknown, and the next request says what is missing.
+        # ``cluster_at`` returns None if the node accepts none of the keys. The cleanup's first
+        # request then fails, and says which key is missing.
         if cluster_at(target.admins[0]) in (cluster_id, None):
             return RunningStore(target.admins[0], root_secret(data))
     return None

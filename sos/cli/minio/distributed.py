@@ -44,7 +44,7 @@ class HostList:
     def __init__(
         self, urls: Sequence[str], flags: ServerFlags, variables: Variables, *, may_wait: bool
     ) -> None:
-        """If it ``may_wait``, wait until a name leads to this machine. Raises: ConfigProblems."""
+        """With ``may_wait``, wait until a name resolves to this machine. Raises: ConfigProblems."""
         address = (flags.address or variables.take("ADDRESS")).strip("\"'")
         self._s3 = _listener("--address", address) if address else None
         drives = drives_by_host(urls, self._s3.port if self._s3 else S3_PORT_DEFAULT)

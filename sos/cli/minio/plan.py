@@ -76,15 +76,15 @@ def _make_plan(start: Start, stack: ExitStack) -> Plan:
                 survey = _survey(start, route.record, stack, objections)
                 obstacles = conversion_obstacles(request, survey, route.record, activity_ns)
             wait_s = conversion_wait_s(request)
-        elif any(activity_ns):
+        elif any(activity_ns):  # The volume is converted, and MinIO's files are still there.
             if route.action is Action.REVIEW:
                 _review(request, route.record, activity_ns, objections)
-            try:  # This lists MinIO's files for the operator. No start depends on it.
+            try:  # The survey only informs the operator, so its failure is no refusal.
                 survey = _survey(start.with_new_conversion(), state.Record(), stack, Objections())
                 survey.disk_needs.clear()
             except StartRefused as error:
                 say(f"cannot list what a new conversion would do: {error}", "warning")
-        is_estimate |= may_be_running(request)
+        is_estimate |= may_be_running(request)  # MinIO may have started during the survey.
     findings = survey.findings if survey else stack.enter_context(closing(Findings()))
     for warning in objections.ignored:
         findings.add(Finding(Fate.LOST, Subject.SETTING, "", warning))
@@ -122,7 +122,7 @@ def _survey(start: Start, record: state.Record, stack: ExitStack, objections: Ob
 
 
 def _with_login(config: Config) -> Config:
-    """The scratch store needs a valid root key, also if the start is refused for its own."""
+    """Give the trial store a valid root key pair, even if the configured pair is invalid."""
     user = config.secrets.root_access_key
     login = replace(
         config.secrets,
@@ -135,6 +135,7 @@ def _with_login(config: Config) -> Config:
 def _review(
     request: Request, record: state.Record, activity_ns: tuple[int, ...], objections: Objections
 ) -> None:
+    """Add the warning or refusal that a start would give if MinIO wrote after the conversion."""
     _, finding = compare_volume(request, record, activity_ns)
     with objections.noting():
         may_start_over = not record.has_cleanup_begun

@@ -27,7 +27,7 @@ class Plan:
     host_count: int  # 0 unless URLs name several hosts.
     objections: Objections
     conversion_obstacles: list[str]
-    findings: Findings  # Those of the survey, and the settings that the start ignores.
+    findings: Findings  # The survey's findings, and the settings that the start ignores.
     survey: Survey | None  # None without a readable volume of MinIO.
     is_estimate: bool
     wait_s: int  # The longest that a conversion waits for a sign of MinIO.

@@ -27,7 +27,8 @@ from sos.tools.movers.importer.local_store import drives_in, minio_processes
 def is_released(request: Request, route: Route, port: int) -> bool:
     """Whether ``port``, which is in use, belongs to the volume's MinIO or to the running store.
 
-    A port without a visible holder passes only while one of those two may run out of sight.
+    The holder of a port may be invisible, for example because another user runs it. Such a port
+    passes only if MinIO or the store may be that invisible process.
     """
     minio = _minio_pids(request, route)
     store = _store_pids(route.stores)
@@ -63,7 +64,11 @@ def _store_pids(stores: tuple[str, ...]) -> set[int]:
 
 
 def _minio_pids(request: Request, route: Route) -> set[int]:
-    """Leave out a MinIO that is known to serve another volume. A new store may replace any."""
+    """Return the MinIO processes that the start replaces.
+
+    These are the ones on the volume. If there are none, any MinIO counts. The exception is a MinIO
+    that is known to serve other drives, while these drives hold a volume of their own.
+    """
     own = {program.pid for program, _ in minio_processes([*map(Path, request.sources)])}
     return own or {
         program.pid
@@ -73,7 +78,11 @@ def _minio_pids(request: Request, route: Route) -> set[int]:
 
 
 def _names_drives(minio: Program) -> bool:
-    """MinIO may instead have its drives in a variable, or have another user or network."""
+    """Whether the command line of ``minio`` names a drive that this process can see.
+
+    It does not if the drives are in a variable, or if MinIO runs as another user or in another
+    network.
+    """
     return minio.listeners() is not None and any(
         os.path.isdir(os.path.join(minio.path_of(drive), SYSTEM_BUCKET))
         for drive in drives_in(minio.arguments)
@@ -81,7 +90,7 @@ def _names_drives(minio: Program) -> bool:
 
 
 def _supervisor(pid: int) -> int:
-    """Return the first process of a server. It names all the others, such as "sos.core"."""
+    """Return the first process of a server, whose descendants have names such as "sos.core"."""
     with suppress(OSError):
         name, parent = name_and_parent(pid)
         if name.startswith("sos.") and parent:

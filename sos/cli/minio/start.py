@@ -73,7 +73,10 @@ class Start:
     read_anew: Callable[[], tuple[Request, Config]]
 
     def with_new_conversion(self) -> Start:
-        """Return this start with all that MinIO has stored, which a converted store may lack."""
+        """Return this start as it would be if the volume were converted again.
+
+        It then has all of MinIO's stored settings, some of which the converted store may lack.
+        """
         request, config = self.read_anew()
         return replace(self, request=request, config=config)
 
@@ -161,7 +164,7 @@ class _Reader:
         return ServerFlags(**parameters)
 
     def _read_urls(self, flags: ServerFlags) -> tuple[ServerFlags, HostList | None]:
-        """Replace any URLs by this host's directories. Several hosts are also returned."""
+        """Replace any URLs by this host's directories. Also return the hosts, if several."""
         if not are_urls(flags.directories):
             return flags, None
         with self._objections.noting():
@@ -171,7 +174,10 @@ class _Reader:
         return replace(flags, directories=()), None
 
     def _choose_data_directory(self, route: Route) -> str:
-        """Return the directory that the settings are read with. Of several drives, any may hang."""
+        """Return the data directory from which the settings are read.
+
+        Several drives are first inspected in child processes, because any of them may hang.
+        """
         if route.stores[1:] and can_supervise():
             with self._objections.noting():
                 self._findings = inspect_stores(route, self._inspector)
@@ -181,7 +187,7 @@ class _Reader:
     def _carry_settings(
         self, route: Route, request: Request, flags: ServerFlags, data: str
     ) -> Request:
-        """Let MinIO's stored configuration count as variables."""
+        """Add the settings that MinIO has stored on its drives as defaults for the variables."""
         if route.is_inner:
             with self._objections.noting():
                 has_master_key = partial(self._has_master_key, flags, data)
@@ -213,13 +219,13 @@ class _Reader:
             )
 
     def _with_authority(self, config: Config) -> Config:
-        """Let `sos doctor` name the keys that MinIO may have refused."""
+        """Add what `sos doctor` needs to name the keys that MinIO may have refused."""
         assert config.provisioning is not None
         provisioning = replace(config.provisioning, overlooked=self._overlooked)
         return replace(config, provisioning=provisioning)
 
     def _translate(self, flags: ServerFlags, data: str) -> tuple[Config, Variables]:
-        used = deepcopy(self._variables)  # Reading a variable uses it up.
+        used = deepcopy(self._variables)  # Reading a variable marks it as used, so use a copy.
         return self._with_authority(translate(flags, data, used)), used
 
     def _load(self, flags: ServerFlags, data: str) -> Config:
@@ -231,17 +237,19 @@ class _Reader:
     def _check_node(
         self, config: Config, route: Route, request: Request, invalid_keys: Set[str]
     ) -> None:
-        """Make the node's own checks now, unless the node itself is about to make them.
+        """Make the checks of the node's start now, unless the node is about to make them itself.
 
-        A conversion can take hours, after which the node must not be refused for its settings.
+        A plan starts no node, and a refused start should report all its problems at once. A
+        conversion can take hours, after which the node must not be refused for its settings.
         """
         objections = self._objections
-        converts = route.action is Action.CONVERT
-        if converts and (config.node.join or len(config.node.seeds) > 1):
+        will_convert = route.action is Action.CONVERT
+        if will_convert and (config.node.join or len(config.node.seeds) > 1):
             refusal = "convert MinIO's volume without SOS_SEEDS and SOS_JOIN first"
             objections.add(Objections(refusals=[refusal]))
         are_drives_unknown = route.stores[1:] and not self._findings
-        if are_drives_unknown or not (self._is_plan or converts or objections.refusals):
+        does_node_start_next = not (self._is_plan or will_convert or objections.refusals)
+        if are_drives_unknown or does_node_start_next:
             return
         preload(["sos.node.startup.preflight"])
         from sos.node.startup.preflight import Preflight
@@ -256,17 +264,20 @@ class _Reader:
             found = preflight.check_store()
             # The warnings about an unfinished store say nothing about the finished one.
             refusals = Objections(refusals=found.refusals, exit_code=found.exit_code)
-            objections.add(refusals if converts else found)
+            objections.add(refusals if will_convert else found)
 
 
 def _all_ports(request: Request, route: Route, port: int) -> bool:
-    """A start judges a port in use only when it opens that port, after a moment's wait."""
+    """Treat every port in use as about to be released.
+
+    A real start checks each port when it opens it, and waits a moment for the previous holder.
+    """
     del request, route, port
     return True
 
 
 def _route_of_host(request: Request) -> Route:
-    """One of several hosts has one node, whose other drives hold only blobs."""
+    """Return the route for one of several hosts. Its further drives hold only blobs."""
     data = request.volumes[0]
     action = Action.SERVE if has_store(data) else Action.CREATE
     return Route(action=action, stores=(data,), states={data: DriveState()})

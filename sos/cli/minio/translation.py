@@ -33,7 +33,7 @@ _SOURCES: Final = {
     "SOS_S3_PUBLIC_URL": "MINIO_SERVER_URL",
 }
 _NO_LOGIN: Final = "set both MINIO_ROOT_USER and MINIO_ROOT_PASSWORD: SOS has no default password"
-# A mistake in one of these variables leaves the loader without a result.
+# These settings place the node. If one is invalid, the loader returns no configuration.
 _PLACE: Final = tuple(
     f"SOS_{name}" for name in ("CONFIG", "SEEDS", "JOIN", "ROLE", "GATEWAYS", "SINGLE_PROCESS")
 )
@@ -56,7 +56,7 @@ class ServerFlags:
 
 
 def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
-    """Return the settings for the directory ``data``. MinIO's override ``SOS_*`` variables.
+    """Return the settings for the directory ``data``. MinIO's variables override ``SOS_*``.
 
     If ``variables`` has problems afterwards, the result has what was valid, and must not serve.
     """
@@ -132,7 +132,7 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
 
 
 def _is_usable(name: str, text: str, form: parsers.Format, variables: Variables) -> bool:
-    """MinIO starts with an invalid value of such a variable, so that only causes a warning."""
+    """Whether a variable is valid. An invalid one only warns, because MinIO starts with it too."""
     try:
         form.parse(text)
     except ValueError as error:
@@ -168,7 +168,9 @@ def _load(settings: dict[str, str], variables: Variables) -> Config:
     variables.invalid_keys = draft.invalid_keys
     for problem in draft.problems:
         variables.fail(re.sub(r"(?:environment )?(SOS_\w+)", source, problem))
-    if config is None:  # The other checks go on without what has left the node's place open.
+    # A setting in ``_PLACE`` is invalid. Load again without those settings, so that the other
+    # checks can run.
+    if config is None:
         plain = {name: text for name, text in environment.items() if name not in _PLACE}
         config, _ = load_draft(
             {},
@@ -176,7 +178,8 @@ def _load(settings: dict[str, str], variables: Variables) -> Config:
             | {"SOS_NAME": "n1", "SOS_DATA": settings.get("SOS_DATA") or os.devnull},
         )
         assert config is not None
-    # The loader reports half a login, and an unreadable file may be what holds the login.
+    # Report only a login that is missing altogether. The loader reports one that lacks its user or
+    # its password, and an unreadable file may hold the login.
     secrets = config.secrets
     files = secrets.root_access_key_file, secrets.root_secret_key_file
     if not any(

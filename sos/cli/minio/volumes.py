@@ -34,7 +34,10 @@ convert_from_option = click.option(
 def make_request(
     paths: Sequence[str], convert_from: Sequence[str], variables: Variables, **switches: bool
 ) -> Request:
-    """A switch is on if its flag or its variable says so. Raises: ConfigProblems."""
+    """Return the request for a conversion, a plan or a cleanup. Raises: ConfigProblems.
+
+    Each of ``switches`` is on if its flag or its SOS_* variable is set.
+    """
     if not all(map(trim, convert_from)):
         variables.fail("--convert-from is empty: give a drive of MinIO")
     try:
@@ -46,7 +49,7 @@ def make_request(
         name: _is_set(f"SOS_{name.upper()}", variables) or on for name, on in switches.items()
     }
     minio_variables = dict(variables.unused)
-    variables = deepcopy(variables)  # Reading a variable uses it up.
+    variables = deepcopy(variables)  # Reading a variable marks it as used, so read from a copy.
     user, password = map(trim, root_login(variables))
     return Request(
         volumes=_absolute(paths),

@@ -145,7 +145,7 @@ def _of_older_node(row: MirrorRow) -> MirrorRow:
 
 
 def _with_age_note(row: MirrorRow) -> MirrorRow:
-    """Say what a node of 0.7.0 or 0.8.0 leaves out of its comparison."""
+    """Add a note on what a node of 0.7.0 or 0.8.0 leaves out of its comparison."""
     if "rights_age_s" in row or "access" not in row or row["lag_s"] is None:
         return row
     is_paused = row["state"] == "paused"

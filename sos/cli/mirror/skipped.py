@@ -17,7 +17,7 @@ _UNKNOWN: Final = {"bucket": "", "reason": "this node runs a release that does n
 
 
 def warn_of_skipped(rows: list[MirrorRow]) -> None:
-    """Print to standard error, because the JSON of these commands is a list of mirrors."""
+    """Report skipped buckets on standard error, because the JSON output lists only mirrors."""
     for search in (row for row in rows if row["bucket"] == ALL_BUCKETS):
         skipped = decode(search.get("skipped", [_UNKNOWN]), list[SkippedBucket])
         for bucket in skipped:
@@ -29,7 +29,10 @@ def warn_of_skipped(rows: list[MirrorRow]) -> None:
 
 
 def fail_if_strict_and_skipped() -> None:
-    """Call this when the command has done its work. An operator's exclusions do not count."""
+    """Fail under --strict if buckets were skipped that the operator has not excluded.
+
+    Call this when the command has done its work.
+    """
     context = click.get_current_context()
     if context.params.get("strict") and context.meta.get(_HAS_SKIPPED):
         fail("--strict: the source may have buckets without a mirror")

@@ -60,7 +60,11 @@ def verify_mirror(client: MirrorClient, is_deep: bool, timeout_s: int) -> Report
 
 
 class _Verification:
-    """A wait for the mirror decides only when to look again, never that a key is equal."""
+    """Compares one bucket with its source.
+
+    Only a comparison can show that a key is equal. Waiting for the mirror decides only when to
+    compare again.
+    """
 
     def __init__(self, client: MirrorClient, is_deep: bool, timeout_s: int) -> None:
         self.report = Report(client.bucket)

@@ -84,6 +84,7 @@ def choose_survivors(surveys: Mapping[str, Survey], only: Collection[str]) -> di
     intact = {
         survey.node for survey in kept.values() if survey.salvage is None and not survey.knows_more
     }
+    # An interrupted recovery has moved only some of the drives to the new epoch.
     is_interrupted = any(survey.epoch != newest.epoch for survey in kept.values())
     if newest.members.is_majority(intact) and not (only or is_interrupted):
         raise StartRefused(
@@ -92,7 +93,11 @@ def choose_survivors(surveys: Mapping[str, Survey], only: Collection[str]) -> di
         )
 
     def precedence(path: str) -> tuple[bool, bool, bool]:
-        """The first drive needs the newest list, and must be damaged if no member is lost."""
+        """Order the drives so that the first one can begin the new epoch.
+
+        That drive needs the newest member list. A damaged drive is preferred, because an intact one
+        refuses to begin a recovery that leaves out no member.
+        """
         survey = kept[path]
         return survey.members != newest.members, survey.salvage is None, survey is not newest
 

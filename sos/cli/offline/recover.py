@@ -119,6 +119,8 @@ def recover(
         never_admitted=waiting,
         bodies_from=bodies_from,
     )
+    # The first directory begins the new epoch, and the other drives follow it. Each one is planned
+    # without a write (``is_sure=False``), so that the question covers all losses.
     first, *others = paths
     survey, plan = run(first, names, begun=epoch, is_sure=False)
     follow = partial(run, only=split_list(plan.others), begun=count_of(plan.survivors.epoch))
@@ -156,39 +158,40 @@ def refuse_running_members(survey: Survey, plan: RecoveryPlan) -> None:
             f"{member.name} at {member.address}": pool.submit(_probe, member.address)
             for member in plan.idle
         }
-    living = [who for who, what in probes.items() if what.result() is _Probe.RUNNING]
-    silent = [who for who, what in probes.items() if what.result() is _Probe.HUNG]
-    if silent and not living:
+    running = [name for name, probe in probes.items() if probe.result() is _Probe.RUNNING]
+    hung = [name for name, probe in probes.items() if probe.result() is _Probe.HUNG]
+    if hung and not running:
         fail(
-            f"{', '.join(silent)} takes connections and does not answer: the process is "
+            f"{', '.join(hung)} takes connections and does not answer: the process is "
             "paused, hung or starting, and may resume with its data. Let it resume and check "
             "`sos status` there, or stop it and repeat this command. Use `--force` if it is "
             "not an SOS node"
         )
-    if living and survey.knows_more:
+    if running and survey.knows_more:
         fail(
-            f"{', '.join(living)} answers: the cluster has continued without writes that only "
+            f"{', '.join(running)} answers: the cluster has continued without writes that only "
             "this directory has, and would stop if it learned of a recovery. To read this "
             "directory, keep it, and start this node on a new one. Then repeat this command "
             "with `--force` on a machine that cannot reach the others"
         )
-    if living and plan.is_apart:
+    if running and plan.is_apart:
         fail(
-            f"{', '.join(living)} answers. If it has its data, this node is not needed: "
+            f"{', '.join(running)} answers. If it has its data, this node is not needed: "
             "recover there if no majority is left. If it runs on an empty directory (see "
             "`sos status` there), stop it and repeat this command. Use `--force` if it is "
             "not an SOS node"
         )
-    if living:
+    if running:
         fail(
-            f"{', '.join(living)} answers, and would stay behind. If it has its data, start "
+            f"{', '.join(running)} answers, and would stay behind. If it has its data, start "
             "this node instead, and it continues with the others. If it runs on an empty or "
             "damaged directory (see `sos status` there), stop it and repeat this command. "
             "Use `--force` if it is not an SOS node"
         )
-    if unsure := [who for who, what in probes.items() if what.result() is _Probe.UNREACHABLE]:
+    unreachable = [name for name, probe in probes.items() if probe.result() is _Probe.UNREACHABLE]
+    if unreachable:
         click.echo(
-            f"no sign from {', '.join(unsure)}: the machine may be off, but it may also be "
+            f"no sign from {', '.join(unreachable)}: the machine may be off, but it may also be "
             "behind a firewall or run a process that has long been paused. Make sure that it "
             "cannot resume with its data"
         )

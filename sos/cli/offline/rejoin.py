@@ -91,11 +91,18 @@ def rejoin(
 
 
 def _choose_drives(paths: list[str], *, moved: bool) -> list[str]:
+    """Return the drives to act on. Raises: UsageError, if there are none.
+
+    With ``moved``, these are all drives with a node. Otherwise they are the drives that a recovery
+    left out.
+    """
     nodes = stored_nodes(paths)
     roster = newest_roster(nodes.values())
     chosen = []
     for path, stored in nodes.items():
-        if moved and stored.may_have_more_than(roster):  # Accepting it would remove its fence.
+        # --moved also clears the markers that keep such a node from starting. The operator must
+        # decide that for each drive.
+        if moved and stored.may_have_more_than(roster):
             warn(f"skipping {path}, which may have writes that the others lack: give it alone")
         elif stored.node and (moved or stored.is_left_out_of(roster)):
             chosen.append(path)
@@ -123,7 +130,7 @@ def _rejoin_one(
 
 def _reset(disk: OwnerPreservingDisk, directory: str, name: str | None, force: bool) -> str:
     clock = SystemClock()
-    # Reading the list cleans up the directory as a start does.
+    # Reading the member list cleans up the directory as a start does, so it needs the lock.
     with closing(lock_stopped(disk, directory)):
         members = member_list(disk, directory, clock)
     return rejoin_empty(

@@ -81,7 +81,10 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
 
 
 def _protection_findings(admin: Address, data: str | None, *, is_expected: bool) -> list[Finding]:
-    """Ask as root. Health checks run without a key, so only ``is_expected`` reports a failure."""
+    """Fetch the findings that need an administrator's key.
+
+    Health checks run without a key, so a failure is reported only if ``is_expected`` is set.
+    """
     try:
         if not is_expected and (profile := signing_profile(data)) and profile.needs_program():
             return []

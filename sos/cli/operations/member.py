@@ -65,7 +65,7 @@ _INTERRUPTED: Final = (
     "interrupted: completed steps stay in effect, and a member that `sos member list` shows as "
     f"leaving is still removed; {_RESUMES}"
 )
-_LABELS: Final = {"blobs owed": "blobs left"}  # The released key of the JSON is jargon.
+_LABELS: Final = {"blobs owed": "blobs left"}  # A plainer label for the JSON key.
 _COLUMNS: Final = ("name", "address", "s3", "reachable", "in sync", "state")
 
 
@@ -326,6 +326,8 @@ def poll_change(
     Raises: CommandFailed, if the change is refused, the node stays unreachable or without a leader,
     or the change has needed an operator for ``wait_s``.
     """
+    # Three timers can end the wait. They run since the node last answered, since it last had a
+    # leader, and since the change last went on without needing an operator.
     has_started = False
     reached_at = had_leader_at = unblocked_at = time.monotonic()
     while True:

@@ -63,7 +63,7 @@ def retire(
     erasure = None if erasure is None else parse_erasure(erasure)
     drive = _find(parse_status(fetch(admin)).drives, which)
     try:
-        status = _wait(admin, _counting)
+        status = _wait(admin, _pending_count)
         row = next((member for member in status.members if member.name == drive.name), None)
         if cancel:
             _cancel(admin, data, row, status.drives)
@@ -79,9 +79,9 @@ def retire(
             plan = plan_retirement(status, row, erasure)
             _confirm(plan, drive, is_scheme_chosen=erasure is not None)
             _prepare(admin, data, row, plan, status.drives)
-            _wait(admin, lambda now: _converting(now, lost))
+            _wait(admin, lambda now: _pending_conversion(now, lost))
         _change(admin, data, {"action": "remove", "name": drive.name, "lost": lost}, status.drives)
-        _wait(admin, lambda now: _stopping(now, drive))
+        _wait(admin, lambda now: _pending_stop(now, drive))
     except Conflict as error:
         fail(str(error))
     except KeyboardInterrupt:
@@ -120,7 +120,9 @@ def _confirm(plan: Retirement, drive: DriveStatus, *, is_scheme_chosen: bool) ->
         confirm(f"Without {drive.path}, {', and '.join(effects)}. Retire it?", is_required=True)
 
 
-def _record(admin: Address, data: str | None, row: MemberStatus, *, is_retiring: bool) -> None:
+def _set_retiring(
+    admin: Address, data: str | None, row: MemberStatus, *, is_retiring: bool
+) -> None:
     body = Retiring(row.name, is_retiring)
     ask(admin, data, SET_RETIRING, body)
 
@@ -132,22 +134,24 @@ def _cancel(
         fail("that drive is not part of the store, so there is nothing to cancel")
     if row.leaving:
         _change(admin, data, {"action": "add", "name": row.name, "address": row.address}, drives)
-    _record(admin, data, row, is_retiring=False)
+    _set_retiring(admin, data, row, is_retiring=False)
     click.echo("the drive stays: `sos status` says how to restore the votes and the scheme")
 
 
 def _prepare(
     admin: Address, data: str | None, row: MemberStatus, plan: Retirement, drives: list[DriveStatus]
 ) -> None:
-    _record(admin, data, row, is_retiring=True)
+    """Mark the drive as retiring, and adapt the settings and votes to the remaining drives."""
+    _set_retiring(admin, data, row, is_retiring=True)
     for name, new in plan.settings.items():
         if name == "erasure":
             ask(admin, data, SET_ERASURE, NewErasure(str(new), confirm=True))
         else:
             ask(admin, data, SET_REPLICAS, NewReplicas(int(new), confirm=True))
         click.echo(f"{name} is now {new}")
-    if "erasure" in plan.settings:  # That may have raised the level to what the record needs.
-        _record(admin, data, row, is_retiring=True)
+    if "erasure" in plan.settings:
+        # The node ignores the mark below feature level 16, which a new scheme may have activated.
+        _set_retiring(admin, data, row, is_retiring=True)
     for action, name in plan.roles:
         click.echo(_change(admin, data, {"action": action, "name": name}, drives))
 
@@ -161,12 +165,18 @@ def _change(admin: Address, data: str | None, change: JsonObject, drives: list[D
 
 
 def _by_path(terms: Terms, reason: str) -> str:
-    """The steps of a membership change name members. Quoted commands must keep those names."""
+    """Replace the member names in ``reason`` by the paths of their drives.
+
+    A quoted command stays as it is, because it needs the member's name.
+    """
     return re.sub(r"`[^`]*`|[\w/.-]+", lambda word: terms.name(word[0]), reason)
 
 
 def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterStatus:
-    """Show what is ``pending`` until nothing is. Give up once no data has moved for a while."""
+    """Poll the status until ``pending`` returns "", and show its text meanwhile.
+
+    Fail if no data has moved for ``_PATIENCE_S``.
+    """
     deadline = ProgressDeadline(time.monotonic(), _PATIENCE_S)
     polls_with_progress = 0
     with LiveLine(Console(stderr=True, highlight=False)) as line:
@@ -188,13 +198,18 @@ def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterSta
             time.sleep(_POLL_S)
 
 
-def _counting(status: ClusterStatus) -> str:
+def _pending_count(status: ClusterStatus) -> str:
+    """Return "" once the unreadable blobs and the free space of each drive are known."""
     rows = [member for member in status.members if member.reachable and member.is_listed]
     is_known = status.unreachable_blobs is not None and all(row.storage for row in rows)
     return "" if is_known else "the data and the free space are being counted"
 
 
-def _converting(status: ClusterStatus, lost: int) -> str:
+def _pending_conversion(status: ClusterStatus, lost: int) -> str:
+    """Return "" once the blobs have the new scheme, and otherwise the progress.
+
+    An unreadable blob cannot be converted, so up to ``lost`` of those may remain.
+    """
     assert status.replication is not None
     left = status.replication.blobs_to_convert
     progress = status.replication.progress
@@ -204,7 +219,10 @@ def _converting(status: ClusterStatus, lost: int) -> str:
     return progress.describe() if progress else "the blobs wait for their conversion"
 
 
-def _stopping(status: ClusterStatus, drive: DriveStatus) -> str:
-    """The status no longer lists a retired drive whose path was left out."""
-    now = next((listed for listed in status.drives if listed.path == drive.path), None)
-    return "" if now is None or now.state == DriveState.RETIRED else now.describe()
+def _pending_stop(status: ClusterStatus, drive: DriveStatus) -> str:
+    """Return "" once the drive's node has stopped for good, and otherwise its state.
+
+    The status omits a retired drive whose path was not given at the last start.
+    """
+    current = next((listed for listed in status.drives if listed.path == drive.path), None)
+    return "" if current is None or current.state == DriveState.RETIRED else current.describe()

@@ -108,9 +108,7 @@ def wide_console() -> Console:
 
 
 def _watch(admin: Address, every_s: float, is_verbose: bool) -> None:
-    """Refresh the status until Ctrl-C. If the node is unreachable, show the error and keep
-    polling.
-    """
+    """Refresh the status until Ctrl-C. If the node is unreachable, show the error and go on."""
     console = wide_console()
     if not console.is_terminal:
         while True:
@@ -161,7 +159,11 @@ def render(body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = 
 
 
 def _is_problem(finding: Finding) -> bool:
-    """A silent mirror of this cluster is a note only because it makes no restart unsafe."""
+    """Whether to show a finding among the problems.
+
+    A silent mirror of this cluster counts. It is rated as a note only because it makes no restart
+    unsafe.
+    """
     return finding.severity is not Severity.NOTE or finding.runbook is Runbook.MIRROR_SILENT
 
 
@@ -353,7 +355,10 @@ def _redundancy_lines(state: ClusterStatus) -> Iterator[str]:
 
 
 def _comparison_lines(state: ClusterStatus) -> Iterator[str]:
-    """Say how long a vanished file may have been counted. Only compared members count."""
+    """Say how long ago the members' files were last compared with the catalog.
+
+    A file that has vanished since then may still be counted as a replica.
+    """
     if times_ms := [row.compared_at_ms for row in state.members if row.compared_at_ms]:
         age = approximate_duration(max(time.time() - min(times_ms) / 1000, 0))
         others = [row.name for row in state.members if not row.compared_at_ms]

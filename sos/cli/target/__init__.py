@@ -4,5 +4,5 @@
 admin port. ``s3_port`` derives the S3 port from it, and ``directories`` reads data directories.
 ``sources`` and ``aws_sources`` find out which cluster each flag or variable names. If they differ,
 ``agreement`` refuses or warns, depending on the command's class in ``effects``, and ``advice``
-words the next step. ``profile`` has ``--profile``.
+gives the next step. ``profile`` has ``--profile``.
 """

@@ -1,4 +1,4 @@
-"""Words the next step after a refusal. Each step must work if the user follows it literally."""
+"""Gives the next step after a refusal. Each step must work if the user follows it literally."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ _ONE_ATTEMPT: Final = RetryPolicy(attempts=1, first_contact_attempts=1)
 
 
 def s3_source(named: NamedEndpoint, profile: Profile, settings: Callable[[], S3Settings]) -> Source:
-    """``settings`` has the keys that belong to the endpoint."""
+    """Return the source for an S3 endpoint. ``settings`` has the keys that belong to it."""
 
     def ask(timeout_s: float) -> Cluster | Finding:
         name = name_at(settings(), replace(_ONE_ATTEMPT, connect_s=timeout_s, stall_s=timeout_s))
@@ -75,7 +75,10 @@ def _probing_context(url: URL, profile: Profile) -> ssl.SSLContext | None:
 
 
 def _probe_both_schemes(address: str, timeout_s: float) -> Cluster | Finding:
-    """No client accepts an endpoint without a scheme, but it shows which store the user means."""
+    """Probe an endpoint that has no scheme with both HTTP and HTTPS.
+
+    No client accepts such an endpoint, but it still shows which store the user means.
+    """
     found = _probe(URL(f"https://{address}"), unverifying_context(), timeout_s)
     if found is Finding.NOTHING:
         return _unverified(_probe(URL(f"http://{address}"), None, timeout_s))
@@ -93,7 +96,11 @@ def _probe(url: URL, tls: ssl.SSLContext | None, timeout_s: float) -> Cluster | 
 
 
 def _unverified(found: Cluster | Finding) -> Cluster | Finding:
-    """HIDDEN would send a key to the endpoint, and OTHER_STORE would select another address."""
+    """Weaken an answer that came with an unverified certificate.
+
+    Anyone may have sent it, so it must not be acted on. HIDDEN would send a key to the endpoint,
+    and OTHER_STORE would select another address.
+    """
     if isinstance(found, Cluster):
         return found._replace(is_verified=False)
     weaker = {Finding.HIDDEN: Finding.UNKNOWN, Finding.OTHER_STORE: Finding.NOTHING}

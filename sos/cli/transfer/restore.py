@@ -331,7 +331,10 @@ def _minio_root_user(minio: Variables) -> str | None:
 def _onto_drives(
     arguments: list[str], request: NodeRequest, listen: str | None, master_key: str
 ) -> tuple[_Restore, str | None]:
-    """Also return the backup of an unfinished restore, which may no longer be the latest."""
+    """Return the work of a restore onto several drives.
+
+    Also return the backup id of an unfinished restore, which may no longer be the latest backup.
+    """
     require_linux("a store of several drives")
     from sos.node.drives.settings import absolute_paths
     from sos.tools.movers.restore.drive_targets import read_plan
@@ -381,7 +384,11 @@ def _conclude(report: RestoreReport, *, skips_damaged: bool, strict: bool, as_js
 
 
 def _target_secret(data: str | None) -> str:
-    """The keys in SOS_DATA apply only to a named target: a cluster shares them with its copies."""
+    """Return the root secret of the running cluster that the restore writes to.
+
+    SOS_DATA alone must not select that cluster. A restored copy has the root key of its original,
+    so a forgotten variable could send the restore to the wrong one.
+    """
     is_chosen = data or current_target().is_admin_given or from_environment(SECRET_VARIABLE)
     if not is_chosen and default_directory() != container_directory():
         raise click.UsageError(

@@ -201,7 +201,7 @@ class IngestRoutes:
 
 
 async def _with_final_errors(handler: BulkHandler, call: BulkCall) -> None:
-    """Run a handler, and spare the client its retries if only the operator can help."""
+    """Run a handler. An error that only an operator can fix becomes a Conflict, which is final."""
     try:
         await handler(call)
     except (FeatureNotEnabled, StorageFull) as error:

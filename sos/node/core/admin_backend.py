@@ -253,7 +253,7 @@ class CoreAdminBackend:
 
 
 def _new_indexer() -> RulesIndexer:
-    """Callers have already imported the module in a thread."""
+    """Build the indexer. The callers have already imported its module in a thread."""
     from sos.admin.stores.rights import RulesIndexer
 
     return RulesIndexer()

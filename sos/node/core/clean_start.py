@@ -1,7 +1,9 @@
-"""Checks that the mark of a clean stop was not restored with a snapshot of the whole disk.
+"""Detects a disk that was rolled back to a snapshot which includes the mark of a clean stop.
 
-Each start from a mark commits a replica report, whose sequence number contains the boot number.
-A second start from the same mark finds that report in the catalog.
+The mark lets a start skip the comparison of its blob files with the catalog. After a rollback, the
+mark is intact but newer files are gone. So each start from a mark commits a replica report, whose
+sequence number contains the boot number. A rolled-back node reuses a boot number, finds that report
+in the catalog, and compares its files after all.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ async def check_clean_start(member: LocalMember) -> None:
         await asyncio.sleep(_RETRY_S)
     if reports.is_boot_in_catalog():
         inventory.invalidate()
-    elif len(member.raft.members.members) > 1:  # An only member's catalog is rolled back too.
+    elif len(member.raft.members.members) > 1:
+        # The report would not help an only member, whose catalog is rolled back with its mark.
         reports.report_boot()
     inventory.may_be_rolled_back = False

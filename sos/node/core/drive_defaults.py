@@ -19,9 +19,10 @@ _RETRY_S: Final = 0.5
 
 
 async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
-    """Set both on the leader once enough drives have joined, unless the operator chose others.
+    """Set the replicas and the scheme once enough drives have joined, unless the operator has.
 
-    They take two commits, so every node waits for the second, and a new leader completes them.
+    Only the leader proposes. The change takes two commits, so every node keeps running this until
+    the second is applied, and a new leader completes an interrupted change.
     """
     settings = ReplicationSettings(member)
     scheme = default_scheme(drive_count)
@@ -41,7 +42,8 @@ async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
                     )
                     return
                 except Conflict as error:
-                    if joined >= drive_count:  # A grown node's data may fit only on all drives.
+                    # The data of a former single node may fit only once all drives have joined.
+                    if joined >= drive_count:
                         log.warning("config.warning", text=f"erasure {scheme} is not set: {error}")
                         return
         await asyncio.sleep(_RETRY_S)

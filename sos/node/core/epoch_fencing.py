@@ -55,7 +55,7 @@ class EpochFence:
         return self._check is not None
 
     def on_later_epoch(self, epoch: int, peer: str) -> None:
-        """Start a check, because ``peer`` runs in ``epoch`` and is a member by the local log."""
+        """Check whether this node was left behind. ``peer`` is a listed member in ``epoch``."""
         if self._check is None:
             self._check = asyncio.get_running_loop().create_task(self._decide(epoch, peer))
             self._member.consensus.ticker.tick_soon()  # This withdraws the published position.

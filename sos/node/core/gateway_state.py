@@ -88,7 +88,8 @@ class GatewayState:
         self._loop.call_later(keep_old_s, self._remove_old_generations)
 
     def _policy(self) -> PlacementPolicy:
-        # The last policy is a safe hint, and apply or the scrub deals with a corrupt row.
+        # If the row is corrupt, the gateways keep the last policy, which is only a hint to them.
+        # Apply or the scrub handles the corruption.
         with suppress(Corruption), self._member.store.view() as view:
             return placement_policy(view)
         return self._published.policy

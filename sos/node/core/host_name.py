@@ -84,7 +84,7 @@ def _mismatch(config: Config, identity: Identity) -> str:
 
 
 def _startable_identity(disk: Disk, path: str) -> Identity | None:
-    """Return None for a directory that the rest of the start creates, rebuilds or refuses."""
+    """Return the identity, or None if the start will create, rebuild or refuse the directory."""
     try:
         found = read_identity(disk, path)
     except StartRefused:
@@ -103,7 +103,10 @@ def _is_restored(identity: Identity) -> bool:
 
 
 def _inherit_replicas(directory: DataDirectory, former: NodeId) -> None:
-    """List the new name as a holder. Otherwise each blob counts as lost until resync reads it."""
+    """Record the renamed node as a holder of every replica that ``former`` holds.
+
+    Otherwise each blob would count as lost until resync has read it.
+    """
     after = b""
     with closing(open_probed_catalog(directory)) as store:
         while True:

@@ -18,7 +18,7 @@ _SETTLE_S: Final = 3.0  # The work that follows a change can take several rounds
 # work that only the passing of time makes due.
 _FULL_ROUND_S: Final = 3.5 * REPORT_S
 _CLOCK_STEP_S: Final = 30.0  # Setting a wall clock by this much is a change.
-_SPACE_BITS: Final = 8  # Other programs change the free space, so under 1% of it is no change.
+_SPACE_BITS: Final = 8  # Free space is compared to within 1%, because other programs change it.
 
 
 class IdleRounds:
@@ -32,7 +32,10 @@ class IdleRounds:
         self._changed_at_s = self._full_at_s = -inf
 
     def is_full_round_due(self, table: LeaderTable) -> bool:
-        """Call this once in each round. ``table`` is the last one that this node built."""
+        """Return whether this round must do all its work. Call this once in each round.
+
+        ``table`` is the last leader table that this node built.
+        """
         now = self._clock.monotonic()
         job_messages = self._member.jobs.message_count
         inputs = self._read_inputs() if self._is_settled(table) else None

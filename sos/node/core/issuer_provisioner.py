@@ -29,7 +29,7 @@ _RETRY_S_MAX: Final = 30.0
 
 
 class IssuerProvisioner:
-    """S3 must not wait for an issuer, so only ``complete`` contacts it."""
+    """Registers the issuers. Only ``complete`` contacts them, because S3 must not wait for one."""
 
     def __init__(self, member: LocalMember, clock: Clock, ids: IdSource) -> None:
         self._member = member
@@ -50,7 +50,7 @@ class IssuerProvisioner:
                 self._warn(issuer, error)
 
     async def complete(self) -> None:
-        """Retry until each issuer has told its public URL, and its role policies exist."""
+        """Retry until each issuer has reported its public URL, and its role policies exist."""
         delay_s = 0.0
         while self._pending:
             await asyncio.sleep(delay_s)

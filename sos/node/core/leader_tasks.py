@@ -55,7 +55,7 @@ class LeaderTasks:
             LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in jobs
         ]
         self.table = LeaderTable()  # The result of the last ``run``.
-        # What the last reports of the members call for.
+        # The commands that the members' last reports have made due.
         self._wanted_level: int | None = None
         self._wanted_mark: SetNodeOut | None = None
         runner = partial(
@@ -144,7 +144,7 @@ class LeaderTasks:
             self._start_steps(self._watermark)
 
     def continue_deferred_releases(self) -> None:
-        """On the leader, have another batch of parts released or counted."""
+        """On the leader, propose the next batch of parts to release or count."""
         self._start_steps(self._deferred_parts)
 
     def transfer_before_compaction(self) -> bool:
@@ -254,7 +254,10 @@ class LeaderTasks:
         ]
 
     def _probe_suspect_disks(self, views: list[MemberView]) -> None:
-        """Add an entry for a member that waits for its disk, unless it still has one to sync."""
+        """Append a log entry to test the disk of a member that is waiting for it.
+
+        A member that still has an entry to sync needs no other test.
+        """
         raft = self._member.raft
         peers = self._member.peers
         for node in (view.node for view in views if view.is_connected):
@@ -289,8 +292,8 @@ class LeaderTasks:
     def _record_recovery(self) -> int | None:
         """After `sos recover`, commit the list of survivors before any other member list.
 
-        If every survivor supports it, the feature level that makes version ids unique across
-        epochs is returned, to be committed first. See docs/internals/raft.md.
+        Return the feature level that must be committed first, if any. That level makes version ids
+        unique across epochs, and needs the support of every survivor. See docs/internals/raft.md.
         """
         raft = self._member.raft
         gate = self._member.consensus.feature_gate

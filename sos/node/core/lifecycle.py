@@ -100,9 +100,7 @@ def is_core_error(error: BaseException) -> bool:
 
 
 class CoreProcess:
-    """Starts and stops one core. ``run`` returns the exit code, or raises StartRefused or
-    FatalStop.
-    """
+    """Starts and stops one core."""
 
     def __init__(
         self,
@@ -131,7 +129,7 @@ class CoreProcess:
         self._metrics = CoreMetrics(slowdown=self.slowdown)
 
     async def run(self, stop: asyncio.Event) -> int:
-        """Run until ``stop`` is set."""
+        """Run until ``stop`` is set, and return the exit code. Raises: StartRefused, FatalStop."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._on_loop_error)
         config = self._config
@@ -225,6 +223,7 @@ class CoreProcess:
             self._transport.set_membership(members=self._listed, removed=())
 
     def _on_later_epoch(self, epoch: int, by: str) -> None:
+        """Handle the peer ``by``, which runs in an epoch that `sos recover` has started since."""
         if self._directory.damage is not None:
             data = self._config.node.data
             stop_left_behind(self._directory, epoch, data=data, stop=self.stop_now)
@@ -291,8 +290,8 @@ class CoreProcess:
             self._start_check = asyncio.create_task(check_clean_start(replica.member))
             # A bug or corruption reaches the event loop's handler, which stops the process.
             self._start_check.add_done_callback(lambda task: task.cancelled() or task.result())
-        # The transport starts only once it knows the current and the removed members, so that no
-        # other node can make this one stop.
+        # A formed node starts its transport only now that it knows the current and the removed
+        # members. Otherwise a node that is no member could make it stop.
         if was_formed:
             await self._transport.start()
         log.info(
@@ -342,8 +341,9 @@ class CoreProcess:
         self._transport.notify_unformed_peers()
 
     async def _formation_record(self, marked_disks: dict[str, bytes]) -> FormationRecord:
-        """Form or join the cluster. A formed node returns at once, and keeps answering unformed
-        peers.
+        """Form or join the cluster, and return its formation record.
+
+        A formed node returns at once, and keeps answering unformed peers.
         """
         config = self._config
         return await form(
@@ -375,9 +375,7 @@ class CoreProcess:
         self._state.waiting_for = reasons
 
     async def _shut_down(self, admin: ChannelServer) -> None:
-        """Transfer leadership, then close the parts in an order that acknowledges nothing too
-        early.
-        """
+        """Transfer leadership, and close the parts in an order that acknowledges nothing early."""
         replica = self._state.replica
         if self._start_check is not None:
             self._start_check.cancel()
@@ -413,7 +411,11 @@ class CoreProcess:
         )
 
     async def _write_clean_mark(self, member: LocalMember) -> None:
-        """Keep the comparison for the next start, unless a loss may be unreported."""
+        """Store the last inventory comparison, so that the next start need not repeat it.
+
+        The comparison is valid only if the catalog knows of every replica that was lost since. If a
+        loss may be unreported, no mark is written, and the next start compares again.
+        """
         disks = self._state.disks
         assert disks is not None
         disks.report_changes()

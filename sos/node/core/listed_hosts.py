@@ -22,7 +22,7 @@ _LOGIN_FILE: Final = "root-login.hash"
 
 
 class HostAdmission:
-    """The leader offers the cluster key to absent hosts that have the current root password."""
+    """On the leader, offers the cluster key to absent hosts that have the current root password."""
 
     def __init__(self, member: LocalMember, config: Config, clock: Clock) -> None:
         self._member = member
@@ -36,7 +36,7 @@ class HostAdmission:
             self._round = asyncio.create_task(self._delivery.offer(absent, self._current_root))
 
     async def _current_root(self) -> RootPair:
-        """Read behind a barrier, because a deposed leader may still have a former password."""
+        """Return the root pair after a read barrier, because a deposed leader's may be stale."""
         with await OperatorCatalog(self._member).view() as view:
             root = with_plain_secret(view.root_key(), self._member.master_keys.wrapper)
         if not root.enabled:
@@ -47,8 +47,8 @@ class HostAdmission:
 class LastLogin:
     """A hash of the root pair that this host was last started with.
 
-    Only a host that had the cluster's current pair replaces it. Otherwise a host with outdated
-    variables would bring a former password back.
+    A host may change the cluster's root pair only if its last start had the current pair. Otherwise
+    a host with outdated variables would bring a former password back.
     """
 
     def __init__(self, config: Config) -> None:

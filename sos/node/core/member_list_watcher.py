@@ -77,7 +77,9 @@ class MemberListWatcher:
             return
         mark = partial(self._only_member.mark, is_only=is_only)
         if is_only and not self._marking.is_running:
-            mark()  # The marker must precede the next write, and no other voter can campaign.
+            # The marker must be durable before the next write is acknowledged. Blocking the event
+            # loop is harmless here, because no other voter could start an election.
+            mark()
         elif self._marking.is_running or self._only_member.is_marked:
             self._marking.request(partial(asyncio.to_thread, mark))
 

@@ -42,7 +42,7 @@ class PositionPublisher:
         write_position(page, None)  # The page outlives a core.
 
     def publish(self) -> None:
-        """Write the current position. ``RaftListener.publish_position`` says when."""
+        """Write the current position. Raft calls this through ``RaftListener.publish_position``."""
         position = self._position()
         if position != self._published:
             self._published = position

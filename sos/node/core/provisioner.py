@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class Provisioner:
-    """Each step writes only what differs, so it can be interrupted and repeated."""
+    """Applies a ``Provisioning``. Each step writes only what differs, so it can be repeated."""
 
     def __init__(
         self,
@@ -144,7 +144,7 @@ class Provisioner:
     async def _write_tombstone(self, key: AccessKeyRecord) -> None:
         """Record a pair as a revoked key, because the catalog keeps one secret for each id."""
         access_key = await asyncio.to_thread(self._rules.tombstone_id, self._rules.pair_of(key))
-        secret = self._ids.random_bytes(20).hex()  # Nobody learns it.
+        secret = self._ids.random_bytes(20).hex()  # This secret is never shown or used.
         sealed = self._member.master_keys.seal(secret)
         # An earlier attempt may have created the key. After any other rejection, revoking fails.
         await self._member.propose(
@@ -159,7 +159,7 @@ class Provisioner:
         await self._commit(RevokeAccessKey(access_key=access_key))
 
     async def _end_sessions(self) -> None:
-        """A session names the root key by its id, so it would outlive the old secret."""
+        """End the root key's sessions, which name only its id and would outlive its secret."""
         with await self._catalog.view() as view:
             draft = IdentityDraft(view)
             for seal in draft.seals():

@@ -55,7 +55,7 @@ class RootVerdict(Enum):
 
 
 class ProvisioningRules:
-    """The answers are as current as ``store``."""
+    """Compares a ``Provisioning`` with ``store``. It makes no read barrier of its own."""
 
     def __init__(self, store: ViewSource, record: FormationRecord, wrapper: MasterKeys) -> None:
         self._store = store
@@ -65,7 +65,10 @@ class ProvisioningRules:
     def judge_root(
         self, config: Config, login: LastLogin | None, *, may_change: bool
     ) -> RootVerdict:
-        """``login`` is given on one of several hosts. This blocks. Raises: StartRefused."""
+        """Decide what becomes of the configured root pair. This blocks. Raises: StartRefused.
+
+        ``login`` is None unless this node is one of several hosts.
+        """
         access_key = AccessKeyId(config.secrets.root_access_key)
         given = RootPair(access_key, config.secrets.root_secret_key)
         with self._store.view() as view:
@@ -73,8 +76,10 @@ class ProvisioningRules:
             existing = view.access_key(access_key)
         if login is not None:
             current = self.pair_of(root)
-            # No host was started with a pair that `sos key rotate-root` generated.
-            if not (login.has_changed and (self._is_generated(root) or login.was(current))):
+            # A host may replace the cluster's pair if its own has changed, and was the current one
+            # before. Any host may replace a pair from `sos key rotate-root`, which no host had.
+            may_replace = login.has_changed and (self._is_generated(root) or login.was(current))
+            if not may_replace:
                 return RootVerdict.CURRENT if current == given else RootVerdict.OUTDATED_HOST
         if existing is not None and not existing.root:
             raise StartRefused(f"MINIO_ROOT_USER: another key has the id {access_key}")
@@ -96,7 +101,10 @@ class ProvisioningRules:
         return RootPair(key.access_key, with_plain_secret(key, self._wrapper).secret_key)
 
     def tombstone_id(self, pair: RootPair) -> AccessKeyId:
-        """The id is listed, so it must not allow guessing the password. This blocks."""
+        """Return the id of the revoked key that records a former root pair. This blocks.
+
+        `sos key list` shows the id, so a slow hash keeps it from revealing the password.
+        """
         digest = slow_hash(pair, f"former root {self._record.token_secret.hex()}")
         return AccessKeyId(f"SOS{digest[:16].upper()}")
 
@@ -138,13 +146,17 @@ class ProvisioningRules:
         }
 
     def signing_secret(self, name: str) -> str:
-        """The derived secret distinguishes a declared webhook from one of `sos webhook create`."""
+        """Derive a declared webhook's secret, by which a later start recognizes the webhook."""
         key = hmac.digest(self._record.token_secret, f"webhook {name}".encode(), "sha256")
         return SECRET_PREFIX + base64.b64encode(key).decode()
 
 
 def may_change_root(config: Config, member_count: int, *, has_drives: bool) -> bool:
-    """Members that `sos serve` started would refuse a new pair, or keep the old one cached."""
+    """Whether a start may replace the root pair.
+
+    In another cluster, the members that `sos serve` started would refuse the new pair, or keep the
+    old one cached.
+    """
     return member_count <= 1 or has_drives or bool(config.hosts)
 
 

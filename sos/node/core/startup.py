@@ -143,21 +143,18 @@ def check_inodes(path: str) -> None:
 
 
 def undo_first_start(opened: OpenDirectory, path: str) -> None:
-    """Delete the files of a first start that was refused before the node made any promise to a
-    peer.
+    """Delete the files of a first start that was refused before the node began to form a cluster.
 
-    The identity is deleted last, because the next start can simply complete an empty identity whose
-    parts are missing.
+    The identity is deleted after the journal, the catalog and the blobs. If this is interrupted,
+    the next start finds an empty identity, and simply creates its missing parts.
     """
     if not opened.is_new or not isinstance(opened.directory.identity.formation, Empty):
         return
     try:
-        # An operator has put files there in the meantime.
         if any(map(opened.directory.has_content, PARTS)):
-            return
-    # The contents are unknown, and the reason for the refusal must still be reported.
+            return  # An operator has put files there in the meantime.
     except OSError:
-        return
+        return  # The contents are unknown, and the caller must still report the refusal.
     for part in PARTS:
         shutil.rmtree(anchored(opened.directory.part(part)), ignore_errors=True)
     for name in (
@@ -173,9 +170,7 @@ def undo_first_start(opened: OpenDirectory, path: str) -> None:
 
 
 def check_root_keys(given: Secrets, record: FormationRecord, data: str) -> None:
-    """Reject a configured root key pair that never belonged to this cluster. Raises:
-    StartRefused.
-    """
+    """Raise StartRefused if the configured root key pair never belonged to this cluster."""
     access_key = given.root_access_key
     secret_key = given.root_secret_key
     with suppress(OSError, ValueError):  # The record does not know a provisioned pair.

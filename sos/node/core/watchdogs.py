@@ -36,8 +36,9 @@ class GatewayWatchdog:
     """Counts, once a second, how long each gateway has been stopped or silent."""
 
     def __init__(self, parent: int, checks_max: int) -> None:
-        """``parent`` is the supervisor's pid. Only its children are killed, because a pid in LMDB's
-        reader table may have been reused.
+        """Watch the children of the supervisor, whose pid is ``parent``.
+
+        No other process is killed, because a pid in LMDB's reader table may have been reused.
 
         ``checks_max`` is the limit in consecutive checks. It is not a duration, because a node that
         was suspended as a whole may resume minutes later, with its core first.
@@ -73,8 +74,8 @@ class GatewayWatchdog:
 def watch_directory(path: str, stop: Callable[[FatalStop], None]) -> None:
     """Stop the core if its data directory is ever replaced, for example by a late mount.
 
-    The node writes only to the old directory (``anchor``), which the next start would not
-    find.
+    The node keeps writing to the directory that it opened (``sos.host.filesystem.anchor``), so the
+    next start would not find those writes.
     """
     loop = asyncio.get_running_loop()
     directory = DirectoryMark(path)

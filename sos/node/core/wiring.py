@@ -215,7 +215,8 @@ def _build_raft(given: CoreResources, events: _Events, floor_bytes: int) -> Raft
         installed_at=installed_at(store.boundary),
         listener=events,
         journal_worker=given.disk.worker("journal", events.schedule_tick),
-        # A small map grows often, and a thread would each time wait for the loop's views to close.
+        # LMDB can grow its map only while no view is open. A small map grows often, and an apply
+        # thread would each time have to wait for the views of the event loop.
         apply_worker=None
         if store.must_grow_map
         else given.disk.worker("apply", events.schedule_tick),

@@ -46,6 +46,7 @@ from sos.raft.transport.boot_numbers import BOOTS_NAME
 
 _ANSWER_S_MAX: Final = 120.0  # A dying drive that still answers must not hold up the others.
 _POLL_S: Final = 0.01
+# A directory that holds only these entries counts as empty.
 _NOT_DATA: Final = (
     "lost+found",
     CONFIRMATION_NAME,
@@ -76,7 +77,7 @@ class Inspector:
         self, paths: Iterable[str], read: Callable[[str], _Answer], default: _Answer
     ) -> dict[str, _Answer]:
         """Return ``read(path)`` for each path, or ``default`` if that hangs. Raises: OSError."""
-        if not can_fork():  # A process with threads must risk the wait.
+        if not can_fork():  # A process with threads cannot fork, so it risks hanging on the drive.
             return {path: read(path) for path in paths}
         findings = dict.fromkeys(paths, default)
         with ExitStack() as stack:
@@ -101,9 +102,10 @@ class Inspector:
 
 
 def _wait_while_progressing(children: list[Process]) -> None:
-    """Wait until the children have ended, or those that are left complete no more I/O."""
+    """Wait until the children have ended, or until the remaining ones complete no more I/O."""
     deadline = ProgressDeadline(time.monotonic(), total_s=_ANSWER_S_MAX)
     while counters := [io_counters(child.pid) for child in children if child.poll() is None]:
+        # If no drive has answered yet, they may all be spinning up, and so get more time.
         may_all_sleep = len(counters) == len(children) > 1
         deadline.stall_s = SPIN_UP_S_MAX if may_all_sleep else DRIVE_SURVEY_S_MAX
         if deadline.has_expired(time.monotonic(), counters):
@@ -199,7 +201,11 @@ def _is_data(entry: Path) -> bool:
 
 
 def _is_running_state(entry: Path) -> bool:
-    """Whether this is a file that a node can write after its drive was emptied under it."""
+    """Whether ``entry`` is a state file that a running node rewrites.
+
+    Such a file can appear after the drive was emptied under the node, so it does not count as data.
+    The content is checked too, so that a user's file of the same name is never deleted.
+    """
     if entry.name.removesuffix(".tmp") not in _RUNNING_STATE or not entry.is_file():
         return False
     with entry.open("rb") as file:
@@ -227,7 +233,11 @@ def read_record(path: str) -> Record | None:
 
 
 def write_record(record: Record, path: str) -> None:
-    """Make ``path`` a drive, which uses up a confirmation. Raises: OSError, FatalStop."""
+    """Make ``path`` a drive, and delete the operator's confirmation file.
+
+    A confirmation counts only once, because the path may later be empty for another reason. Raises:
+    OSError, FatalStop.
+    """
     entries = list(Path(path).iterdir())
     if not any(map(_is_data, entries)):
         for entry in filter(_is_running_state, entries):

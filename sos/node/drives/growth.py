@@ -64,7 +64,7 @@ def _load_only_member(path: str, name: str) -> DataDirectory:
 
 
 def check_only_member(directory: DataDirectory, members: Set[NodeId]) -> None:
-    """Raises: StartRefused."""
+    """Raise StartRefused unless the node is the only member of its cluster."""
     if members != {directory.identity.node}:
         raise StartRefused(
             f"{directory.path} cannot become a drive, because its cluster has other members: give "
@@ -74,7 +74,10 @@ def check_only_member(directory: DataDirectory, members: Set[NodeId]) -> None:
 
 
 def check_blob_dirs(config: Config, others: Sequence[str]) -> None:
-    """The first drive keeps the node's blob directories, which it remembers without a flag."""
+    """Raise StartRefused if a new drive overlaps one of the node's blob directories.
+
+    The node keeps those directories as the first drive, including the ones that no flag names.
+    """
     check_new_flags(config.node)
     record = load_record(config.node.data)
     remembered = [disk.path for disk in record.disks] if record else []
@@ -113,7 +116,14 @@ def check_space(directory: DataDirectory, blob_bytes: int, others: Sequence[str]
 
 
 def lacking_bytes(blob_bytes: int, rooms: Sequence[int]) -> int:
-    """Return the space that new drives lack. A negative room is too small for the catalog."""
+    """Return how many bytes the new drives lack for their share of the blobs.
+
+    ``rooms`` has the free bytes of each new drive once it holds the catalog. A negative number
+    means that even the catalog does not fit.
+
+    The first drive keeps one replica or fragment of each blob, and the new drives must hold the
+    others. No drive holds two of the same blob, so its room counts for at most one share.
+    """
     share_count = 1
     share_bytes = blob_bytes
     if len(rooms) + 1 >= REPLICAS:

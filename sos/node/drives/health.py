@@ -57,21 +57,25 @@ class DriveHealth:
         self.writable_at = numbers[2 * DRIVES_MAX : 3 * DRIVES_MAX]  # 0 while space is short.
         self.slowdowns = numbers[3 * DRIVES_MAX : 4 * DRIVES_MAX]  # As of ``alive_at``.
         self.disk_waits_s = numbers[4 * DRIVES_MAX : 5 * DRIVES_MAX]  # As of ``alive_at``.
-        self.progressed_at = numbers[5 * DRIVES_MAX : 6 * DRIVES_MAX]  # In the startup check.
+        # The last progress of the startup check.
+        self.progressed_at = numbers[5 * DRIVES_MAX : 6 * DRIVES_MAX]
         self._admin = numbers[6 * DRIVES_MAX :]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
         self._descriptor = descriptor
         self._drives: list[DriveStatus] = []
 
     def publish(self, drives: list[DriveStatus]) -> None:
-        """Put the supervisor's view of the drives behind the page of numbers."""
+        """Write the supervisor's view of the drives to the shared file, after its first page."""
         if drives != self._drives:
             document = encode_document({"drives": msgspec.to_builtins(drives)})
             pwrite(self._descriptor, document + b"\0", mmap.PAGESIZE)
             self._drives = drives
 
     def published(self) -> list[DriveStatus]:
-        """Return that view, or during a write the previous one. A hung drive could hold a lock."""
+        """Return the supervisor's view of the drives, or the previous view during a write.
+
+        There is no lock, because a process on a hung drive could hold it forever.
+        """
         content = pread(self._descriptor, os.fstat(self._descriptor).st_size, mmap.PAGESIZE)
         if document := decode_document(content.partition(b"\0")[0]):
             self._drives = msgspec.convert(document["drives"], list[DriveStatus])
@@ -87,7 +91,7 @@ class DriveHealth:
         return any(alive > recent and healthy - healthy_at > lag_s_max for alive, healthy in pairs)
 
     def tick_s(self, indexes: Iterable[int]) -> float:
-        """Return how soon to look at these drives again."""
+        """Return the time until these drives should be checked again."""
         is_any_overdue = any(_is_overdue(self.healthy_at[index]) for index in indexes)
         return TICK_S if is_any_overdue else STEADY_TICK_S
 
@@ -101,7 +105,11 @@ class DriveHealth:
         return common_wait_s(wait_s for alive, wait_s in pairs if alive > recent)
 
     def _lag_s_max(self) -> float:
-        """The drives share the CPUs, so the running gateway that waits most sets the limit."""
+        """Return how far a drive's health check may lag behind the others.
+
+        The drives share the CPUs, so the limit grows with the worst CPU wait of any running
+        gateway.
+        """
         recent = time.monotonic() - _SILENT_S_MAX
         pairs = zip(self.alive_at, self.slowdowns, strict=True)
         cpu_factors = (factor for alive, factor in pairs if alive > recent)
@@ -123,7 +131,7 @@ class DriveHealth:
 
 
 class GatewayHealth:
-    """One gateway's part in ``DriveHealth``."""
+    """Publishes one gateway's health in ``DriveHealth``, and decides whether it accepts clients."""
 
     def __init__(self, shared: DriveHealth, index: int) -> None:
         self._shared = shared
@@ -133,7 +141,11 @@ class GatewayHealth:
         self.guard = ConnectionGuard(shared.is_behind)
 
     def disk_wait_s(self, waits: DiskWaits) -> float:
-        """Return the wait to allow for. Drives can compare their disks while cores are blocked."""
+        """Return the disk wait by which deadlines are stretched.
+
+        The other drives' waits come through shared memory, so they arrive even while a core is
+        blocked.
+        """
         return max(waits.known_s(), self._common_wait_s)
 
     def may_accept(self) -> bool:

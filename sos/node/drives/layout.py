@@ -21,9 +21,10 @@ CONFIRMATION_NAME: Final = "use-this-drive"
 
 
 class UnusableDrive(Exception):
-    """No node may start on a path now. ``reason`` continues a sentence about the path.
+    """No node may start on a path now. ``reason`` continues a sentence that begins with the path.
 
-    Only the message names the directory's ``entry``, because the status is public.
+    ``entry`` is the name of a file that is in the way. It appears in the message but not in
+    ``reason``, because the public status shows ``reason``.
     """
 
     def __init__(
@@ -58,19 +59,23 @@ class Drive:
 
 @value()
 class Layout:
-    """Every drive has a copy. The copy with the highest ``revision`` counts."""
+    """The drives of a store. Every drive stores the layout, and the highest ``revision`` counts."""
 
     store_id: str
     cluster_key: str = field(repr=False)  # Empty if the operator supplies the key.
     listen: str  # The node address of the first drive.
-    founders: int  # This many drives, from the first, form the cluster, or join it as voters.
+    founders: int  # The first ``founders`` drives form the cluster, or join it as voters.
     drives: tuple[Drive, ...]  # A drive keeps its index for ever.
     is_formed: bool = False
     revision: int = 0
     first_name: str = ""  # The name of the single node that the store has grown from, if any.
 
     def name_of(self, index: int) -> str:
-        """A grown node keeps its name. The drive that would have had that name is called d1."""
+        """Return the node name of a drive: d1, d2 and so on.
+
+        A single node that became the first drive keeps its name. If that name is d3, for example,
+        the third drive is called d1 instead.
+        """
         if index == 0 and self.first_name:
             return self.first_name
         return "d1" if f"d{index + 1}" == self.first_name else f"d{index + 1}"
@@ -127,7 +132,8 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
     layouts = {path: found.record.layout for path, found in findings.items() if found.record}
     if not layouts:
         return None
-    # A file system counts once, so that a store on bare mount points cannot outvote a real drive.
+    # Each file system has one vote. A start that precedes the mounts creates a store on the bare
+    # mount points, which all lie on the system's disk. Those paths must not outvote a real drive.
     votes = {
         (layout.store_id, findings[path].volume.pool or path) for path, layout in layouts.items()
     }
@@ -140,7 +146,7 @@ def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:
 
 
 def most_intact(findings: Mapping[str, Finding], layout: Layout | None) -> str:
-    """Return the path whose files complete the settings, such as the node's name."""
+    """Return the best path from which to read stored settings, such as the node's name."""
 
     def intactness(path: str) -> tuple[bool, bool]:
         record = findings[path].record
@@ -239,13 +245,14 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
         return found.record.index
     index = layout.index_of(path)
     if index is not None and found.node_name == layout.name_of(index):
-        return index  # Only the record is damaged. The node checks its own cluster id.
+        return index  # Only the drive record is damaged. The node itself checks its cluster id.
     if found.content:
         raise refusal(found)
     if index is None:
         if len(layout.drives) >= DRIVES_MAX:
             raise UnusableDrive(f"exceeds {DRIVES_MAX} drives: reuse the path of a retired drive")
-        if not may_grow:  # A missing drive may have a newer layout that uses the next index.
+        # Without a majority, a missing drive may have a newer layout that uses the next index.
+        if not may_grow:
             raise UnusableDrive(
                 "is new, and is added once the other drives serve requests", DriveState.WAITING
             )
@@ -259,6 +266,10 @@ def identify(layout: Layout, path: str, found: Finding, *, may_grow: bool) -> in
 
 
 def _check_not_hidden(layout: Layout, path: str, found: Finding) -> None:
+    """Raise UnusableDrive if ``path`` looks empty only because a new mount covers the drive.
+
+    Otherwise the drive would be rebuilt on the new mount, while its data lies hidden below.
+    """
     index = layout.index_of(path)
     if index is None or found.record or found.content or found.is_confirmed:
         return
@@ -275,7 +286,8 @@ def _check_not_hidden(layout: Layout, path: str, found: Finding) -> None:
 
 def _hides(mount: Mount, recorded: Mount) -> bool:
     """Whether ``mount`` covers a directory of the file system on which a drive last ran."""
-    if mount.point == recorded.point:  # A container sees a new mount of its host like this.
+    # In a container, a new mount on the host changes only the mount's root.
+    if mount.point == recorded.point:
         return mount.root == "/" and recorded.root != "/"
     return PurePosixPath(recorded.point) in PurePosixPath(mount.point).parents
 
@@ -285,7 +297,7 @@ def _is_mounted_like(drives: tuple[Drive, ...], path: str, mount: Mount) -> bool
     if all(drive.mount == mount for drive in drives):
         return True
     if mount.root != "/" and all(drive.mount.root == "/" for drive in drives):
-        return False  # A container sees a bare mount point of its host like this.
+        return False  # In a container, this is how a path looks that the host has not mounted.
     subdirectories = {drive.path.removeprefix(drive.mount.point) for drive in drives}
     return path.removeprefix(mount.point) in {"", *subdirectories}
 

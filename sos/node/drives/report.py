@@ -15,7 +15,7 @@ from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.node.drives.health import STEADY_TICK_S, DriveHealth
 from sos.node.drives.layout import Finding, Layout, UnusableDrive
 
-_START_S_MAX: Final = 60.0  # An unreachable node without progress for so long is not starting.
+_START_S_MAX: Final = 60.0  # After this long without progress, a node no longer counts as starting.
 _BY_EXIT_CODE: Final = {
     EXIT_DISK: (DriveState.IO_ERRORS, "had an I/O error, or was detached"),
     EXIT_REMOVED: (DriveState.WAITING, "waits to join"),
@@ -31,7 +31,7 @@ class DriveReport:
         self._unresponsive_s = DRIVE_UNRESPONSIVE_S + spin_up_s(may_sleep=may_sleep)
         self._paths: dict[str, DriveStatus] = {}
         self._started_at: dict[str, float] = {}  # For the paths with a running node.
-        self._crashed: set[str] = set()  # Such a drive stays failed while its node tries again.
+        self._crashed: set[str] = set()  # A crashed drive stays failed while its node restarts.
         self._has_summary = False
         self._published_at = time.monotonic()
         self._resumed_at = 0.0  # When this process last ran again after a pause.
@@ -57,7 +57,7 @@ class DriveReport:
     def stopped(self, path: str, exit_code: int) -> None:
         self._started_at.pop(path, None)
         if path in self._crashed and self._paths[path].state == DriveState.IO_ERRORS:
-            return  # The later exits are consequences.
+            return  # Later exits follow from the I/O error, which stays the reported cause.
         self._crashed.add(path)
         other = DriveState.FAILED, f"has stopped with exit code {exit_code}"
         self._note(path, *_BY_EXIT_CODE.get(exit_code, other))
@@ -103,7 +103,8 @@ class DriveReport:
             return replace(drive, device="") if drive.device in in_use else drive
         if healthy_at:
             self._crashed.discard(path)
-        # After a pause of the whole machine, one drive is the first to pass its check again.
+        # After a pause of the whole machine, one drive passes its check before the others. They
+        # would look hung, so their lag counts only from the end of the pause.
         since = healthy_at if path in self._unresponsive else max(healthy_at, self._resumed_at)
         if healthy_at and self._health.is_behind(since + self._unresponsive_s):
             self._unresponsive.add(path)

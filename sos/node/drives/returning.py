@@ -1,8 +1,9 @@
-"""Decides what becomes of a drive with data, which another drive may have replaced.
+"""Decides how a drive that holds data starts, given that another drive may have replaced it.
 
 The newest catalog on any drive says who the members are. A member starts with its Raft state. A
-replaced drive never does, because several of them could be a majority of their outdated list. It
-gets a new incarnation instead, and repair verifies and reports the blobs that it has kept.
+replaced drive never does, because several replaced drives could form a majority of their outdated
+member list. Such a drive is *renewed* instead: its log and catalog move to the quarantine, and it
+joins as a new incarnation. It keeps its blobs, which repair verifies and reports.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class Roster:
     applied_index: int = 0
     members: frozenset[str] = frozenset()
     removed: frozenset[str] = frozenset()
-    retired: frozenset[str] = frozenset()  # Those of ``removed`` that an operator removed.
+    retired: frozenset[str] = frozenset()  # The nodes in ``removed`` that an operator removed.
     has_lost_blobs: bool = False
 
 
@@ -47,9 +48,9 @@ class StoredNode:
 
     node: str = ""
     epoch: int | None = None  # None until the node belongs to a cluster.
-    is_copy: bool = False
-    knows_more: bool = False
-    roster: Roster = Roster()
+    is_copy: bool = False  # The directory is a copy of the one that the node wrote.
+    knows_more: bool = False  # The node has acknowledged writes that a majority has lost.
+    roster: Roster = Roster()  # Empty if the catalog is unreadable.
 
     def is_left_out_of(self, roster: Roster) -> bool:
         """Whether the store was recovered without this node, which may have later writes."""
@@ -58,6 +59,7 @@ class StoredNode:
 
     def may_have_more_than(self, roster: Roster) -> bool:
         """Whether this node's log may be the only record of some acknowledged writes."""
+        # The node's own catalog lists it as a member, but ``roster`` has no trace of it.
         is_unknown_member = self.node in self.roster.members - roster.members - roster.removed
         return self.knows_more or is_unknown_member or self.is_left_out_of(roster)
 
@@ -65,7 +67,10 @@ class StoredNode:
 def read_node(
     path: str, open_catalog: Callable[[Path], Environment] = open_for_inspection
 ) -> StoredNode:
-    """Read as much as is intact. Use a child process, because LMDB can crash on corrupt data."""
+    """Read the identity and the roster at ``path``, as far as they are intact.
+
+    Call this in a child process, because LMDB can crash on corrupt data.
+    """
     stored = StoredNode()
     with suppress(OSError, SosError, LmdbError):
         if found := read_identity(SystemDisk(), path):
@@ -109,7 +114,7 @@ class Placement:
     """How a drive starts."""
 
     index: int
-    is_renewed: bool = False  # It gets a new incarnation first.
+    is_renewed: bool = False  # The drive gets a new incarnation before it starts.
     displaces: str = ""  # The path of a non-member with the same name, which must stop first.
 
 
@@ -122,27 +127,34 @@ def place(
     taken: Collection[int],
     is_serving: bool,
 ) -> Placement:
-    """Place the drive at ``path`` that last ran as drive ``index``. Raises: UnusableDrive.
+    """Decide how the drive at ``path``, which last ran as drive ``index``, starts.
 
-    ``taken`` has the drives that run. A drive that is no member takes the name of the missing drive
-    at whose path it is, so a drive and its replacement can both supply their blobs.
+    ``taken`` has the indexes of the drives that run or are about to start. ``is_serving`` says
+    whether a majority serves requests.
+
+    A member keeps its index. A former member is renewed under the first vacant index of these: the
+    index of the path at which it is mounted, its old index, and a new one. So a drive and its
+    replacement can both run, and both supply their blobs.
+
+    Raises: UnusableDrive.
     """
     stored = nodes.get(path, StoredNode())
     roster = newest_roster(nodes.values())
     if index in taken:
         other = layout.drives[index].path
-        if not stored.node or nodes.get(other, StoredNode()).node in ("", stored.node):
+        other_node = nodes.get(other, StoredNode()).node
+        are_distinct_nodes = stored.node and other_node and stored.node != other_node
+        if not are_distinct_nodes:
             raise UnusableDrive(
                 f"is a copy or a second mount of {layout.given(other)}: check the mounts"
             )
         if stored.node in roster.members:
             return Placement(index=index, displaces=other)
     else:
-        # A crash can fall between a renewal under another name and the update of the record.
-        is_renamed = stored.epoch is None and name_of(stored.node) not in (
-            "",
-            layout.name_of(index),
-        )
+        # A renewal writes the node's new name before the drive record gets the new index. After a
+        # crash between the two writes, the drive must be renewed again so that they agree.
+        has_other_name = name_of(stored.node) not in ("", layout.name_of(index))
+        is_renamed = stored.epoch is None and has_other_name
         if stored.node not in roster.removed and not is_renamed:
             return Placement(index=index)
     _check_renewal(layout.given(path), stored, roster, is_serving=is_serving)
@@ -157,7 +169,10 @@ def _by_given_path(nodes: Mapping[str, StoredNode]) -> dict[str, StoredNode]:
 
 
 def check_not_copies(nodes: Mapping[str, StoredNode]) -> None:
-    """Raise StartRefused if all drives are copies. Only an operator knows if they are current."""
+    """Raise StartRefused if all drives are copies.
+
+    Only an operator knows whether the copies are current, and whether the originals still run.
+    """
     nodes = _by_given_path(nodes)
     paths = [path for path, stored in nodes.items() if stored.node]
     if paths and all(nodes[path].is_copy for path in paths):
@@ -190,7 +205,12 @@ def check_not_divided(nodes: Mapping[str, StoredNode]) -> None:
 
 
 def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving: bool) -> None:
-    """Raise UnusableDrive unless this non-member may give up its log and catalog now."""
+    """Raise UnusableDrive unless this former member may give up its log and catalog now.
+
+    The renewal is automatic only while a majority serves without the drive, and only if the drive
+    has no writes that the majority lacks. Otherwise its log may be needed for a recovery. A drive
+    that an operator retired never returns by itself.
+    """
     rejoin = f"`sos rejoin --force {shlex.quote(path)}`"
     if stored.node in roster.retired and not roster.has_lost_blobs:
         remedy = "leave it out at the next start"
@@ -213,7 +233,10 @@ def _check_renewal(path: str, stored: StoredNode, roster: Roster, *, is_serving:
 
 
 def renew(path: str, *, old: str, name: str) -> None:
-    """Turn node ``old`` into the empty node ``name``, with its blobs. Raises: StartRefused."""
+    """Replace node ``old`` by a new incarnation called ``name``, which keeps only the blobs.
+
+    Raises: StartRefused.
+    """
     disk = SystemDisk()
     with closing(lock_stopped(disk, path)):
         found = read_identity(disk, path)

@@ -35,7 +35,10 @@ def absolute_paths(arguments: Sequence[str]) -> list[str]:
 
 
 def _check_distinct(paths: Sequence[tuple[str, str]]) -> None:
-    """Each pair is a path as it was given, and the directory that it leads to."""
+    """Raise ConfigProblems if two paths overlap.
+
+    Each pair has a path as it was given, and the directory that it leads to.
+    """
     for (first, first_real), (second, second_real) in combinations(paths, 2):
         if os.path.commonpath((first_real, second_real)) in (first_real, second_real):
             raise ConfigProblems([f"{first} and {second} overlap: give each drive once"])
@@ -148,9 +151,11 @@ def drive_config(
     peers = [
         Seed(name=layout.name_of(i), address=_address(config, i)) for i in range(len(layout.drives))
     ]
-    # A node without seeds never forms a cluster, even if all founders have been emptied.
+    # Once the store is formed, its nodes get --join instead of seeds. A node without seeds never
+    # forms a cluster, so founders that were emptied cannot start a second, empty store.
     is_founding = index < layout.founders and (phase is Phase.PREPARED or not layout.is_formed)
     older_count = sum(peer.name not in retired for peer in peers[:index])
+    is_voter = index < layout.founders or older_count < 3
     node = replace(
         config.node,
         data=path,
@@ -160,7 +165,7 @@ def drive_config(
         join=()
         if is_founding
         else tuple(peer.address for peer in peers if peer.address != address),
-        role="voter" if index < layout.founders or older_count < 3 else "storage",
+        role="voter" if is_voter else "storage",
         listen=address,
         address=address,
         blob_listen=_address(config, index, 1),

@@ -100,7 +100,7 @@ def serve_drives(
         log.warning("config.warning", text=warning)
     authority = b""
     if config.node.https:
-        from sos.node.startup import https  # Imported late: others do not need it in memory.
+        from sos.node.startup import https  # Imported late: only --https needs it in memory.
 
         authority = https.common_authority(config, [found.authority for found in findings.values()])
     if first is not None:
@@ -135,9 +135,9 @@ class _Slot:
     due_at: float = 0.0  # When to inspect the path again, while no node runs.
     delay_s: float = _INSPECT_S
     exit_code: int = 0
-    problem: UnusableDrive | None = None  # The last one that was logged.
-    retired: str = ""  # The node here, once it is known to be retired.
-    situation: object = None  # What the last decision rested on, apart from the catalogs.
+    problem: UnusableDrive | None = None  # The last problem that was logged.
+    retired: str = ""  # The id of the node at this path, once it is known to be retired.
+    situation: object = None  # The inputs of the last decision, apart from the catalogs.
     review: Backoff = field(default_factory=lambda: Backoff(_INSPECT_S, _REVIEW_S_MAX))
 
 
@@ -163,7 +163,8 @@ class _Supervisor:
         self._report = DriveReport(self._health, may_sleep=config.node.let_disks_sleep)
         self._slots: dict[str, _Slot] = {}
         self._has_served = False
-        self._retired: set[str] = set()  # The names that an operator removed, until reused.
+        # The names of retired drives that no member has taken since.
+        self._retired: set[str] = set()
 
     def run(self, findings: Mapping[str, Finding]) -> int:
         loop = SupervisorLoop([])
@@ -193,9 +194,11 @@ class _Supervisor:
         return tick_s
 
     def _start_failure(self) -> int:
-        """Return an exit code if every node failed before any served, as with a wrong key.
+        """Return the exit code if the start has failed, and otherwise 0.
 
-        A start has also failed if it preceded the mounts, which then bring the real store.
+        It has failed if every node exited before any served, as with a wrong key. It has also
+        failed if no node runs and most paths hold another store. That happens if SOS created a
+        store on the bare mount points, and the real drives were mounted afterwards.
         """
         foreign = sum(isinstance(slot.problem, DriveOfOtherStore) for slot in self._slots.values())
         if not self._running() and 2 * foreign > len(self._slots):
@@ -227,7 +230,11 @@ class _Supervisor:
         self._start_usable(findings if any(reviews) else {})
 
     def _needs_review(self, path: str, found: Finding) -> bool:
-        """A decision may read every catalog, so it is repeated ever less often until a change."""
+        """Return whether to decide again about a path on which no node runs.
+
+        A decision may read the catalog of every drive. So an unusable path is reviewed with a
+        growing back-off, which any change of the situation resets.
+        """
         slot = self._slots[path]
         now = time.monotonic()
         slot.due_at = now + _INSPECT_S
@@ -264,7 +271,10 @@ class _Supervisor:
         self._report.stopped(path, slot.exit_code)
 
     def _reap_orphan(self) -> None:
-        """The first process of a container inherits the guards of stopped gateways."""
+        """Reap one exited child that this process has not started.
+
+        As the first process of a container, it inherits the connection guards of stopped gateways.
+        """
         own = {slot.process.pid for slot in self._slots.values() if slot.process}
         own |= self._inspector.running_ids()
         with suppress(ChildProcessError):
@@ -273,19 +283,21 @@ class _Supervisor:
                 os.waitpid(ended.si_pid, 0)
 
     def _start_usable(self, findings: Mapping[str, Finding]) -> None:
+        """Start a node on each usable path, after recording any change of the layout."""
         layout = self._layout
         usable = dict[str, Placement]()
         for record in (found.record for found in findings.values() if found.record):
             if record.layout.store_id == layout.store_id:
                 layout = max(layout, record.layout, key=lambda candidate: candidate.revision)
         nodes = self._read_nodes(findings)
-        if not any(slot.started_at for slot in self._slots.values()):
+        is_first_start = not any(slot.started_at for slot in self._slots.values())
+        if is_first_start:
             returning.check_not_copies(nodes)
             returning.check_not_divided(nodes)
         members = returning.newest_roster(nodes.values()).members
 
         def precedence(path: str) -> tuple[bool, bool, bool]:
-            """Drives with data come first, and of two copies the one at the recorded path."""
+            """Prefer drives with a record, then members, then paths that the layout lists."""
             found = findings[path]
             return not found.record, found.node not in members, layout.index_of(path) is None
 
@@ -367,7 +379,10 @@ class _Supervisor:
         return placed
 
     def _has_majority(self) -> bool:
-        """Completely full drives may never serve, and that is when a new drive is needed most."""
+        """Whether the store has served, or most of its drives run.
+
+        Running is enough, because full drives may never serve, and then a new drive is needed most.
+        """
         count = sum(not self._is_retired(drive.path) for drive in self._layout.drives)
         return self._has_served or 2 * len(self._running()) > count
 
@@ -438,6 +453,7 @@ def _run_node(
     superseded: str,
     prepare: Callable[[str], None],
 ) -> int:
+    """Run one drive's node. ``superseded`` is the node to renew first, or empty."""
     path = config.node.data
     try:
         if superseded:

@@ -40,7 +40,11 @@ _MARKERS: Final = "folder_buckets"  # No bucket can have this name.
 
 
 class FolderBuckets:
-    """Scans on demand too: events come after the request, or never on a shared file system."""
+    """Scans the volumes for new folders, after file system events and on demand.
+
+    Events alone are not enough: one may arrive after the client's request, and a shared file system
+    sends none.
+    """
 
     def __init__(self, config: Config, catalog: CatalogClient, clock: Clock) -> None:
         assert config.provisioning is not None
@@ -150,7 +154,7 @@ class _Volume:
             log.warning("config.warning", text=text)
 
     def _remove(self, marker: Path) -> None:
-        """A folder that cannot be removed keeps its marker."""
+        """Remove the folder of a deleted bucket. If that fails, its marker stays."""
         with suppress(OSError):
             with suppress(FileNotFoundError):
                 (self.path / marker.name).rmdir()
@@ -174,7 +178,10 @@ def first_scan_warnings(config: Config, cluster_id: bytes) -> list[str]:
 
 
 def _other_store(volume: Path, config: Config) -> str:
-    """A further drive of one node has no store, so its markers are in the data directory."""
+    """Return the data directory if ``volume`` holds only blobs, and otherwise "".
+
+    Such a volume has no store of its own in which to keep its markers.
+    """
     has_blobs = home_directory(str(volume)) in config.node.blob_dirs
     return config.node.data if has_blobs and str(volume) != config.node.data else ""
 

@@ -169,7 +169,11 @@ class SystemLauncher:
         return self._sockets
 
     def _open_local_ports(self, ports: LocalPorts) -> None:
-        """Call this before the TCP ports open, or another drive may connect there and stay."""
+        """Open the local sockets through which the other drives reach this node.
+
+        Call this before the TCP ports open. Otherwise another drive may connect by TCP, and keep
+        that connection.
+        """
         node = self._config.node
         for role, address in (("local-node", node.listen), ("local-blob", node.blob_listen)):
             if (opened := _open_temporary_socket(self._config)) is None:
@@ -291,7 +295,11 @@ def check_reachable(config: Config, listener: socket.socket) -> None:
 
 
 def _open_temporary_socket(config: Config) -> tuple[socket.socket, int] | None:
-    """Drives prefer memory: a connect touches the socket's file system, and a disk can hang."""
+    """Open a private socket in a temporary directory, or return None.
+
+    A drive's node prefers /dev/shm, because each connect touches the socket's file system, and a
+    disk can hang.
+    """
     memory = "/dev/shm"  # noqa: S108 - random names
     temporary = os.environ.get("TMPDIR") or "/tmp"  # noqa: S108 - random names
     for directory in (memory, temporary) if config.drive else (temporary,):
@@ -301,9 +309,9 @@ def _open_temporary_socket(config: Config) -> tuple[socket.socket, int] | None:
 
 
 def _open_private_socket(config: Config) -> tuple[socket.socket, int]:
-    """Use a temporary directory if possible, because the data's disk may be full.
+    """Open a private socket. Raises: StartRefused.
 
-    Raises: StartRefused.
+    A temporary directory is preferred, because the disk of the data directory may be full.
     """
     data = config.node.data
     try:
@@ -314,7 +322,7 @@ def _open_private_socket(config: Config) -> tuple[socket.socket, int]:
 
 
 def _open_private(path: str, flags: int) -> int:
-    """Logs contain bucket names and keys, so they get the same mode as the data."""
+    """Open a log file for its owner only, because logs contain bucket names and keys."""
     return os.open(path, flags, 0o600)
 
 
@@ -387,7 +395,7 @@ def _access_advice(path: str) -> str:
 
 
 def _is_mount_point(path: str) -> bool:
-    """Also detects a bind mount from the same file system, by its mount id."""
+    """Whether ``path`` is a mount point, including a bind mount from the same file system."""
     try:
         return os.path.ismount(path) or mount_id(path) != mount_id(os.path.dirname(path))
     except OSError:  # The path does not exist yet, or /proc is not mounted.

@@ -11,13 +11,13 @@ from sos.base.errors import EXIT_USAGE, ConfigProblems, FatalStop, StartRefused
 
 @dataclass(slots=True, kw_only=True)
 class Objections:
-    """Each list has the start's own messages, in order and without duplicates."""
+    """The refusals and warnings of a start. Each list is in order and has no duplicates."""
 
     refusals: list[str] = field(default_factory=list)
     waits: list[str] = field(default_factory=list)  # The node would run, but not serve.
     warnings: list[str] = field(default_factory=list)
     ignored: list[str] = field(default_factory=list)  # The warnings about a setting without effect.
-    exit_code: int = EXIT_USAGE  # That of the first refusal.
+    exit_code: int = EXIT_USAGE  # The exit code of the first refusal.
 
     @contextmanager
     def noting(self) -> Iterator[None]:

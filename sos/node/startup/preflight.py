@@ -73,7 +73,7 @@ class Preflight:
         self._config = with_recorded_listen(config, self._layout)
 
     def check_directories(self, *, may_be_unfinished: bool) -> None:
-        """Check the paths. A store ``may_be_unfinished`` if this start ends its conversion."""
+        """Check the paths. Pass ``may_be_unfinished`` if this start can finish a conversion."""
         if self._findings:
             self._check_drives()
             return
@@ -105,7 +105,7 @@ class Preflight:
     def check_ports(
         self, roles: Set[str], flags: Mapping[str, str], is_released: Callable[[int], bool]
     ) -> None:
-        """Try the addresses of ``roles``. A port in use passes if it ``is_released`` in time."""
+        """Try to bind each of ``roles``. A port in use passes if ``is_released`` says so."""
         config = self._config
         awaited_hosts = set()
         for address in launcher.own_addresses(config):
@@ -215,7 +215,7 @@ class Preflight:
                 check_parts(directory)
         except StartRefused as error:
             has_peers = self._findings or config.node.join or len(config.node.seeds) > 1
-            if error.exit_code == EXIT_DAMAGE and has_peers:  # They rebuild the node.
+            if error.exit_code == EXIT_DAMAGE and has_peers:  # The peers will rebuild the node.
                 return None
             raise
         return directory
@@ -302,7 +302,7 @@ def _provisioning_warnings(config: Config, catalog: _Catalog) -> Objections:
 
 
 def check_like(config: Config, trial: Path) -> Objections:
-    """Return the warnings of a start on a store with the content of the running store ``trial``."""
+    """Return the warnings that a start would give on a store like the running store ``trial``."""
     with closing(_Catalog.open(str(trial), open_for_inspection)) as catalog:
         found = _provisioning_warnings(config, catalog)
     found.warnings += first_scan_warnings(config, b"")

@@ -44,7 +44,7 @@ def prepare_start(config: Config) -> None:
 
 
 def check_conversion_finished(data: str) -> None:
-    """Raises: StartRefused."""
+    """Raise StartRefused if ``data`` holds an unfinished conversion of a MinIO volume."""
     if os.path.exists(os.path.join(data, UNFINISHED_CONVERSION)):
         raise StartRefused(
             f"{data} holds an unfinished conversion: start `sos minio server` with MinIO's own "

@@ -13,10 +13,11 @@ STOP_S_MAX: Final = 50.0  # The files in deploy/ wait longer before they kill a 
 
 
 def stop_deadline(now_s: float, *, may_sleep: bool) -> ProgressDeadline:
-    """Return a deadline that needs the core's count of written bytes every ``STOP_POLL_S``.
+    """Return a deadline that is extended while the core keeps writing.
 
-    A closing core alternates between writes and syncs, so it writes nothing more on a hung disk.
-    Nor does it while a sleeping disk spins up for its first write.
+    The caller passes it the core's count of written bytes every ``STOP_POLL_S``. A closing core
+    alternates between writes and syncs, so that count stands still on a hung disk. It also stands
+    still while a sleeping disk spins up.
     """
     stall_s = DRAIN_S_MAX + spin_up_s(may_sleep=may_sleep)
     return ProgressDeadline(now_s, stall_s, total_s=STOP_S_MAX)
