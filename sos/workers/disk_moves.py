@@ -2,11 +2,11 @@
 
 A file is unlinked only after another disk has a verified, durable file of the same blob. The node
 holds the blob throughout, so the catalog is not involved. The disk's files are the only state, so a
-crash loses at most one copy in progress.
+crash only repeats the move that was in progress.
 
-A lookup that finds nothing asks all disks again, so it cannot miss a moving blob. The last pass
-first removes the gateways' temporary directories on the disk, so that no late upload can land
-there.
+A lookup that finds nothing asks all disks again, so it cannot miss a moving blob. A pass over a
+draining disk first removes the gateways' idle temporary directories there, so that no late upload
+can add a file behind the pass.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ class MoveStep:
     blobs_found: int = 0
     blobs_moved: int = 0
     bytes_moved: int = 0
-    error: str = ""  # Why a blob stayed.
+    error: str = ""  # Why a blob could not be moved, or "".
     is_writing: bool = False  # An upload may still add a blob. Set by the first step.
-    quarantined: int = 0  # Set by the last step.
+    quarantined: int = 0  # The number of quarantined files on the disk. Set by the last step.
 
 
 class MoveBlobs(Job[None, MoveStep], frozen=True):
@@ -62,7 +62,7 @@ class DiskMover:
         self._on_lost = on_lost
 
     async def step(self, job: MoveBlobs, report: Report[None]) -> MoveStep:
-        """Raises: Unavailable."""
+        """Move blobs for about ``_STEP_S``, beginning above ``job.after``. Raises: Unavailable."""
         path = job.path
         after = job.after
         await self._files.attached.refresh()
@@ -72,7 +72,8 @@ class DiskMover:
         step = MoveStep()
         loop = asyncio.get_running_loop()
         if not after and source.state is DiskState.DRAINING:
-            # The data directory stays in service, so a late blob there does no harm.
+            # The data directory (the empty path) is not sealed. It stays in service, so a blob that
+            # arrives there late can still be read.
             step.is_writing = await source.directory.is_writing(seals=bool(path))
         deadline = loop.time() + _STEP_S
         last = BlobId(bytes.fromhex(after)) if after else None
@@ -92,9 +93,10 @@ class DiskMover:
         return step
 
     async def _move(self, source: OpenDisk, blob_id: BlobId, step: MoveStep) -> None:
+        """Unlink the blob from ``source`` once another disk has it, copying it during a drain."""
         async with self._files.lock_blobs((blob_id,)):
             try:
-                size_bytes = await self._verify_elsewhere(source, blob_id)
+                size_bytes = await self._verify_on_other_disk(source, blob_id)
                 if size_bytes is None and source.state is DiskState.DRAINING:
                     size_bytes = await self._copy(source, blob_id)
             except FileNotFoundError:
@@ -112,10 +114,10 @@ class DiskMover:
             else:
                 step.error = "a reader has pinned a blob"
 
-    async def _verify_elsewhere(self, source: OpenDisk, blob_id: BlobId) -> int | None:
+    async def _verify_on_other_disk(self, source: OpenDisk, blob_id: BlobId) -> int | None:
         """Return the blob's size if another disk has an intact, durable file of it."""
         for disk in self._files.disks():
-            # A blob never goes back to a disk that is being emptied.
+            # A file on another draining disk does not count, because it will be unlinked too.
             if disk.path == source.path or disk.state is DiskState.DRAINING:
                 continue
             with suppress(FileNotFoundError, Corruption):
@@ -133,7 +135,8 @@ class DiskMover:
 
     async def _copy(self, source: OpenDisk, blob_id: BlobId) -> int:
         await self._throttle(RESYNC_BLOB_BYTES)
-        # After a cancelled drain the source takes blobs again, and must not get its own.
+        # If the drain is cancelled, the source accepts blobs again. ``but`` keeps it from being
+        # chosen, which would make ``_move`` unlink the only file.
         async with (
             await source.directory.open(blob_id) as file,
             await self._files.create_replica(blob_id, file.size_bytes, but=source.path) as sink,

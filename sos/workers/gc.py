@@ -1,17 +1,17 @@
 """Garbage collection of a node's blob files: deleted blobs, orphans and the quarantine.
 
-Unlinking depends only on the local applied catalog. A blob whose last reference was dropped
-("forgotten") is never referenced again, and an unreferenced blob below the GC watermark
-never will be. Both wait for a backup's hold, and until the catalog is durable. See
-docs/internals/blob-lifecycle.md, "Garbage collection".
+The collector unlinks a blob's file only if the local applied catalog proves that no command can
+reference the file again. There are three such proofs:
 
-A fragment's id is marked, so a node with less than 7.5 GiB free need not wait for the watermark. It
-proposes ``AbandonFragments`` for its fragments that stay unlisted for 40 s, and unlinks those that
-got a tombstone. A late commit is then refused. This needs feature level 15, and never raises the
-level.
+1. The blob is deleted ("forgotten"): a committed command dropped its last reference.
+2. The file is an orphan: it is unreferenced, and its id is below the GC watermark.
+3. The file is a fragment for which ``AbandonFragments`` has committed a tombstone. This lets a node
+   with less than 7.5 GiB free reclaim the files of a crashed encoder after 40 s, where the
+   watermark takes hours. It needs feature level 15, and never raises the level.
 
-An orphan stays until the holds that began before the sweep found it have ended, because it may be a
-deleted blob.
+In each case the file also stays while a backup's hold may need it, and until the catalog that gave
+the proof is durable. A quarantined file is also deleted once its blob has enough replicas again.
+See docs/internals/blob-lifecycle.md, "Garbage collection".
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ _SWEEP_PERIODS: Final = 10
 _PARTIALS_S: Final = 600.0
 _QUARANTINE_S: Final = 600.0  # The interval between cleanups of the quarantine.
 _EXPIRY_S: Final = 60.0  # The interval between cleanups of pins and catalog snapshots.
-_ABANDON_DELAYS: Final = 4  # A live encoder commits its durable files within so many unlink delays.
+# A live encoder is expected to commit its durable fragments within this many unlink delays.
+_ABANDON_DELAYS: Final = 4
 _ABANDON_WAIT_S_MAX: Final = 3600.0
 _SEARCH_PAUSE_FACTOR: Final = 20  # Searches that find no fragment take at most 5% of the time.
 
@@ -80,8 +81,9 @@ class GarbageCollector:
     ) -> None:
         """``remove_unread`` deletes catalog snapshots that no member is fetching any more.
 
-        ``has_only_copy`` returns whether a quarantined catalog references files that the current
-        catalog does not. The sweep is skipped while it does.
+        ``has_only_copy`` returns whether a quarantined catalog has writes that no other catalog
+        has. The files of those writes look like orphans, so no orphan is collected while it returns
+        True.
         """
         self._has_only_copy = has_only_copy
         self._remove_unread = remove_unread
@@ -92,13 +94,16 @@ class GarbageCollector:
         self._unlink_delay_s = unlink_delay_s
         self.sweep_s = sweep_period_s * _SWEEP_PERIODS
         self.poll_interval_s = min(_POLL_S, max(unlink_delay_s, 0.05), max(self.sweep_s, 0.05))
-        # Pairs of a time and the applied index seen then.
-        self._applied: deque[tuple[float, int]] = deque()
-        self._read_to: ForgottenBlob | None = None
-        # The holds for which rows before ``_read_to`` were skipped, each with the first such index.
-        self._skipped: dict[GcHold, int] = {}
+        # Pairs of a time and the applied index at that time, oldest first. They show which
+        # deletions were applied at least one unlink delay ago.
+        self._applied_history: deque[tuple[float, int]] = deque()
+        # The position in the table of deleted blobs. Every row up to here was unlinked, had no
+        # file, is in ``_retries``, or was skipped for a hold in ``_first_skipped``.
+        self._handled_through: ForgottenBlob | None = None
+        # For each hold that has kept a file, the log index of the first row that was skipped.
+        self._first_skipped: dict[GcHold, int] = {}
         # Blobs that could not be unlinked, with the time of the attempt.
-        self._kept: deque[tuple[float, BlobId]] = deque()
+        self._retries: deque[tuple[float, BlobId]] = deque()
         self._swept_watermark = 0
         self.has_overflowed = False  # The last inventory found more orphans than the queue holds.
         self._partials_at_s = clock.monotonic()
@@ -106,8 +111,11 @@ class GarbageCollector:
         self._expire_at_s = clock.monotonic()
         # Orphans, with the time and the applied index at which a sweep found them.
         self._orphans: deque[tuple[float, int, BlobId]] = deque()
-        self._unlisted: list[BlobId] = []  # The result of the last search for fragments.
-        self._searched = (0, 0)  # The free MiB and the blob bytes then. An idle node keeps both.
+        # The unreferenced fragments that the last search found.
+        self._suspect_fragments: list[BlobId] = []
+        # The free MiB and the catalog's blob bytes at the last search. While both are unchanged,
+        # the node is idle and another search would find nothing new.
+        self._usage_at_search = (0, 0)
         self._abandon_wait_s = _ABANDON_DELAYS * unlink_delay_s
         self._search_at_s = clock.monotonic() + self._abandon_wait_s
 
@@ -135,7 +143,7 @@ class GarbageCollector:
                 await work()
             except (Unavailable, OutcomeUnknown, DiskFull) as error:
                 log.warning("upkeep.paused", why=str(error))
-            # Garbage stays on the disk, but no referenced blob is affected.
+            # After either error, garbage stays on the disk, but no referenced blob is affected.
             except OSError as error:
                 log.error("upkeep.failed", why=str(error))
             except Exception:  # noqa: BLE001 - GC must survive a shortage of memory or threads
@@ -148,38 +156,47 @@ class GarbageCollector:
         """
         now = self._clock.monotonic()
         index, watermark = self._access.peek(lambda view: (view.applied_index, view.gc_watermark()))
-        # The first sweep removes the blobs that were deleted below the watermark.
-        if self._read_to is None:
-            self._read_to = ForgottenBlob(index=self._before_holds(watermark), blob=BlobId(b""))
-        if not self._applied or self._applied[-1][1] != index:
-            self._applied.append((now, index))
-        seen_by = now - self._unlink_delay_s
-        while len(self._applied) > 1 and self._applied[1][0] <= seen_by:
-            self._applied.popleft()
-        for _ in range(len(self._kept)):
-            if self._kept[0][0] > seen_by:
+        # After a start, skip the deletions from before the watermark. Any files that they left are
+        # orphans by now, and the first sweep finds them.
+        if self._handled_through is None:
+            self._handled_through = ForgottenBlob(
+                index=self._cap_at_oldest_hold(watermark), blob=BlobId(b"")
+            )
+        if not self._applied_history or self._applied_history[-1][1] != index:
+            self._applied_history.append((now, index))
+        due_before = now - self._unlink_delay_s
+        while len(self._applied_history) > 1 and self._applied_history[1][0] <= due_before:
+            self._applied_history.popleft()
+        for _ in range(len(self._retries)):
+            if self._retries[0][0] > due_before:
                 break
-            await self._unlink(self._kept.popleft()[1])
-        if self._applied[0][0] <= seen_by:
-            await self._unlink_up_to(self._applied[0][1])
+            await self._unlink(self._retries.popleft()[1])
+        if self._applied_history[0][0] <= due_before:
+            await self._unlink_up_to(self._applied_history[0][1])
 
-    def _before_holds(self, index: int) -> int:
-        """Lower the applied ``index`` to the oldest hold.
+    def _cap_at_oldest_hold(self, index: int) -> int:
+        """Return the applied ``index``, or the index of the oldest hold if that is lower.
 
-        No backup needs a blob that was unreferenced at the result. That stays true, because a new
-        hold begins above every applied index.
+        No backup needs a blob that was unreferenced at the returned index. That stays true, because
+        a new hold begins above every applied index.
         """
-        held = self._access.peek(lambda view: view.hold_index())
-        return index if held is None else min(index, held)
+        hold_index = self._access.peek(lambda view: view.hold_index())
+        return index if hold_index is None else min(index, hold_index)
 
     async def _unlink_up_to(self, index: int) -> None:
-        """Unlink all blobs deleted up to ``index``. A cap could let garbage outgrow collection."""
-        # These holds suffice: a later one begins above ``index``, and none ever widens.
+        """Unlink the files of the blobs deleted up to ``index``, unless a hold keeps them.
+
+        One call has no limit on the number of files, because clients could otherwise delete faster
+        than the collector unlinks. The call stops at the first deletion that is not durable yet.
+        """
+        # Reading the holds once is enough. A hold that begins later has a higher index than these
+        # deletions, and an existing hold can only narrow. The count of renewals is cleared so that
+        # a renewed hold still equals its key in ``_first_skipped``.
         backups = self._access.peek(lambda view: view.backups())
         holds = [replace(hold, renewals=0) for hold in backups.holds]
         self._revisit_released(holds)
         while True:
-            page = self._access.peek(lambda view: view.forgotten(self._read_to, _PAGE))
+            page = self._access.peek(lambda view: view.forgotten(self._handled_through, _PAGE))
             due = [row for row in page if row.index <= index]
             if not due:
                 return
@@ -190,51 +207,57 @@ class GarbageCollector:
             for row in present:
                 if row.index > durable_index:
                     return
-                self._read_to = row
+                self._handled_through = row
                 await self._unlink(row.blob)
-            self._read_to = due[-1]
+            self._handled_through = due[-1]
 
     def _skip_if_held(self, row: ForgottenBlob, holds: list[GcHold]) -> bool:
-        # A fragment that was written after a snapshot can belong to a blob of that snapshot.
+        """Return whether a hold keeps the file of ``row``. If so, remember the row for later."""
+        # A fragment is judged by the age of its parent. A blob in a backup's snapshot may be
+        # encoded or repaired later, and the backup then reads fragments that are newer than the
+        # snapshot.
         first_index = first_index_of(row.blob) if row.parent_index is None else row.parent_index
         for hold in holds:
             if hold.keeps(first_index, row.index):
-                self._skipped[hold] = min(row.index, self._skipped.get(hold, row.index))
+                self._first_skipped[hold] = min(row.index, self._first_skipped.get(hold, row.index))
                 return True
         return False
 
     def _revisit_released(self, holds: list[GcHold]) -> None:
         """Go back to the first row that was skipped for a hold which has ended or narrowed."""
-        assert self._read_to is not None
-        for hold in self._skipped.keys() - holds:
-            index = min(self._skipped.pop(hold), self._read_to.index)
-            self._read_to = ForgottenBlob(index=index, blob=BlobId(b""))
+        assert self._handled_through is not None
+        for hold in self._first_skipped.keys() - holds:
+            index = min(self._first_skipped.pop(hold), self._handled_through.index)
+            self._handled_through = ForgottenBlob(index=index, blob=BlobId(b""))
 
     async def _unlink(self, blob: BlobId) -> None:
-        """Unlink a blob. A pinned blob or a failure is retried after another delay.
+        """Unlink a blob's file. If it is pinned or the call fails, retry after another delay.
 
-        The next inventory may be a day away.
+        Without the retry, the file would stay until the next inventory, which may be a day away.
         """
-        self._kept.append((self._clock.monotonic(), blob))
+        # Queue the retry first, so that an exception leaves it queued.
+        self._retries.append((self._clock.monotonic(), blob))
         if await self._files.drop(blob):
-            self._kept.pop()
+            self._retries.pop()
 
     async def remove_stale_partials(self) -> None:
-        """Delete abandoned partial downloads, except those of blobs that no member holds."""
+        """Delete abandoned partial downloads, except those of lost blobs, which have no replica."""
         now = self._clock.monotonic()
         if now < self._partials_at_s:
             return
         self._partials_at_s = now + _PARTIALS_S
-        begun = await self._files.begun()
-        # The read barrier stops a node without a leader from deleting anything, because that node
-        # may be all that ``sos recover`` has to work with.
-        only = await self._access.read(partial(self._unheld, begun)) if begun else set()
-        await self._files.remove_stale_partials(but=only)
+        downloads = await self._files.begun()
+        # The read barrier fails on a node without a leader, which therefore deletes nothing. That
+        # node may be the only one that ``sos recover`` has to work with.
+        lost = await self._access.read(partial(self._lost_among, downloads)) if downloads else set()
+        await self._files.remove_stale_partials(but=lost)
 
-    def _unheld(self, blobs: list[BlobId], view: View) -> set[BlobId]:
+    def _lost_among(self, blobs: list[BlobId], view: View) -> set[BlobId]:
         records = filter(None, map(view.blob_file, blobs))
         redundancy = self._members.redundancy(placement_policy(view))
-        return {one.blob for one in records if redundancy.of(one.scheme).is_lost(one.nodes)}
+        return {
+            record.blob for record in records if redundancy.of(record.scheme).is_lost(record.nodes)
+        }
 
     async def _remove_expired_files(self) -> None:
         now = self._clock.monotonic()
@@ -249,64 +272,78 @@ class GarbageCollector:
         if now < self._clean_at_s:
             return
         self._clean_at_s = now + _QUARANTINE_S
-        bad = await self._files.quarantined()
-        for start in range(0, len(bad), _PAGE):
-            page = bad[start : start + _PAGE]
-            absent = set(await self._files.absent([copy.blob for copy in page]))
-            needless = await self._durably_needless(page, absent)
-            waiting = await self._wait_for_repair(absent)
+        quarantined = await self._files.quarantined()
+        for start in range(0, len(quarantined), _PAGE):
+            page = quarantined[start : start + _PAGE]
+            absent = set(await self._files.absent([file.blob for file in page]))
+            obsolete = await self._confirm_obsolete(page, absent)
+            awaiting_repair = await self._awaiting_repair(absent)
             await self._files.remove_quarantined(
-                [copy for copy in needless if copy.blob not in waiting]
+                [file for file in obsolete if file.blob not in awaiting_repair]
             )
 
-    async def _durably_needless(
+    async def _confirm_obsolete(
         self, page: list[QuarantinedFile], absent: set[BlobId]
     ) -> list[QuarantinedFile]:
+        """Return the files that are obsolete both before and after the catalog becomes durable."""
         # Use a read barrier, because stale rows may list replicas that have since been lost.
-        index, needless = await self._access.read(
-            lambda view: (view.applied_index, self._needless(page, absent, view))
+        index, obsolete = await self._access.read(
+            lambda view: (view.applied_index, self._obsolete_among(page, absent, view))
         )
-        if not needless:
+        if not obsolete:
             return []
         await self._access.wait_until_durable(index)
         # A replica may have been lost during the wait.
-        return await self._access.read(partial(self._needless, needless, absent))
+        return await self._access.read(partial(self._obsolete_among, obsolete, absent))
 
-    async def _wait_for_repair(self, absent: set[BlobId]) -> set[BlobId]:
-        """Return the blobs whose replacement fits on the disk beside the quarantined file.
+    async def _awaiting_repair(self, absent: set[BlobId]) -> set[BlobId]:
+        """Return the ``absent`` blobs whose replacement fits on the disk beside the corrupt file.
 
-        Those files are kept, because only a completed repair proves that the other replicas are
-        valid. While R is a number, the replacement may go to any node, and ``_needless`` waits.
+        Their quarantined files are kept, because only a completed repair proves that the other
+        replicas are valid. This applies only to full replication. With a fixed replica count the
+        replacement may go to any node, and ``_obsolete_among`` waits for the full count instead.
         """
         if self._access.peek(placement_policy).replicas is not None:
             return set()
         records = self._access.peek(lambda view: [view.blob_file(blob) for blob in absent])
-        sizes = {one.blob: one.size_bytes for one in filter(None, records) if one.is_replicated}
+        sizes = {
+            record.blob: record.size_bytes
+            for record in filter(None, records)
+            if record.is_replicated
+        }
         return set(await self._files.repairable(sizes))
 
-    def _needless(
+    def _obsolete_among(
         self, page: list[QuarantinedFile], absent: set[BlobId], view: View
     ) -> list[QuarantinedFile]:
-        limit = id_prefix(view.gc_watermark())
+        """Return the quarantined files that no read, repair or backup can need any more.
+
+        ``absent`` has the blobs for which this node has no file outside the quarantine.
+        """
+        watermark_id = id_prefix(view.gc_watermark())
         redundancy = self._members.redundancy(placement_policy(view))
-        is_held = view.hold_index() is not None
-        found = []
-        for copy in page:
-            record = view.blob_file(copy.blob)
+        has_hold = view.hold_index() is not None
+        obsolete = []
+        for file in page:
+            record = view.blob_file(file.blob)
             if record is None:
-                is_needed = is_held or copy.blob >= limit
+                # A backup may still read the blob. From the watermark on, its command may also be
+                # yet to commit.
+                is_needed = has_hold or file.blob >= watermark_id
             elif record.scheme is not None:
                 is_needed = not redundancy.of(record.scheme).is_restored(record.nodes)
-            elif record.parent is not None:  # A rebuilt fragment has another id.
-                is_needed = copy.blob in absent
+            elif record.parent is not None:
+                # The file is a fragment that its parent still references. A rebuilt fragment gets
+                # another id, so this one has not been replaced on another member.
+                is_needed = file.blob in absent
             else:
                 holders = set(record.holders)
-                if copy.blob in absent:  # The loss may not have reached the catalog yet.
+                if file.blob in absent:  # The loss may not have reached the catalog yet.
                     holders.discard(self._access.link.state.node)
                 is_needed = not redundancy.is_restored(holders)
             if not is_needed:
-                found.append(copy)
-        return found
+                obsolete.append(file)
+        return obsolete
 
     async def sweep(self) -> None:
         """Unlink the orphans that the inventory has found.
@@ -318,7 +355,8 @@ class GarbageCollector:
         now = self._clock.monotonic()
         while self._orphans and now - self._orphans[0][0] >= self._unlink_delay_s:
             _, index, blob = self._orphans[0]
-            if self._before_holds(index) < index or await self._access.durable(index) < index:
+            may_be_held = self._cap_at_oldest_hold(index) < index
+            if may_be_held or await self._access.durable(index) < index:
                 return
             self._orphans.popleft()
             if not await self._files.absent([blob]) and await self._files.drop(blob):
@@ -330,7 +368,7 @@ class GarbageCollector:
         return not self._orphans and (self.has_overflowed or watermark > self._swept_watermark)
 
     def begin_sweep(self) -> bool:
-        """Return whether an inventory that begins now is to hand over its orphans."""
+        """Return whether an inventory that begins now should pass orphans to ``add_orphans``."""
         if self._orphans:  # The inventory would find the same files again.
             return False
         self.has_overflowed = False
@@ -342,7 +380,10 @@ class GarbageCollector:
         return True
 
     def add_orphans(self, blobs: list[BlobId]) -> None:
-        """Queue those of ``blobs`` that are unreferenced and below the applied GC watermark."""
+        """Queue the ``blobs`` that are unreferenced and below the applied GC watermark.
+
+        An unreferenced file from the watermark on may be an upload whose command is yet to commit.
+        """
         limit = id_prefix(self._access.peek(lambda view: view.gc_watermark()))
         below = [blob for blob in blobs if blob < limit]
         if not below or self._has_only_copy():
@@ -350,19 +391,21 @@ class GarbageCollector:
         if len(self._orphans) >= _ORPHANS_MAX:
             self.has_overflowed = True
             return
-        index, unnamed = self._access.peek(partial(_unnamed, blobs=below))
+        index, orphans = self._access.peek(partial(_unnamed, blobs=below))
         found_at = self._clock.monotonic()
-        self._orphans.extend((found_at, index, blob) for blob in unnamed)
+        self._orphans.extend((found_at, index, blob) for blob in orphans)
 
     def end_sweep(self, watermark: int) -> None:
         """Note that an inventory has looked at every file below ``watermark``."""
         self._swept_watermark = watermark
 
     async def abandon_fragments(self) -> None:
-        """While space is short, hand a crashed encoder's files to the sweep ahead of the watermark.
+        """While space is short, queue a crashed encoder's fragments as orphans early.
 
-        The wait only spares the work of a live encoder. Safety comes from the log, which puts the
-        encoder's commit either before the tombstones or, to be refused, after them.
+        One call searches for unreferenced fragments. A later call commits tombstones for those that
+        are still unreferenced. The wait between the calls only avoids wasting the work of a live
+        encoder. Safety comes from the log: if the encoder's command comes before the tombstones,
+        the fragments get none, and if it comes after them, apply rejects the command.
         """
         began_s = self._clock.monotonic()
         if began_s < self._search_at_s or self._orphans:
@@ -371,23 +414,25 @@ class GarbageCollector:
         self._search_at_s = began_s + wait_s
         if not self._access.peek(_may_abandon) or self._has_only_copy():
             return
-        while self._unlisted:
-            await self._abandon(self._unlisted[-MARKS_MAX:])
-            del self._unlisted[-MARKS_MAX:]
+        while self._suspect_fragments:
+            await self._abandon(self._suspect_fragments[-MARKS_MAX:])
+            del self._suspect_fragments[-MARKS_MAX:]
         free_bytes = await self._files.least_free_bytes()
-        state = (free_bytes // MIB, self._access.peek(lambda view: view.counters().blob_bytes))
-        if free_bytes < AMPLE_BYTES and state != self._searched:
+        usage = (free_bytes // MIB, self._access.peek(lambda view: view.counters().blob_bytes))
+        if free_bytes < AMPLE_BYTES and usage != self._usage_at_search:
             began_s = self._clock.monotonic()
-            self._unlisted = await self._unlisted_fragments()
-            self._searched = state
+            self._suspect_fragments = await self._find_unreferenced_fragments()
+            self._usage_at_search = usage
             now = self._clock.monotonic()
             pause_s = (
-                self._abandon_wait_s if self._unlisted else _SEARCH_PAUSE_FACTOR * (now - began_s)
+                self._abandon_wait_s
+                if self._suspect_fragments
+                else _SEARCH_PAUSE_FACTOR * (now - began_s)
             )
             self._search_at_s = now + max(wait_s, pause_s)
 
-    async def _unlisted_fragments(self) -> list[BlobId]:
-        """Look only at the files from the watermark on. The inventory finds the older ones."""
+    async def _find_unreferenced_fragments(self) -> list[BlobId]:
+        """Search the files from the watermark on. The inventory finds the older orphans."""
         watermark, blob_count = self._access.peek(
             lambda view: (view.gc_watermark(), view.counters().blob_count)
         )
@@ -400,23 +445,32 @@ class GarbageCollector:
         return found
 
     async def _abandon(self, blobs: list[BlobId]) -> None:
-        unused = self._access.peek(lambda view: [b for b in blobs if id_refusal(view, b) is None])
+        """Commit tombstones for the unused ids, and queue the files that no command can list."""
+        unused = self._access.peek(
+            lambda view: [blob for blob in blobs if id_refusal(view, blob) is None]
+        )
         if unused:
             await self._access.propose(AbandonFragments(blobs=tuple(unused)))
-            # The encoder may only have been slow, and must not lose every attempt.
+            # The encoder may only have been slow. Wait longer each time, so that one of its
+            # attempts eventually commits.
             self._abandon_wait_s = min(2 * self._abandon_wait_s, _ABANDON_WAIT_S_MAX)
         index, orphans = await self._access.read(partial(_never_named, blobs=blobs))
         self._orphans.extend((self._clock.monotonic(), index, blob) for blob in orphans)
 
 
 def _may_abandon(view: View) -> bool:
-    """The command must not raise the level, which would rule out a downgrade."""
+    """Return whether fragments may exist, and the feature level allows ``AbandonFragments``.
+
+    Below that level the command would raise the level, which rules out a downgrade.
+    """
     return view.level() >= LEVEL_PROTECTION and placement_policy(view).may_have_fragments
 
 
 def _never_named(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
+    """Like ``_unnamed``, but only for the ids that apply would reject in any later command."""
     return _unnamed(view, [blob for blob in blobs if id_refusal(view, blob) is not None])
 
 
 def _unnamed(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
+    """Return the applied index, and the ``blobs`` that have no row at that index."""
     return view.applied_index, [blob for blob in blobs if view.blob_file(blob) is None]

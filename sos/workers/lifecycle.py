@@ -51,8 +51,8 @@ _RECHECK_ROWS_MAX: Final = 10_000  # A search for new objects ends after this ma
 class ExpireDue(Job[None, None], frozen=True):
     """Aborts idle uploads, and applies the lifecycle rules."""
 
-    # Expiration is permanent, so no wrong clock may trigger it. The trusted time, and the clocks of
-    # a majority of the members, have passed this time.
+    # Expiration is permanent, so a wrong clock must not trigger it. The leader therefore chooses a
+    # time that both the trusted time and the clocks of a majority have reached.
     now_ms: int
 
     async def run(self, access: CatalogClient, scan: LifecycleScan) -> None:
@@ -69,13 +69,15 @@ class _Cursor(NamedTuple):
     noncurrent: int = 0  # The key's noncurrent versions so far.
 
 
-class _Found(NamedTuple):
+class _ExpiredPage(NamedTuple):
     """The expired versions of one page, and the next page's position (None at the end)."""
 
     due: list[DueVersion]
     cursor: _Cursor | None
     row_count: int
-    done_key: str  # The last key before the page's final one, which may have more versions. Or "".
+    # The last key whose versions have all been seen, or "". The page's final key does not count,
+    # because its versions may continue on the next page.
+    done_key: str
 
 
 class LifecycleScan:
@@ -85,7 +87,8 @@ class LifecycleScan:
         self._access = access
         self._clock = clock
         self._batch_size = batch_sizes(clock, EXPIRED_MAX)
-        # By bucket name. The catalog has no position for a small bucket, or below level 19.
+        # The scan positions by bucket name. The catalog stores them only for large buckets, and
+        # only from feature level 19.
         self._progress: dict[str, LifecycleProgress] = {}
 
     async def run(self, now_ms: int) -> int:
@@ -95,9 +98,10 @@ class LifecycleScan:
         """
         active = self._access.peek(_buckets_with_rules)
         stored = self._access.peek(_stored_progress)
-        # An import or a rollback can add old objects, so a new scan follows each pause.
+        # Forget the position of a bucket whose rules are paused or removed. An import or a rollback
+        # can add old objects during a pause, so a new scan has to follow it.
         for name in sorted({*stored, *self._progress} - {bucket.name for bucket, _ in active}):
-            await self._record(name, None)
+            await self._save_progress(name, None)
         proposed = 0
         for bucket, rules in active:
             known = stored.get(bucket.name), self._progress.get(bucket.name)
@@ -116,7 +120,7 @@ class LifecycleScan:
         self, bucket: BucketRecord, rules: Rules, start: LifecycleProgress, now_ms: int
     ) -> int:
         """Scan a bucket from ``start`` to its end, and return the number of proposals."""
-        is_waiting = partial(must_wait, name=bucket.name)
+        is_paused = partial(must_wait, name=bucket.name)
         count = 0
         unsaved_rows = 0
         walk = self._walk_versions(bucket, rules, scan_prefixes(rules), now_ms, start.after_key)
@@ -124,22 +128,24 @@ class LifecycleScan:
             async for page in pages:
                 count += len(page.due)
                 unsaved_rows += page.row_count
-                if self._access.peek(is_waiting):  # Apply ignores the proposals during a pause.
-                    await self._record(bucket.name, None)
+                if self._access.peek(is_paused):  # Apply ignores the proposals during a pause.
+                    await self._save_progress(bucket.name, None)
                     return count
                 if unsaved_rows >= _SAVE_ROWS and page.done_key:
                     progress = replace(start, after_key=page.done_key)
-                    await self._record(bucket.name, progress, is_large=True)
+                    await self._save_progress(bucket.name, progress, is_large=True)
                     unsaved_rows = 0
         count += await self._walk_uploads(bucket, rules, now_ms)
-        end = None if self._access.peek(is_waiting) else replace(start, after_key=None)
-        await self._record(bucket.name, end, is_large=unsaved_rows > PAGE_ROWS_MAX)
+        end = None if self._access.peek(is_paused) else replace(start, after_key=None)
+        await self._save_progress(bucket.name, end, is_large=unsaved_rows > PAGE_ROWS_MAX)
         return count
 
     async def _expire_new_objects(self, bucket: BucketRecord, rules: Rules, now_ms: int) -> int:
-        """Search the prefixes of the rules whose date has passed, where objects are due at once.
+        """Expire the objects that were written after today's scan and are due at once.
 
-        These prefixes are usually almost empty. Otherwise the next day's scan finds the rest.
+        Only a rule with a date in the past does that, so only the prefixes of those rules are
+        searched. They are usually almost empty. If they are not, the search ends early, and the
+        next day's scan finds the rest.
         """
         prefixes = scan_prefixes(rule for rule in rules if is_due(rule.date_ms, now_ms))
         count = 0
@@ -152,10 +158,14 @@ class LifecycleScan:
                     break
         return count
 
-    async def _record(
+    async def _save_progress(
         self, name: str, progress: LifecycleProgress | None, *, is_large: bool = False
     ) -> None:
-        """Remember or discard a position. This never raises the cluster's feature level."""
+        """Remember a position, or discard it if ``progress`` is None.
+
+        The position is also committed if the catalog has one already, or if the bucket is large and
+        the feature level allows it. The command therefore never raises the level.
+        """
         if progress is None:
             self._progress.pop(name, None)
         else:
@@ -171,7 +181,7 @@ class LifecycleScan:
         prefixes: Iterable[str],
         now_ms: int,
         after_key: str | None = None,
-    ) -> AsyncGenerator[_Found, None]:
+    ) -> AsyncGenerator[_ExpiredPage, None]:
         """Propose the expired versions of each page, and then yield the page."""
         start = _Cursor(VersionPosition(key=after_key) if after_key else None)
         for prefix in prefixes:
@@ -202,7 +212,7 @@ class LifecycleScan:
         return count
 
     def _batches(self, bucket: BucketRecord, due: list[_Due]) -> Iterator[tuple[_Due, ...]]:
-        """Split ``due``. The time that the caller takes for a batch sizes the next batch."""
+        """Split ``due``, and size each batch by the time that the caller took for the last one."""
         size = self._batch_size(bucket.name)
         while batch := tuple(due[: size.keys]):
             began_s = self._clock.monotonic()
@@ -231,9 +241,10 @@ def _stored_progress(view: View) -> dict[str, LifecycleProgress]:
 def _starting_point(
     bucket: BucketRecord, rules: Rules, today: int, known: Iterable[LifecycleProgress | None]
 ) -> LifecycleProgress:
-    """Return the furthest position that still applies.
+    """Return the furthest of the ``known`` positions that is for the current rules.
 
-    An earlier day's scan is completed first, so that interruptions cannot starve the last keys.
+    An unfinished scan of an earlier day is completed first, so that interruptions cannot starve the
+    last keys. After a finished scan of an earlier day, today's scan starts from the beginning.
     """
     digest = sha256(b"%d " % bucket.bucket_id + pack_rules(rules)).digest()
     start = LifecycleProgress(rules_digest=digest, day=today, after_key="")
@@ -242,7 +253,8 @@ def _starting_point(
         key=lambda scan: (scan.day, scan.after_key is None, scan.after_key or ""),
         default=start,
     )
-    return start if furthest.after_key is None and furthest.day < today else furthest
+    is_finished = furthest.after_key is None
+    return start if is_finished and furthest.day < today else furthest
 
 
 def _buckets_with_rules(view: View) -> list[tuple[BucketRecord, Rules]]:
@@ -264,7 +276,7 @@ def scan_prefixes(rules: Iterable[LifecycleRule]) -> list[str]:
 
 def _find_versions(
     bucket: BucketRecord, rules: Rules, prefix: str, cursor: _Cursor, now_ms: int, view: View
-) -> _Found:
+) -> _ExpiredPage:
     """Return the expired versions on the page after ``cursor``."""
     page = view.list_versions(
         bucket.bucket_id,
@@ -273,38 +285,43 @@ def _find_versions(
         limit=max(1, min(PAGE_ROWS_MAX, _CHECKS_MAX // len(rules))),
     )
     due = []
-    _, key, written_ms, noncurrent = cursor
+    _, previous_key, written_ms, noncurrent_count = cursor
     for entry, is_latest in zip(page.versions, page.is_latest, strict=True):
         if is_latest:
             rule = _rule_of_current(view, bucket, rules, entry, now_ms)
-            noncurrent = 0
+            noncurrent_count = 0
         else:
             rule = None
-            if entry.key == key:
+            if entry.key == previous_key:
                 rule = _rule_of_noncurrent(
-                    view, bucket, rules, entry, written_ms, noncurrent, now_ms
+                    view, bucket, rules, entry, written_ms, noncurrent_count, now_ms
                 )
-            noncurrent += 1
+            noncurrent_count += 1
         if rule is not None:
             due.append(DueVersion(entry.key, rule, None if is_latest else entry.version))
-        key = entry.key
+        previous_key = entry.key
         written_ms = entry.modified_ms
-    done_key = next((entry.key for entry in reversed(page.versions) if entry.key != key), "")
+    done_key = next(
+        (entry.key for entry in reversed(page.versions) if entry.key != previous_key), ""
+    )
     following = None
     if page.truncated and page.last is not None:
-        following = _Cursor(page.last, key, written_ms, noncurrent)
-    return _Found(due, following, len(page.versions), done_key)
+        following = _Cursor(page.last, previous_key, written_ms, noncurrent_count)
+    return _ExpiredPage(due, following, len(page.versions), done_key)
 
 
 def _rule_of_current(
     view: View, bucket: BucketRecord, rules: Rules, entry: ListedObject, now_ms: int
 ) -> int | None:
     """Return the index of the first rule that expires the current version now."""
+    # Removing this delete marker would make an older version current again.
     if entry.is_marker and entry.older:
         return None
     expiry_ms = LifecycleRule.marker_expiry_ms if entry.is_marker else LifecycleRule.expiry_ms
     due = (
-        at for at, rule in enumerate(rules) if is_due(expiry_ms(rule, entry.modified_ms), now_ms)
+        index
+        for index, rule in enumerate(rules)
+        if is_due(expiry_ms(rule, entry.modified_ms), now_ms)
     )
     return _first_covering(view, bucket, rules, due, entry)
 
@@ -315,13 +332,18 @@ def _rule_of_noncurrent(
     rules: Rules,
     entry: ListedObject,
     since_ms: int,
-    newer: int,
+    newer_count: int,
     now_ms: int,
 ) -> int | None:
+    """Return the index of the first rule that expires a noncurrent version now.
+
+    The version has been noncurrent since ``since_ms``, and its key has ``newer_count`` newer
+    noncurrent versions.
+    """
     due = (
-        at
-        for at, rule in enumerate(rules)
-        if newer >= (rule.newer_noncurrent or 0)
+        index
+        for index, rule in enumerate(rules)
+        if newer_count >= (rule.newer_noncurrent or 0)
         and is_due(rule.noncurrent_expiry_ms(since_ms), now_ms)
     )
     return _first_covering(view, bucket, rules, due, entry)
@@ -335,12 +357,12 @@ def _first_covering(
     Listings omit tags, so the version is read, once, only if a rule filters by tag.
     """
     record = None
-    for at in due:
-        rule = rules[at]
+    for index in due:
+        rule = rules[index]
         if rule.tags and record is None:
             record = view.version(bucket.bucket_id, entry.key, entry.version)
         if rule.covers(entry.key, entry.size_bytes, () if record is None else record.tags):
-            return at
+            return index
     return None
 
 
@@ -362,10 +384,10 @@ def _find_uploads(
     )
     due = []
     for upload in page.uploads:
-        for at, rule in enumerate(rules):
+        for index, rule in enumerate(rules):
             if is_due(rule.abort_ms(upload.initiated_ms), now_ms) and rule.covers(
                 upload.key, 0, ()
             ):
-                due.append(DueUpload(upload.upload, at))
+                due.append(DueUpload(upload.upload, index))
                 break
     return due, (page.last_key, page.last_upload) if page.truncated else None

@@ -12,7 +12,8 @@ from sos.service.replicas.plan import Change, Replace
 
 # The new fragments of a batch wait in memory. A batch ends once it has reached this size.
 _BATCH_BYTES: Final = 8 * MIB
-# More new bytes for one blob are streamed. Their transfer takes longer than their syncs.
+# A change with more new bytes than this is streamed by itself. Its transfer takes longer than its
+# syncs, so a batch would save little.
 _BLOB_BYTES_MAX: Final = 5 * MIB
 
 

@@ -5,9 +5,10 @@ then proposed together, so that they share a log entry.
 
 Apply checks each command against the current catalog, so a stale or competing attempt is harmless.
 
-A failed attempt deletes its fragments. After a crash, a cancellation or an unknown outcome, they
-wait for the sweep. Whole replicas have the blob's own id, so a failed or cancelled attempt asks
-their members to report them. Apply drops those that an encoded blob does not need.
+An attempt deletes its new fragments only if its command certainly did not commit. After a crash or
+an unknown outcome, garbage collection decides. New whole replicas are never deleted here, because
+they have the blob's own id. Their members are asked to report them, and apply drops those that an
+encoded blob does not need.
 """
 
 from __future__ import annotations
@@ -87,10 +88,13 @@ class Recoder:
         )
 
     async def run(self, batch: Sequence[Recoding]) -> list[bool]:
-        """Return whether each change of one of ``in_batches`` was made, or is no longer needed.
+        """Carry out one batch of ``in_batches``, and return whether each change is done.
 
-        A cancellation takes effect at the next block. After the last one, the attempt gets time to
-        finish, because an interrupted sync or proposal leaves files that only the sweep can judge.
+        A change that is no longer needed counts as done.
+
+        A cancellation takes effect at the next block. After the last block, the attempt gets
+        ``_GRACE_S`` to finish, because an interrupted sync or proposal leaves files that only
+        garbage collection may delete.
 
         Raises: Unavailable, OutcomeUnknown.
         """
@@ -117,7 +121,10 @@ class Recoder:
             return attempt.result()
 
     async def _attempt_all(self, batch: Sequence[Recoding]) -> list[bool]:
-        """A blob that fails in a batch is tried alone, which needs less space and logs why."""
+        """Try the batch as a whole, and then each remaining blob by itself.
+
+        A single blob needs less space than the batch, and its attempt logs why it fails.
+        """
         done = await self._replace_together(batch) if len(batch) > 1 else ()
         return [
             recoding.record.blob in done or await self._attempt(*recoding) for recoding in batch
@@ -140,7 +147,7 @@ class Recoder:
             return set()
         async with task_group() as tasks:
             commits = {
-                command.blob: tasks.create_task(self._list([*new], command))
+                command.blob: tasks.create_task(self._commit_or_discard([*new], command))
                 for new, command in prepared
             }
         return {blob for blob, commit in commits.items() if commit.result()}
@@ -167,7 +174,7 @@ class Recoder:
             swaps.append(Swap(old=old.blob, new=Fragment(blob, old.size_bytes, old.crc64, node)))
         return _Prepared(files, ReplaceFragments(blob=record.blob, swaps=tuple(swaps)))
 
-    async def _list(self, durable: list[NewFile], command: ReplaceFragments) -> bool:
+    async def _commit_or_discard(self, durable: list[NewFile], command: ReplaceFragments) -> bool:
         """Commit ``command``, or delete its files if it is refused. Raises: OutcomeUnknown."""
         try:
             await self._commit(command)
@@ -179,6 +186,7 @@ class Recoder:
         return True
 
     async def _attempt(self, record: BlobRecord, change: Change, progress: Progress) -> bool:
+        """Make one change. Return False if it failed and is still needed."""
         if self._access.peek(partial(_is_outdated, record)):
             return True
         try:
@@ -221,8 +229,8 @@ class Recoder:
         claim = Claim(Purpose.REPAIR, old[0].size_bytes)
         async with self._new_fragments(dict.fromkeys(change.targets, claim)) as files:
             new = {
-                number: one._replace(crc64=old[number].crc64)
-                for number, one in zip(change.numbers, files, strict=True)
+                number: file._replace(crc64=old[number].crc64)
+                for number, file in zip(change.numbers, files, strict=True)
             }
             write = partial(self._write, attempted=files)
             for number in change.copied:
@@ -241,9 +249,11 @@ class Recoder:
         self._replaced.add(len(swaps))
 
     async def _replicate(self, record: BlobRecord, change: Replicate, progress: Progress) -> None:
-        """The replicas have the blob's own id, so a failed attempt must not delete them.
+        """Turn an encoded blob back into whole replicas.
 
-        Their members report them instead, and apply lists or drops each one.
+        A failed attempt must not delete the replicas. They have the blob's own id, so a competing
+        attempt may have listed the same files. Their members report them instead, and apply lists
+        or drops each one.
         """
         blob = record.blob
         nodes = change.targets
@@ -258,7 +268,7 @@ class Recoder:
             await self._commit(DecodeBlob(blob=blob, holders=holders, checked_index=index))
         except BlobLost:  # No file was written.
             raise
-        except BaseException:  # A new policy cancels the attempt.
+        except BaseException:  # This includes a cancellation, as after a change of the policy.
             for node in nodes:
                 self._notify(blob, node)
             raise
@@ -271,15 +281,19 @@ class Recoder:
         claim = Claim(Purpose.MOVE, record.size_bytes)
         new = [NewFile(record.blob, node, claim, record.crc64) for node in nodes]
         try:
-            await self._writer.write(new, self._copies(self._source(record), len(new)), progress)
-        except BlobLost:  # Some member may have kept its replica from before the encoding.
+            await self._writer.write(
+                new, self._repeated_blocks(self._source(record), len(new)), progress
+            )
+        # Too few fragments are left, but some member may still have a replica from before the
+        # encoding.
+        except BlobLost:
             unlisted = BlobRead(record.blob, record.size_bytes, record.crc64, (), is_resync=True)
             unlisted.may_move = False
-            await self._writer.write(new, self._copies(unlisted, len(new)), progress)
+            await self._writer.write(new, self._repeated_blocks(unlisted, len(new)), progress)
 
     @asynccontextmanager
     async def _new_fragments(self, claims: Mapping[NodeId, Claim]) -> AsyncIterator[list[NewFile]]:
-        """Draw fresh ids. Their files are deleted after an error that rules out a commit."""
+        """Yield files with fresh ids, and delete them after an error that rules out a commit."""
         index = self._access.peek(lambda view: view.applied_index)
         new = [NewFile(self._ids.of_fragment(index), node, claims[node]) for node in claims]
         try:
@@ -302,12 +316,14 @@ class Recoder:
         except asyncio.CancelledError:  # Nothing has been proposed yet.
             with suppress(TimeoutError):
                 async with asyncio.timeout(_GRACE_S):
-                    await asyncio.gather(*(self._writer.discard([one]) for one in attempted))
+                    await asyncio.gather(*(self._writer.discard([file]) for file in attempted))
             raise
 
     async def _commit(self, command: EncodeBlob | ReplaceFragments | DecodeBlob) -> None:
+        """Propose ``command``. Raises: Unavailable if it was not applied, OutcomeUnknown."""
         hit("erasure.before_commit")
-        # Not ``access.propose``, whose failpoint could raise a definite error after the commit.
+        # This bypasses ``access.propose``. Its failpoint can raise Unavailable after the commit,
+        # and the caller would then delete files that the catalog lists.
         result = await self._access.link.propose(command)
         if not isinstance(result, Done):
             raise OutcomeUnknown(f"the catalog answered {result}")
@@ -315,14 +331,14 @@ class Recoder:
             raise Unavailable("the blob, the members or the policy changed meanwhile")
 
     def _copy(self, record: BlobRecord, number: int) -> Rows:
-        return self._copies(self._source(record.fragments[number].record(record.blob)), 1)
+        return self._repeated_blocks(self._source(record.fragments[number].record(record.blob)), 1)
 
     def _decode(self, record: BlobRecord, numbers: Sequence[int]) -> Rows:
         stripe = self._source(record).stripe
         assert stripe is not None
         return self._reader.fragments.decode(stripe, numbers, is_resync=True)
 
-    async def _copies(self, source: BlobRead, count: int) -> Rows:
+    async def _repeated_blocks(self, source: BlobRead, count: int) -> Rows:
         blocks = whole_blocks(self._reader.read(source, 0, source.size_bytes), source.size_bytes)
         async with aclosing(blocks):
             async for block in blocks:

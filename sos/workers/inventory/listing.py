@@ -18,18 +18,18 @@ if TYPE_CHECKING:
     from sos.blob.rate_limit import DiskStep
     from sos.blob.store.files import BlobFiles
 
-_WINDOW_IDS: Final = 2 * 1024 * 1024  # This makes 32 MiB.
+_WINDOW_IDS: Final = 2 * 1024 * 1024  # The ids of a full window take 32 MiB.
 _SAMPLE_IDS: Final = 4096
 _STEP_IDS: Final = 4096  # Small directories share a step, up to about this many files.
-_PAGE_IDS: Final = 4096  # This makes 64 KiB on the wire.
+_PAGE_IDS: Final = 4096  # A full page takes 64 KiB on the wire.
 
 
 class Window(NamedTuple):
-    """All files from some id up to ``through``, in ascending order."""
+    """The ids of all files in one range, which ends at ``through``, in ascending order."""
 
     ids: Iterator[BlobId]
     through: bytes
-    unreadable: dict[int, str]  # The error of each directory whose files are unknown, by number.
+    unreadable: dict[int, str]  # By directory number, why the directory could not be listed.
     disks: dict[str, list[SortedIds]]  # The same ids by the path of their disk, if that is known.
 
 
@@ -83,7 +83,10 @@ def _shorten(directories: list[SortedIds]) -> BlobId:
 
 
 class PeerListing:
-    """The files of a member whose release takes no orders. Each of its pages is a window."""
+    """The files of a member of an older release, which cannot run an inventory by itself.
+
+    The leader lists them over the blob port, and each page of that listing is a window.
+    """
 
     def __init__(self, read_page: Callable[[BlobId | None, int], Awaitable[list[BlobId]]]) -> None:
         self._read_page = read_page
@@ -93,7 +96,8 @@ class PeerListing:
         async with step():
             page = await self._read_page(BlobId(after) or None, _PAGE_IDS)
         if any(first >= second for first, second in pairwise((after, *page))):
-            raise Unavailable("the inventory is not in ascending order")  # It might never end.
+            # A listing that does not ascend might never end.
+            raise Unavailable("the inventory is not in ascending order")
         if len(page) == _PAGE_IDS:
             through = min(through, page[-1])
         self._present = set(page)

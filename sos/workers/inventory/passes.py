@@ -1,4 +1,4 @@
-"""Runs the inventory of this node: at full speed on request, and routinely in the disk budget."""
+"""Runs this node's inventory: at full speed on request, and routinely within the disk budget."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ if TYPE_CHECKING:
     from sos.service.catalog_access.client import CatalogClient
     from sos.workers.gc import GarbageCollector
 
-_SMALL_STORE_BLOBS: Final = 10_000  # Below this, the size of the store delays no pass.
-_SAVE_S: Final = 30.0  # A shorter pass writes nothing.
+_SMALL_STORE_BLOBS: Final = 10_000  # A smaller store has no minimum time between passes.
+_SAVE_S: Final = 30.0  # How often a routine pass saves its position.
 _RETRY_S: Final = 60.0
 
 
 class CompletedPass(NamedTuple):
-    """The catalog has recorded every replica that was missing when this pass began."""
+    """The start of a finished pass. Every replica missing at that time is recorded as lost."""
 
     began_ms: int  # The wall time.
     began_at: float  # The monotonic time, or -inf if the pass began before this process.
@@ -105,7 +105,8 @@ class Inventory:
         try:
             return await self._run(self._new_pass(is_routine=False), counts)
         except Incomplete:
-            # The leader retries within seconds, and each report interrupts this member's repair.
+            # Report only the first failure in a row. The leader requests another pass within
+            # seconds, and each report would interrupt this member's repair.
             if not self._is_incomplete:
                 self._report_incomplete()
             raise
@@ -113,7 +114,9 @@ class Inventory:
             self._requested_count -= 1
 
     async def has_right_sizes(self) -> bool:
-        """Take a quick sample, unless a pass has checked the sizes since the start.
+        """Return whether a quick sample of the files has the sizes that the catalog records.
+
+        The sample is skipped once a whole pass has checked the sizes since this process started.
 
         Raises: Unavailable.
         """
@@ -123,7 +126,7 @@ class Inventory:
         return await sizes.passes_quick_sample(self._budget.urgent_step)
 
     async def run_routinely(self, collector: GarbageCollector, period_s: float) -> None:
-        """Run passes until cancelled. A small store has one at least every ``period_s``."""
+        """Run passes until cancelled. In a small store, one begins at least every ``period_s``."""
         self._collector = collector
         if saved := load_position(self._position_path, self._self_id):
             self._has_saved_position = True
@@ -133,7 +136,8 @@ class Inventory:
             try:
                 if self._is_due(collector, period_s):
                     self._routine = asyncio.create_task(self._continue_routine())
-                    # The cancellation by ``run_now`` ends only that task.
+                    # ``run_now`` cancels the task of the pass. ``gather`` returns that cancellation
+                    # instead of raising it, so this loop continues.
                     (outcome,) = await asyncio.gather(self._routine, return_exceptions=True)
                     if isinstance(outcome, Exception):
                         raise outcome
@@ -153,6 +157,12 @@ class Inventory:
             listener()
 
     def _is_due(self, collector: GarbageCollector, period_s: float) -> bool:
+        """Return whether a routine pass should begin or continue now.
+
+        Passes normally begin ``period_s`` apart. They come sooner if there may be new orphans, and
+        later in a large store. The first pass after a start is not delayed by the store's size, and
+        neither is a pass for the orphans that did not fit into the collector's queue.
+        """
         now = self._clock.monotonic()
         if self._requested_count or now < self._retry_at:
             return False
@@ -181,7 +191,7 @@ class Inventory:
         await self._run(self._unfinished, Counts())
 
     async def _run(self, current: _Pass, counts: Counts) -> CompletedPass:
-        # A stale view would overlook blobs that the member is listed for but has lost.
+        # Use a read barrier. A stale view would overlook lost replicas of the newest blobs.
         last_blob, watermark, blob_count = await self._access.read(
             lambda view: (view.last_blob(), view.gc_watermark(), view.counters().blob_count)
         )
@@ -202,18 +212,21 @@ class Inventory:
             on_unreferenced=collector.add_orphans if collector else None,
             on_position=partial(self._advance, current) if current.is_routine else None,
         )
-        # Writes must not keep the pass running, but an orphan may be newer than every row.
+        # The end is fixed now, so that new writes cannot keep the pass running. It is at least the
+        # watermark, because an orphan may have a higher id than every row.
         await walk.run(after, max(last_blob, id_prefix(watermark)))
+        # Only an uninterrupted pass is known to have handed over every orphan.
         if collector and not after:
             collector.end_sweep(watermark)
         return await self._complete(current, counts)
 
     def _on_wrong_size(self, current: _Pass) -> None:
-        """End the member's kept comparison, so that its replicas stop counting at once.
+        """Invalidate the member's last full comparison, so that its replicas stop counting at once.
 
-        The leader then requests a pass at full speed. During a requested pass they do not count
-        anyway, and the report would only cancel that pass. For the same reason, no further routine
-        pass begins for a while: it would find the same file, and cancel the requested pass again.
+        The leader then requests a pass at full speed. A requested pass reports nothing here: the
+        replicas do not count during that pass anyway, and the report would only cancel it. Routine
+        passes also pause for a while, because the next one would find the same file and its report
+        would cancel the requested pass.
         """
         if current.is_routine:
             self._retry_at = self._clock.monotonic() + _RETRY_S
@@ -229,7 +242,8 @@ class Inventory:
     async def _complete(self, current: _Pass, counts: Counts) -> CompletedPass:
         self._unfinished = None
         self._is_incomplete = False
-        # A pass from before the start has not seen every file since, so the first one stays due.
+        # A pass that was resumed after a restart has not seen the files that vanished from its
+        # first part meanwhile. It therefore does not count as the first pass of this process.
         if current.began_at >= self._started_at:
             self._last_began_at = max(current.began_at, self._last_began_at or self._started_at)
         if self._has_saved_position:
@@ -243,7 +257,7 @@ class Inventory:
 
 
 def _period_s_min(view: View) -> float:
-    """The time between passes grows with the store, up to a day."""
+    """Return the minimum time between passes, which grows with the store up to a day."""
     blob_count = view.counters().blob_count
     if blob_count < _SMALL_STORE_BLOBS:
         return 0.0

@@ -18,7 +18,7 @@ class Position(Struct, kw_only=True):
 
 
 def load_position(path: Path, node: NodeId) -> Position | None:
-    """Return None if the file is missing, empty, torn or from another incarnation."""
+    """Return the saved position, or None if it is missing, torn or from another incarnation."""
     try:
         position = json.decode(path.read_bytes(), type=Position)
     except (OSError, DecodeError, UnicodeError):
@@ -27,6 +27,6 @@ def load_position(path: Path, node: NodeId) -> Position | None:
 
 
 def save_position(path: Path, position: Position | None) -> None:
-    """The file is never synced, because an older position only repeats some work."""
+    """Save or clear the position. It is not synced, because an older one only repeats some work."""
     with suppress(OSError):
         overwrite(path, b"" if position is None else json.encode(position))

@@ -1,8 +1,9 @@
 """Finds blob files whose size differs from the catalog's, as a crash can leave them.
 
-SOS syncs a file before it counts. But a disk that ignores flushes, or ``fsck``, can keep a name and
-lose the contents, and a listing does not show that. Reading every size costs up to a seek for each
-file, so each disk is sampled. One wrong size discredits its disk, which is then checked in full.
+SOS syncs a file before the catalog lists it. But a disk that ignores flushes, or ``fsck``, can keep
+a name and lose the contents, and a listing does not show that. Reading every size costs up to a
+seek for each file, so each disk is sampled. If one size is wrong, all files of that disk are
+checked.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 _NEWEST_FILES: Final = 1024
 _ONE_IN: Final = 64
 _STEP_FILES: Final = 128  # About a second on a hard disk, if no inode is cached.
-# The limits of a quick sample, for each disk. They make a few seconds on a hard disk.
+# The limits of a quick sample, for each disk. Such a sample takes a few seconds on a hard disk.
 _QUICK_FILES: Final = 256
 _QUICK_LISTED_IDS: Final = _QUICK_FILES * _ONE_IN
 
@@ -82,24 +83,25 @@ class SizeCheck:
         """
         if disk in self._checked_disks:
             return
-        sampled = await self._wrong_among(disk, sample_of(directories), step)
+        sampled = await self._wrong_sized_among(disk, sample_of(directories), step)
         if not sampled:
             return
         log.warning("inventory.size.wrong", disk=disk or "data", blob=sampled[0].blob.hex())
         self.on_wrong_size()
         self._checked_disks.add(disk)
-        # The sampled files are the only record that the disk is suspect. They are corrected last,
-        # so that the next pass finds them if a crash or a new leader interrupts this one.
-        postponed = {record.blob for record in sampled}
+        # The wrong files of the sample are the only evidence that the disk is suspect. They are
+        # quarantined last, so that the next pass finds them again if a crash or a new leader
+        # interrupts this check.
+        wrong_in_sample = {record.blob for record in sampled}
         for name in FAN_OUT:
             async with step():
                 ids = await self.files.list_on(disk, name)
             if isinstance(ids, OSError):
                 self.error = f"a blob directory cannot be listed: {ids}"
                 continue
-            rest = [blob for blob in ids.above(None) if blob not in postponed]
-            await self._remove(disk, await self._wrong_among(disk, rest, step), correct)
-        await self._remove(disk, sampled, correct)
+            rest = [blob for blob in ids.above(None) if blob not in wrong_in_sample]
+            await self._quarantine(disk, await self._wrong_sized_among(disk, rest, step), correct)
+        await self._quarantine(disk, sampled, correct)
 
     async def passes_quick_sample(self, step: DiskStep) -> bool:
         """Return whether a few files of each disk have the right size. Nothing is corrected.
@@ -123,11 +125,11 @@ class SizeCheck:
                 return False
             directories.append(ids)
         chosen = sample_of(directories, is_partial=len(directories) < len(FAN_OUT))
-        # The newest files alone would not do, because they may all be newer than the damage.
+        # Thin the sample evenly. The newest files alone may all be newer than the damage.
         stride = max(ceil(len(chosen) / _QUICK_FILES), 1)
-        return not await self._wrong_among(disk, chosen[::stride], step)
+        return not await self._wrong_sized_among(disk, chosen[::stride], step)
 
-    async def _wrong_among(
+    async def _wrong_sized_among(
         self, disk: str, blobs: Sequence[BlobId], step: DiskStep
     ) -> list[BlobRecord]:
         wrong: list[BlobRecord] = []
@@ -139,16 +141,17 @@ class SizeCheck:
         return wrong
 
     def _records(self, blobs: Sequence[BlobId]) -> dict[BlobId, BlobRecord]:
-        """A file without a row has no known size, and nothing relies on it."""
+        """Return the rows of ``blobs``. A file without a row has no known size, and no reader."""
         rows = self.access.peek(lambda view: [view.blob_file(blob) for blob in blobs])
         return {record.blob: record for record in filter(None, rows)}
 
-    async def _remove(self, disk: str, wrong: Sequence[BlobRecord], correct: Correct) -> None:
-        """Have the files quarantined, and their loss recorded. Nothing is deleted."""
+    async def _quarantine(self, disk: str, wrong: Sequence[BlobRecord], correct: Correct) -> None:
+        """Quarantine the files of ``wrong``, and record their loss. Nothing is deleted."""
         if not wrong:
             return
         await correct(wrong)
-        # After an interrupted move, the verification may have read a valid file on another disk.
+        # ``correct`` normally quarantines the files. But after an interrupted move a blob can be on
+        # two disks, and ``correct`` may have read only the valid file on the other disk.
         records = {record.blob: record for record in wrong}
         sizes = {blob: file_bytes(record.size_bytes) for blob, record in records.items()}
         for blob in await self.files.wrong_sized_on(disk, sizes):

@@ -1,7 +1,8 @@
 """Merges a member's files with the catalog's blob rows in id order, and records the differences.
 
-A listing is older than the rows, so each difference is checked again before it counts. A blob on
-which both agree costs no lookup, unless ``sizes`` samples it.
+The directories are listed before the rows are read, so an upload or a deletion in between looks
+like a difference. Each difference is therefore checked again against the current row and the disk.
+A blob on which listing and row agree costs no lookup, unless ``sizes`` samples it.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 _ROWS: Final = 1024  # A page blocks the gateway for a few milliseconds.
 _PAUSE_S: Final = 0.002  # Client requests run between the pages.
-_BATCH_PAGES: Final = 64  # Scattered differences of so many pages share a replica report.
+_BATCH_PAGES: Final = 64  # The differences found in up to this many pages share a replica report.
 
 # Verifies a member's files of some blobs, and corrects the catalog.
 Verify = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]]
@@ -46,8 +47,8 @@ class Incomplete(Unavailable):
 class InventoryWalk:
     """One walk over the files of ``node``, which keeps ``counts`` current.
 
-    Under full replication, the totals include the blobs for which ``node`` is not listed. Repair
-    looks at those, and verifies any file that it finds.
+    Under full replication, the totals include the blobs for which ``node`` is not listed. The walk
+    only counts those. The repair that follows pulls them, or verifies a file that is already there.
     """
 
     node: NodeId
@@ -57,16 +58,20 @@ class InventoryWalk:
     counts: Counts
     step: DiskStep = nullcontext
     sizes: SizeCheck | None = None  # Only a node's own files have known sizes.
-    on_unreferenced: Callable[[list[BlobId]], None] | None = None  # Gets the files without a row.
-    # Gets an id up to which every difference is recorded.
+    # Called with the files that have no row, which may be orphans.
+    on_unreferenced: Callable[[list[BlobId]], None] | None = None
+    # Called with an id up to which every difference is recorded in the catalog.
     on_position: Callable[[bytes], Awaitable[None]] | None = None
-    _disputed: list[BlobRecord] = field(default_factory=list, init=False)
+    _mismatched: list[BlobRecord] = field(default_factory=list, init=False)
     _error: str = field(default="", init=False)
 
     async def run(self, after: bytes, through: bytes) -> None:
-        """Call this after a read barrier. Raises: Incomplete, Unavailable."""
+        """Compare the ids above ``after`` and up to ``through``. Call this after a read barrier.
+
+        Raises: Incomplete, Unavailable.
+        """
         while after < through:
-            # No variable keeps a window alive while the next one is read.
+            # The window is not assigned to a variable, so it is freed before the next one is read.
             after = await self._merge(after, await self.listing.window(after, through, self._step))
         if self._error:
             raise Incomplete(self._error)
@@ -79,6 +84,7 @@ class InventoryWalk:
         await asyncio.sleep(_PAUSE_S)
 
     async def _merge(self, after: bytes, window: Window) -> bytes:
+        """Compare ``window`` with the rows, a page at a time, and return the id at its end."""
         for why in window.unreadable.values():
             self._error = f"a blob directory cannot be listed: {why}"
         if self.sizes:
@@ -91,21 +97,24 @@ class InventoryWalk:
             async with self._step():
                 files += islice(window.ids, _ROWS - len(files))
                 through = files[-1] if len(files) == _ROWS else window.through
-                held, after = self.access.peek(partial(self._read_rows, after, through))
+                listed, after = self.access.peek(partial(self._read_rows, after, through))
                 file_count = bisect_right(files, after)
-                differing = held.symmetric_difference(files[:file_count])
+                differing = listed.symmetric_difference(files[:file_count])
                 del files[:file_count]
+                # The last byte of an id names its directory. The files of an unreadable directory
+                # are unknown, and must not be reported as lost.
                 if suspects := [blob for blob in differing if blob[-1] not in window.unreadable]:
                     await self._recheck(sorted(suspects))
             page_count += 1
             is_due = page_count % _BATCH_PAGES == 0 or after == window.through
-            if is_due or len(self._disputed) >= RESYNC_BATCH_BLOBS:
-                await self._record_disputed()
+            if is_due or len(self._mismatched) >= RESYNC_BATCH_BLOBS:
+                await self._verify_mismatched()
                 if self.on_position and not self._error:
                     await self.on_position(after)
         return after
 
     def _read_rows(self, after: bytes, through: bytes, view: View) -> tuple[set[BlobId], bytes]:
+        """Return the blobs that one page of rows lists on the node, and the page's end."""
         page = read_holdings(view, self.node, after, through, _ROWS)
         self.counts.examined += page.row_count
         if placement_policy(view).replicas is None:
@@ -114,36 +123,40 @@ class InventoryWalk:
         return page.held, page.through
 
     async def _recheck(self, suspects: list[BlobId]) -> None:
-        """Keep the blobs that the member is listed for but lacks, or has without being listed."""
+        """Queue each suspect that the member is listed for but lacks, or has unlisted."""
         rows = self.access.peek(lambda view: {blob: view.blob_file(blob) for blob in suspects})
         unreferenced = [blob for blob, record in rows.items() if record is None]
         if unreferenced and self.on_unreferenced:
             self.on_unreferenced(unreferenced)
         is_full_replication = self.access.peek(placement_policy).replicas is None
-        records = [
-            record
-            for record in filter(None, rows.values())
-            if self.node in record.holders or not (is_full_replication and record.is_replicated)
-        ]
+        records = []
+        for record in filter(None, rows.values()):
+            # Under full replication, repair verifies each of the member's unlisted replicas.
+            is_left_to_repair = is_full_replication and record.is_replicated
+            if self.node in record.holders or not is_left_to_repair:
+                records.append(record)
         absent = set(await self.listing.absent([record.blob for record in records]))
-        self._disputed += (
-            record for record in records if (record.blob in absent) == (self.node in record.holders)
-        )
+        for record in records:
+            is_listed = self.node in record.holders
+            has_file = record.blob not in absent
+            if is_listed != has_file:
+                self._mismatched.append(record)
 
     async def _correct(self, records: Sequence[BlobRecord]) -> None:
-        self._disputed += records
-        await self._record_disputed()
+        self._mismatched += records
+        await self._verify_mismatched()
 
-    async def _record_disputed(self) -> None:
-        while batch := self._disputed[:RESYNC_BATCH_BLOBS]:
-            del self._disputed[:RESYNC_BATCH_BLOBS]
-            sizes = {record.blob: record.size_bytes for record in batch}
-            self.counts.blobs_total += len(sizes)
-            self.counts.bytes_total += sum(sizes.values())
-            async with aclosing(self.verify([*sizes])) as pages:
+    async def _verify_mismatched(self) -> None:
+        """Have the member verify the queued blobs, which makes it report its gains and losses."""
+        while batch := self._mismatched[:RESYNC_BATCH_BLOBS]:
+            del self._mismatched[:RESYNC_BATCH_BLOBS]
+            unanswered = {record.blob: record.size_bytes for record in batch}
+            self.counts.blobs_total += len(unanswered)
+            self.counts.bytes_total += sum(unanswered.values())
+            async with aclosing(self.verify([*unanswered])) as pages:
                 async for page in pages:
-                    for blob in sizes.keys() & {pulled.blob for pulled in page.pulled}:
+                    for blob in unanswered.keys() & {pulled.blob for pulled in page.pulled}:
                         self.counts.blobs_done += 1
-                        self.counts.bytes_done += sizes.pop(blob)
-            if sizes:  # One unreadable file must not hide the losses after it.
-                self._error = f"{self.node} returned no result for {len(sizes)} blobs"
+                        self.counts.bytes_done += unanswered.pop(blob)
+            if unanswered:  # Continue, so that one unreadable file hides no later losses.
+                self._error = f"{self.node} returned no result for {len(unanswered)} blobs"

@@ -1,6 +1,6 @@
-"""The leader's passes that encode settled blobs, and convert those of an earlier scheme.
+"""The leader's passes that encode old enough blobs, and convert those of an earlier scheme.
 
-Both read an index that lists only the remaining blobs, so a new leader needs no position.
+Both passes read an index that lists only the remaining blobs, so a new leader needs no position.
 
 Blobs stay as they are while fewer than K+M members are reachable and have room, or while the
 available members would survive fewer zone failures than the usual targets.
@@ -43,9 +43,10 @@ _ROUND_S: Final = 0.5
 _RETRY_S_MAX: Final = 30.0
 _FREEING_S: Final = 3 * UNLINK_DELAY_S  # The replicas of an encoded blob are gone after this time.
 _FREEING_RETRY_S: Final = 2.0
-_SILENT_S_MAX: Final = 120.0  # A member that makes no progress must not block the others for ever.
+_STALLED_S_MAX: Final = 120.0  # A member that makes no progress must not block the others for ever.
 _MEMBER_BYTES: Final = GIB // 2  # A member's share of a batch. Repair goes first between batches.
-_TURN_BLOBS: Final = 16  # The sets take turns, so that a batch involves many members.
+# The sets are read round-robin in short pages, so that a batch involves many members.
+_PAGE_BLOBS: Final = 16
 
 _Index = Callable[[View, bytes, int], list[BlobId]]  # Returns some ids above the given one.
 
@@ -65,7 +66,9 @@ class Converter:
         self._conditions = conditions
         self._repair = repair
         self._tallies: dict[str, Tally] = {}  # By phase.
-        self._converted_at_s = asyncio.get_running_loop().time()  # Or by the job before this one.
+        # When a blob was last converted. It starts as now, because the previous job may just have
+        # converted one.
+        self._converted_at_s = asyncio.get_running_loop().time()
 
     @property
     def tally(self) -> Tally | None:
@@ -99,29 +102,33 @@ class Converter:
         return index, Tally(phase="encode", blobs_total=count, bytes_total=size_bytes)
 
     async def convert(self) -> None:
-        """Return once no blob has another scheme. Only a new policy can change that."""
+        """Convert blobs until none has an earlier scheme. A new policy starts a new job."""
         retry = Backoff(_ROUND_S, _RETRY_S_MAX)
         while True:
-            final = (None, (await self._access.read(placement_policy)).erasure)
+            final_schemes = (None, (await self._access.read(placement_policy)).erasure)
             sets = [
-                one for one in await unindexed.holder_sets(self._access) if one.scheme not in final
+                holder_set
+                for holder_set in await unindexed.holder_sets(self._access)
+                if holder_set.scheme not in final_schemes
             ]
             if not sets:
                 self._end("convert")
                 return
             remaining = Tally(
                 phase="convert",
-                blobs_total=sum(one.blob_count for one in sets),
-                bytes_total=sum(one.size_bytes for one in sets),
+                blobs_total=sum(holder_set.blob_count for holder_set in sets),
+                bytes_total=sum(holder_set.size_bytes for holder_set in sets),
             )
-            await self._pass([partial(_ids_of, one) for one in sets], remaining, retry)
+            await self._pass(
+                [partial(_ids_of, holder_set) for holder_set in sets], remaining, retry
+            )
 
     def _end(self, phase: str) -> None:
         if (tally := self._tallies.pop(phase, None)) is not None:
             log.info(f"balance.{phase}.ended", **asdict(tally))
 
     async def _pass(self, indexes: Sequence[_Index], remaining: Tally, retry: Backoff) -> None:
-        """Try each blob once, and pause afterwards if any is left."""
+        """Try each blob once. Back off afterwards if a blob failed or none was converted."""
         planner = self._access.peek(partial(Planner.of, self._conditions))
         phase = remaining.phase
         error = planner.conversion_obstacle() or ""
@@ -131,18 +138,19 @@ class Converter:
             blobs_total=before.blobs_done + remaining.blobs_total,
             bytes_total=before.bytes_done + remaining.bytes_total,
         )
-        batch_bytes = _MEMBER_BYTES * len(planner.redundancy.usable)
-        async for batch in self._batches([] if error else indexes, batch_bytes):
-            await yield_to(self._repair, "repair")
-            shares: dict[NodeId, list[BlobId]] = defaultdict(list)
-            for record in sorted(batch, key=lambda one: one.size_bytes):
-                if (node := planner.converter(record, attempt=retry.failures)) is None:
-                    error = f"too few holders of blob {record.blob.hex()} can be reached"
-                elif self._conditions.full and planner.conversion(record) is None:
-                    error = f"too few members have room for blob {record.blob.hex()}"
-                else:
-                    shares[node].append(record.blob)
-            error = await self._send_batch(phase, shares) or error
+        if not error:
+            batch_bytes = _MEMBER_BYTES * len(planner.redundancy.usable)
+            async for batch in self._batches(indexes, batch_bytes):
+                await yield_to(self._repair, "repair")
+                shares: dict[NodeId, list[BlobId]] = defaultdict(list)
+                for record in sorted(batch, key=lambda record: record.size_bytes):
+                    if (node := planner.converter(record, attempt=retry.failures)) is None:
+                        error = f"too few holders of blob {record.blob.hex()} can be reached"
+                    elif self._conditions.full and planner.conversion(record) is None:
+                        error = f"too few members have room for blob {record.blob.hex()}"
+                    else:
+                        shares[node].append(record.blob)
+                error = await self._send_batch(phase, shares) or error
         self._tallies[phase] = replace(self._tallies[phase], last_error=error)
         if error or self._tallies[phase].blobs_done == before.blobs_done:
             await asyncio.sleep(min(retry.next_pause_s(), self._pause_s_max()))
@@ -150,13 +158,16 @@ class Converter:
             retry.reset()
 
     def _pause_s_max(self) -> float:
+        """Retry soon on a full store while the replicas of converted blobs are being unlinked."""
         is_freeing = asyncio.get_running_loop().time() - self._converted_at_s < _FREEING_S
         return _FREEING_RETRY_S if is_freeing and self._conditions.is_space_short else _RETRY_S_MAX
 
     async def _send_batch(self, phase: str, shares: dict[NodeId, list[BlobId]]) -> str:
         """Have all members convert their shares at once. Return why some blobs are left, or ""."""
         blobs_done = self._tallies[phase].blobs_done
-        errors = await asyncio.gather(*(self._send(phase, *one) for one in shares.items()))
+        errors = await asyncio.gather(
+            *(self._send(phase, node, blobs) for node, blobs in shares.items())
+        )
         if self._conditions.is_space_short and self._tallies[phase].blobs_done == blobs_done:
             # The room may suffice for one blob at a time, but not for several that compete for it.
             for node, blobs in shares.items():
@@ -166,15 +177,16 @@ class Converter:
         return next(filter(None, errors), "")
 
     async def _pages(self, indexes: Sequence[_Index], limit: int) -> AsyncIterator[list[BlobId]]:
-        turns = deque((index, b"") for index in indexes)
+        """Yield the ids of all ``indexes``, taking one page from each in round-robin order."""
+        cursors = deque((index, b"") for index in indexes)
 
         def next_page(view: View) -> list[BlobId]:
-            index, after = turns.popleft()
+            index, after = cursors.popleft()
             if len(page := index(view, after, limit)) == limit:
-                turns.append((index, page[-1]))
+                cursors.append((index, page[-1]))
             return page
 
-        while turns:
+        while cursors:
             if page := self._access.peek(next_page):
                 yield page
                 await asyncio.sleep(PAGE_PAUSE_S)
@@ -183,11 +195,11 @@ class Converter:
         self, indexes: Sequence[_Index], bytes_max: int
     ) -> AsyncIterator[list[BlobRecord]]:
         batch: list[BlobRecord] = []
-        async for page in self._pages(indexes, _TURN_BLOBS):
+        async for page in self._pages(indexes, _PAGE_BLOBS):
             batch += self._access.peek(partial(records_of, page))
             if (
                 len(batch) >= RESYNC_BATCH_BLOBS
-                or sum(one.size_bytes for one in batch) >= bytes_max
+                or sum(record.size_bytes for record in batch) >= bytes_max
             ):
                 yield batch
                 batch = []
@@ -215,14 +227,14 @@ class Converter:
             record_position(counts)
 
         try:
-            async with progress_timeout(_SILENT_S_MAX, seen) as record_position:
+            async with progress_timeout(_STALLED_S_MAX, seen) as record_position:
                 await self._orders.send(node, order, note)
         except Unavailable as error:
             return str(error)
         except TimeoutError:
-            return f"{name_of(node)} has made no progress for {_SILENT_S_MAX:.0f} s"
+            return f"{name_of(node)} has made no progress for {_STALLED_S_MAX:.0f} s"
         return describe_failure(seen.failed_blob) if seen.failed else ""
 
 
-def _ids_of(one: HolderSet, view: View, after: bytes, limit: int) -> list[BlobId]:
-    return view.ids_held_by(one.holders, after, limit, one.scheme)
+def _ids_of(holder_set: HolderSet, view: View, after: bytes, limit: int) -> list[BlobId]:
+    return view.ids_held_by(holder_set.holders, after, limit, holder_set.scheme)

@@ -33,7 +33,7 @@ class Order(Struct, frozen=True, kw_only=True):
     blobs: tuple[BlobId, ...] = ()
     sets: tuple[tuple[NodeId, ...], ...] = ()
     reads_rows: bool = False
-    scheme: Scheme | None = None  # That of the ``sets``.
+    scheme: Scheme | None = None  # The scheme of the blobs in ``sets``, or None for replicas.
     retries_lost: bool = False  # Also try the blobs without a holder.
 
 
@@ -41,12 +41,12 @@ class Counts(Struct, kw_only=True):
     """How far a member has come with an order, or with all orders of a job."""
 
     examined: int = 0
-    blobs_total: int = 0  # The blobs that need work. One that is deleted meanwhile does not count.
+    blobs_total: int = 0  # The blobs that need work, without those that were deleted meanwhile.
     bytes_total: int = 0
     blobs_done: int = 0
     bytes_done: int = 0  # This includes the downloads in progress.
     failed: int = 0
-    failed_blob: bytes = b""  # One of those that failed.
+    failed_blob: bytes = b""  # The id of one blob that failed.
 
     def __add__(self, other: Counts) -> Counts:
         return Counts(
@@ -70,16 +70,18 @@ class ResyncMember(Job[Counts, Counts], frozen=True):
 
 
 class Lost(Struct, frozen=True):
-    """Some blobs that have no holder. The other fields tell such groups of equal size apart."""
+    """A summary of lost blobs. ``size_bytes`` and ``first`` reveal a change at an equal count."""
 
     blobs: int = 0
     size_bytes: int = 0
     first: bytes = b""
-    encoded: int = 0  # These have too few fragments, and count as nobody's missing replicas.
+    # How many of the blobs are encoded. Those have too few fragments, but are not among any
+    # member's missing replicas.
+    encoded: int = 0
 
 
 class Backlog(Struct, frozen=True):
-    """The work that may fall to one member. Only ``lost`` concerns blobs without a holder."""
+    """The repair work that one member may have to do. Only ``lost`` covers lost blobs."""
 
     is_due: bool = False  # Some of the work is too old to be a write that is still completing.
     from_index: int = 0  # None of the work is older than this log index.

@@ -54,12 +54,12 @@ _COMPARISON_BYTES: Final = 8
 
 class _Reply(Struct):
     counts: Counts
-    error: str | None = None  # Why the member has given up.
+    error: str | None = None  # The error that ended the order early.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Orders:
-    """Both ends of the route. Every gateway serves it."""
+    """Sends and receives orders. Every gateway serves the route."""
 
     access: CatalogClient
     members: MemberAddresses
@@ -105,7 +105,7 @@ class Orders:
                 return
             except PeerRefused:
                 if self.access.peek(placement_policy).may_have_fragments:
-                    raise  # No member of an older release is left.
+                    raise  # A cluster with fragments has no older member, so this is a failure.
                 member = self._older_files(found[0])
         async with aclosing(self._carry_out(order, member)) as replies:
             async for reply in replies:
@@ -156,6 +156,7 @@ class Orders:
         )
 
     def _older_files(self, member: PeerAddress) -> MemberFiles:
+        """Return the operations with which the leader acts for a member that lacks the route."""
         token = self.ids.random_bytes(_COMPARISON_BYTES).hex()
         pull = partial(
             request_outcomes, member, peers=self.peers, puller=self.puller, self_id=self.self_id
@@ -167,7 +168,8 @@ class Orders:
                 node=member.node,
                 access=self.access,
                 listing=PeerListing(partial(self.peers.inventory, member, comparison=token)),
-                # A release without placement policies cannot verify. A pull corrects the list too.
+                # A release from before placement policies has no route to verify replicas. A pull
+                # corrects the holder list too, so it serves until the cluster has a policy.
                 verify=partial(pull, download=not self.access.peek(may_have_drops)),
                 counts=counts,
             ).run(b"", through)

@@ -53,15 +53,18 @@ def records_of(blobs: Iterable[BlobId], view: View) -> list[BlobRecord]:
 
 
 def placed_blobs(page: Sequence[BlobRecord], view: View) -> list[BlobRecord]:
-    """Return the blobs whose placement a page of rows stands for.
+    """Return the blobs to place for a page of rows: replicated ones, and parents of fragments.
 
-    An encoded blob takes the place of its newest fragment, whose id tells when it was last placed.
+    An encoded blob is returned for the row of its newest fragment, and not for its own row. That
+    fragment's id shows when the blob was last placed, so a search of recent ids finds the blob.
     """
     found = [record for record in page if record.is_replicated]
     for record in page:
         parent = None if record.parent is None else view.blob_file(record.parent)
-        if parent and parent.fragments and max(one.blob for one in parent.fragments) == record.blob:
-            found.append(parent)
+        if parent and parent.fragments:
+            newest_fragment = max(fragment.blob for fragment in parent.fragments)
+            if record.blob == newest_fragment:
+                found.append(parent)
     return found
 
 
@@ -70,29 +73,33 @@ def _is_encoded(blob: BlobId, view: View) -> bool:
 
 
 class _ChangeCounter:
-    """Counts the bytes of a replacement's fragments, or those of a converted blob."""
+    """Adds the progress of one change to ``counts``.
+
+    A replacement counts the size of its fragments, and a conversion the size of the blob. A
+    conversion writes more bytes than that, so its written bytes are divided by the overhead.
+    """
 
     def __init__(self, record: BlobRecord, change: Change, counts: Counts) -> None:
         self._blob = record.blob
         self._counts = counts
-        self._begun_bytes = 0
+        self._counted_bytes = 0
         self._size_bytes = record.size_bytes
         self._overhead = float(len(change.targets))
         if isinstance(change, Replace):
-            self._size_bytes = sum(record.fragments[n].size_bytes for n in change.numbers)
+            self._size_bytes = sum(record.fragments[number].size_bytes for number in change.numbers)
             self._overhead = 1
         elif isinstance(change, Encode):
             self._overhead /= change.scheme.data
         counts.bytes_total += self._size_bytes
 
     def add(self, written_bytes: int) -> None:
-        step = min(int(written_bytes / self._overhead), self._size_bytes - self._begun_bytes)
-        self._begun_bytes += step
+        step = min(int(written_bytes / self._overhead), self._size_bytes - self._counted_bytes)
+        self._counted_bytes += step
         self._counts.bytes_done += step
 
     def end(self, *, is_done: bool) -> None:
         counts = self._counts
-        counts.bytes_done -= self._begun_bytes
+        counts.bytes_done -= self._counted_bytes
         if is_done:
             counts.blobs_done += 1
             counts.bytes_done += self._size_bytes
@@ -115,7 +122,10 @@ class RangeWalk:
         self._replicas = access.peek(placement_policy).replicas
 
     async def run(self) -> None:
-        """Raises: Unavailable, OutcomeUnknown. The state of the remaining blobs is then unknown."""
+        """Carry out the order.
+
+        Raises: Unavailable, OutcomeUnknown. The state of the remaining blobs is then unknown.
+        """
         slots = asyncio.Semaphore(_BATCHES_MAX)
         try:
             async with asyncio.TaskGroup() as group, aclosing(self._batches()) as batches:
@@ -155,24 +165,24 @@ class RangeWalk:
             yield self._access.peek(partial(records_of, blobs[start : start + ROWS]))
 
     async def _share_of_sets(self) -> AsyncIterator[list[BlobRecord]]:
-        """The sets take turns, so that every batch reads from many holders."""
-        turns = deque((holders, self._order.after) for holders in self._order.sets)
+        """Read the sets round-robin, so that every batch pulls from many holders."""
+        cursors = deque((holders, self._order.after) for holders in self._order.sets)
 
         def next_page(view: View) -> list[BlobRecord]:
-            holders, after = turns.popleft()
+            holders, after = cursors.popleft()
             blobs = view.ids_held_by(holders, after, ROWS, self._order.scheme)
             blobs = [blob for blob in blobs if blob <= self._order.through]
             self._counts.examined += len(blobs)
             if len(blobs) == ROWS:
-                turns.append((holders, blobs[-1]))
+                cursors.append((holders, blobs[-1]))
             if self._order.scheme:
                 # Most of a set can be another member's share, whose rows need not be read.
                 may_rebuild = self._planner.for_scheme(self._order.scheme).may_rebuild
                 blobs = [blob for blob in blobs if may_rebuild(self._member.node, blob, holders)]
                 return [*filter(self._is_own_record, records_of(blobs, view))]
-            return records_of((blob for blob in blobs if self._is_own(blob, holders)), view)
+            return records_of((blob for blob in blobs if self._is_own_replica(blob, holders)), view)
 
-        while turns:
+        while cursors:
             yield self._access.peek(next_page)
 
     async def _share_of_range(self) -> AsyncIterator[list[BlobRecord]]:
@@ -191,9 +201,13 @@ class RangeWalk:
             after = page[-1].blob
 
     def _is_own_record(self, record: BlobRecord) -> bool:
-        """The first target writes all new fragments of a blob, so that the others are read once."""
+        """Return whether this member has work on the blob.
+
+        For an encoded blob, only the first target of the change has work. It writes the new
+        fragments of all targets, so that the source fragments are read only once.
+        """
         if record.scheme is None:
-            return self._is_own(record.blob, record.holders)
+            return self._is_own_replica(record.blob, record.holders)
         change = self._change(record)
         return change is not None and change.targets[0] == self._member.node
 
@@ -204,7 +218,8 @@ class RangeWalk:
             return self._planner.fragment_move(record)
         return self._planner.fragment_repair(record)
 
-    def _is_own(self, blob: BlobId, holders: Sequence[NodeId]) -> bool:
+    def _is_own_replica(self, blob: BlobId, holders: Sequence[NodeId]) -> bool:
+        """Return whether this member should pull or drop a replica of the blob."""
         node = self._member.node
         planner = self._planner
         if self._order.task is Task.REBALANCE:
@@ -219,13 +234,13 @@ class RangeWalk:
         member = self._member
         self._counts.blobs_total += len(batch)
         is_conversion = self._order.task is Task.CONVERT
-        if coded := [record for record in batch if record.scheme or is_conversion]:
+        if to_recode := [record for record in batch if record.scheme or is_conversion]:
             batch = [record for record in batch if not record.scheme and not is_conversion]
-            await self._recode(coded)
-        if gains := [record for record in batch if member.node not in record.holders]:
-            await self._pull(gains)
-        if losses := [record for record in batch if member.node in record.holders]:
-            await self._drop(losses)
+            await self._recode(to_recode)
+        if to_pull := [record for record in batch if member.node not in record.holders]:
+            await self._pull(to_pull)
+        if to_drop := [record for record in batch if member.node in record.holders]:
+            await self._drop(to_drop)
 
     async def _recode(self, records: list[BlobRecord]) -> None:
         counters: dict[BlobId, _ChangeCounter] = {}
@@ -248,26 +263,28 @@ class RangeWalk:
 
     async def _pull(self, batch: list[BlobRecord]) -> None:
         counts = self._counts
-        begun_bytes = 0
-        sizes = {record.blob: record.size_bytes for record in batch}
-        counts.bytes_total += sum(sizes.values())
+        partial_bytes = 0
+        unanswered = {record.blob: record.size_bytes for record in batch}
+        counts.bytes_total += sum(unanswered.values())
         # In catalog order, each replica report changes few pages.
-        async with aclosing(self._member.pull(sorted(sizes))) as pages:
+        async with aclosing(self._member.pull(sorted(unanswered))) as pages:
             async for page in pages:
-                counts.bytes_done += page.begun_bytes - begun_bytes
-                begun_bytes = page.begun_bytes
-                self._access.peek(partial(self._count, page, sizes))
-        if sizes:
-            raise Unavailable(f"{self._member.node} returned no result for {len(sizes)} blobs")
+                counts.bytes_done += page.begun_bytes - partial_bytes
+                partial_bytes = page.begun_bytes
+                self._access.peek(partial(self._count, page, unanswered))
+        if unanswered:
+            raise Unavailable(f"{self._member.node} returned no result for {len(unanswered)} blobs")
 
-    def _count(self, page: Outcomes, sizes: dict[BlobId, int], view: View) -> None:
-        """Count the results in ``page``, and remove them from ``sizes``."""
+    def _count(self, page: Outcomes, unanswered: dict[BlobId, int], view: View) -> None:
+        """Count the results in ``page``, and remove their blobs from ``unanswered``."""
         counts = self._counts
         for blob, is_here in page.pulled:
-            if (size_bytes := sizes.pop(blob, None)) is None:
+            if (size_bytes := unanswered.pop(blob, None)) is None:
                 continue
-            if not view.has_blob_file(blob) or (not is_here and _is_encoded(blob, view)):
-                # If a deleted blob counted as done, a stuck member would appear to make progress.
+            is_deleted = not view.has_blob_file(blob)
+            if is_deleted or (not is_here and _is_encoded(blob, view)):
+                # The blob needs no replica any more, so it leaves the totals. If it counted as
+                # done, a stuck member would appear to make progress.
                 counts.blobs_total -= 1
                 counts.bytes_total -= size_bytes
             elif is_here:
@@ -281,10 +298,11 @@ class RangeWalk:
         node = self._member.node
         trim = self._planner.trim
         surplus = [
-            Surplus(blob=one.blob, node=node, keep=trim(one.blob, one.holders).kept)
-            for one in batch
+            Surplus(blob=record.blob, node=node, keep=trim(record.blob, record.holders).kept)
+            for record in batch
         ]
-        left = {one.blob for one in batch} - {one.blob for one in await self._member.drop(surplus)}
-        self._counts.blobs_done += len(batch) - len(left)
-        self._counts.failed += len(left)
-        self._counts.failed_blob = min(left, default=self._counts.failed_blob)
+        dropped = await self._member.drop(surplus)
+        undropped = {record.blob for record in batch} - {replica.blob for replica in dropped}
+        self._counts.blobs_done += len(batch) - len(undropped)
+        self._counts.failed += len(undropped)
+        self._counts.failed_blob = min(undropped, default=self._counts.failed_blob)

@@ -85,7 +85,9 @@ class Rebalancer:
         pass_retry.fail(clock.monotonic())
         search_at_s = 0.0
         while True:
-            state, planner = access.peek(lambda v: (current_pass(v), Planner.of(conditions, v)))
+            state, planner = access.peek(
+                lambda view: (current_pass(view), Planner.of(conditions, view))
+            )
             now_s = clock.monotonic()
             if state.after is not None:
                 if await self._advance(state, planner, conditions, repair):
@@ -98,7 +100,7 @@ class Rebalancer:
                 await self._restart(state, after=b"")
             elif state.has_skipped:
                 why = f"some blobs could not be moved, and are tried again later. {self._error}"
-                self._show(state, why.rstrip(". "))
+                self._update_tally(state, why.rstrip(". "))
             elif not planner.awaited and now_s >= search_at_s:
                 search_at_s = now_s + _SEARCH_S
                 await self._search_substitutes(state, planner)
@@ -136,14 +138,15 @@ class Rebalancer:
         if planner.awaited and count:
             # Without that member's replicas, the pass would move blobs to the wrong members.
             names = ", ".join(sorted(map(name_of, planner.awaited)))
-            self._show(state, f"waiting for {names}, which cannot be reached")
+            self._update_tally(state, f"waiting for {names}, which cannot be reached")
             return False
         await _wait_for_repair(repair)
         order = Order(task=Task.REBALANCE, conditions=conditions, after=after, through=through)
         nodes = sorted(planner.redundancy.accepting) if count else []
-        if (moved := await self._hand_out(order, nodes, state, count)) is None:
-            # Repeat the range, or the whole pass would skip a new member that is still catching up.
-            self._show(state, self._error)
+        if (moved := await self._send_to_members(order, nodes, state, count)) is None:
+            # Repeat the range instead of skipping it. A new member that is still catching up would
+            # otherwise get nothing from this pass.
+            self._update_tally(state, self._error)
             return False
         if moved.failed:
             self._error = describe_failure(moved.failed_blob)
@@ -154,8 +157,10 @@ class Rebalancer:
             bytes_moved=state.bytes_moved + moved.bytes_done,
             has_skipped=state.has_skipped or bool(moved.failed),
         )
-        tally = self._show(state)
-        if is_last and state.bytes_moved:  # `sos member add` returns when the pass has ended.
+        tally = self._update_tally(state)
+        # `sos member add` returns when the pass has ended, so first let repair drop the replicas
+        # that the moves have made surplus.
+        if is_last and state.bytes_moved:
             await asyncio.sleep(_ROUND_S)
             await yield_to(repair, "trim")
         await self._record(state)
@@ -164,15 +169,18 @@ class Rebalancer:
             self.tally = None
         return True
 
-    async def _hand_out(
+    async def _send_to_members(
         self, order: Order, nodes: list[NodeId], state: RebalancePass, count: int
     ) -> Counts | None:
-        """Return the members' total for a range of ``count`` blobs, or None if one has failed."""
+        """Send ``order`` to ``nodes``, and return their total, or None if one has failed.
+
+        ``count`` is the number of blobs in the order's range.
+        """
         counts: dict[NodeId, Counts] = {}
 
         def note(node: NodeId, latest: Counts) -> None:
             counts[node] = latest
-            self._show(state, running=sum(counts.values(), Counts()), count=count)
+            self._update_tally(state, running=sum(counts.values(), Counts()), count=count)
 
         async def send(node: NodeId) -> bool:
             try:
@@ -182,11 +190,11 @@ class Rebalancer:
                 return False
             return True
 
-        self._show(state)
+        self._update_tally(state)
         are_done = await asyncio.gather(*map(send, nodes))
         return sum(counts.values(), Counts()) if all(are_done) else None
 
-    def _show(
+    def _update_tally(
         self, state: RebalancePass, error: str = "", running: Counts | None = None, count: int = 0
     ) -> Tally:
         """Set ``tally``, extrapolating from the pass so far and a range of ``count`` blobs."""
@@ -222,7 +230,11 @@ class Rebalancer:
     async def _count_fragments(self) -> None:
         if self._access.peek(placement_policy).may_have_fragments:
             sets = await unindexed.holder_sets(self._access)
-            self._fragment_count = sum(s.blob_count * s.scheme.total for s in sets if s.scheme)
+            self._fragment_count = sum(
+                holder_set.blob_count * holder_set.scheme.total
+                for holder_set in sets
+                if holder_set.scheme
+            )
 
     async def _record(self, state: RebalancePass) -> None:
         await self._access.propose(RecordRebalance(state=state))
@@ -230,7 +242,7 @@ class Rebalancer:
 
 
 async def yield_to(repair: Callable[[], Tally | None], phase: str) -> None:
-    """Wait for a while if the members are busy with ``phase``."""
+    """Wait up to ``_YIELD_ROUNDS`` seconds while ``phase`` is running without an error."""
     for _ in range(_YIELD_ROUNDS):
         if (tally := repair()) is None or tally.phase != phase or tally.last_error:
             return
@@ -238,7 +250,7 @@ async def yield_to(repair: Callable[[], Tally | None], phase: str) -> None:
 
 
 async def _wait_for_repair(repair: Callable[[], Tally | None]) -> None:
-    """Wait for as long as a repair's backlog shrinks. Moves would take its share of the disks."""
+    """Wait as long as a repair's backlog shrinks, because moves would compete for the disks."""
     fewest_blobs = inf
     while (tally := repair()) and tally.blobs_total - tally.blobs_done < fewest_blobs:
         fewest_blobs = tally.blobs_total - tally.blobs_done

@@ -1,10 +1,10 @@
-"""The leader's job for one member: hands it ranges until it has done its share of the repair.
+"""The leader's job for one member: sends it orders until it has done its share of the repair.
 
 The leader reads only the counters of the holder sets. Each member has its own job, so a slow or
 stuck member delays no other.
 
 The blobs that survive the fewest failures go first. One order can take days, so blobs that become
-more endangered meanwhile get orders of their own, beside the running one.
+more endangered meanwhile get orders of their own, which run beside it.
 """
 
 from __future__ import annotations
@@ -53,19 +53,23 @@ class Resync:
         )
 
     async def run(self, job: ResyncMember, report: Report[Counts]) -> Counts:
-        """On return, the local catalog shows what is still missing. Raises: Unavailable."""
+        """Run the job's repair or comparison. Raises: Unavailable.
+
+        On return, the local catalog shows what is still missing.
+        """
         planner = await self._access.read(partial(Planner.of, job.conditions))
         order = Order(
             task=Task.REPAIR,
             conditions=job.conditions,
-            through=self._access.peek(View.last_blob),  # Writes must not keep the job running.
+            through=self._access.peek(View.last_blob),  # New writes must not prolong the job.
             retries_lost=job.retries_lost,
         )
         comparison = replace(order, task=Task.COMPARE)
         if not job.compares:
             counts = await self._repair(job, self._rounds(job, order, planner), report)
         elif planner.redundancy.is_full_replication:
-            # The member is in sync only with every blob, so the figures are those of the repair.
+            # Under full replication, a member is in sync only once it has every blob. A repair
+            # therefore follows the comparison, and the job reports the figures of that repair.
             lacking = await self._orders.send(
                 job.node, comparison, lambda latest: report(Counts(examined=latest.examined))
             )
@@ -83,7 +87,8 @@ class Resync:
     ) -> Counts:
         done = expected = Counts()
         running: dict[Order, Counts] = {}
-        urgent_order = asyncio.Lock()  # Held while one runs, so that it is not cancelled.
+        # Held while an urgent order runs, so that the order is not cancelled.
+        urgent_order = asyncio.Lock()
 
         async def send(order: Order) -> None:
             nonlocal done
@@ -116,22 +121,24 @@ class Resync:
         return done
 
     async def _more_urgent(self, job: ResyncMember, running: Order) -> AsyncIterator[Order]:
-        """Keep yielding orders for sets that grow and have fewer spare files than ``running``."""
+        """Keep yielding orders for the growing sets that are more endangered than ``running``."""
         blob_counts: dict[tuple[Scheme | None, tuple[NodeId, ...]], int] = {}
         while running.sets:
             await asyncio.sleep(_URGENT_CHECK_S)
             planner = self._access.peek(partial(Planner.of, job.conditions))
             spare = _spare_files(running.sets[0], running.scheme, planner)
             urgent = {
-                (held.scheme, held.holders): held
-                async for held in unindexed.indexed_sets(self._access)
-                if 0 <= _spare_files(held.holders, held.scheme, planner) < spare
-                and _concerns(job, held, planner)
+                (holder_set.scheme, holder_set.holders): holder_set
+                async for holder_set in unindexed.indexed_sets(self._access)
+                if 0 <= _spare_files(holder_set.holders, holder_set.scheme, planner) < spare
+                and _concerns(job, holder_set, planner)
             }
             grown = [
-                held for key, held in urgent.items() if held.blob_count > blob_counts.get(key, 0)
+                holder_set
+                for key, holder_set in urgent.items()
+                if holder_set.blob_count > blob_counts.get(key, 0)
             ]
-            blob_counts = {key: held.blob_count for key, held in urgent.items()}
+            blob_counts = {key: holder_set.blob_count for key, holder_set in urgent.items()}
             latest = replace(running, through=self._access.peek(View.last_blob))
             for order in _by_urgency(grown, latest, planner):
                 yield order
@@ -139,9 +146,13 @@ class Resync:
     async def _rounds(
         self, job: ResyncMember, order: Order, planner: Planner, lacking: Counts | None = None
     ) -> AsyncIterator[_Round]:
-        """``lacking`` is the result of the comparison that has just run, if any."""
+        """Yield the member's orders, one round at a time. Each holder set is in one round only.
+
+        ``lacking`` is the result of the comparison that has just run, if any.
+        """
         if self._access.peek(View.lists_missing_replicas):
-            # The rows are complete only after the member has tried every blob that it lacks.
+            # After a comparison, walk all blobs and not just the missing-replica rows. Those rows
+            # are complete only once the member has tried every blob that it lacks.
             if lacking is not None:
                 yield (
                     [order] if lacking.blobs_total else [],
@@ -155,28 +166,31 @@ class Resync:
         visited: set[tuple[Scheme | None, tuple[NodeId, ...]]] = set()
         while self._access.peek(View.has_holder_index):
             sets = [
-                one
-                async for one in unindexed.indexed_sets(self._access)
-                if (one.scheme, one.holders) not in visited and _concerns(job, one, planner)
+                holder_set
+                async for holder_set in unindexed.indexed_sets(self._access)
+                if (holder_set.scheme, holder_set.holders) not in visited
+                and _concerns(job, holder_set, planner)
             ]
             if not sets:
                 return
-            visited.update((one.scheme, one.holders) for one in sets)
+            visited.update((holder_set.scheme, holder_set.holders) for holder_set in sets)
             yield _by_urgency(sets, order, planner), *_expected_share(sets, planner)
 
 
-def _concerns(job: ResyncMember, one: HolderSet, planner: Planner) -> bool:
-    planner = planner.for_scheme(one.scheme)
-    if job.node not in planner.candidates(one.holders):
+def _concerns(job: ResyncMember, holder_set: HolderSet, planner: Planner) -> bool:
+    """Return whether the job's member may have work on the blobs of ``holder_set``."""
+    planner = planner.for_scheme(holder_set.scheme)
+    if job.node not in planner.candidates(holder_set.holders):
         return False
-    if planner.is_lost(one.holders):
+    if planner.is_lost(holder_set.holders):
         return job.retries_lost
-    # A member's share of the fragments changes with the plan, which a comparison does not follow.
-    return not (job.compares and one.scheme)
+    # A comparison job leaves encoded blobs to the repair job. A member's share of the fragments
+    # changes with the plan, and a comparison is not restarted when the plan changes.
+    return not (job.compares and holder_set.scheme)
 
 
 def _spare_files(holders: tuple[NodeId, ...], scheme: Scheme | None, planner: Planner) -> int:
-    """Return how many further losses such a blob survives. It is negative for an unreadable one."""
+    """Return how many more files a blob with these holders can lose. Negative if unreadable."""
     redundancy = planner.redundancy.of(scheme)
     return redundancy.source_count(holders) - redundancy.needed
 
@@ -184,25 +198,27 @@ def _spare_files(holders: tuple[NodeId, ...], scheme: Scheme | None, planner: Pl
 def _by_urgency(sets: list[HolderSet], order: Order, planner: Planner) -> list[Order]:
     """Put the blobs that survive the fewest failures first, and the unreadable ones last."""
 
-    def urgency(one: HolderSet) -> tuple[bool, int, tuple[int, ...]]:
-        spare = _spare_files(one.holders, one.scheme, planner)
-        return spare < 0, spare, one.scheme or ()
+    def urgency(holder_set: HolderSet) -> tuple[bool, int, tuple[int, ...]]:
+        spare = _spare_files(holder_set.holders, holder_set.scheme, planner)
+        return spare < 0, spare, holder_set.scheme or ()
 
     orders = []
-    for _, equals in groupby(sorted(sets, key=urgency), urgency):
-        while some := tuple(islice(equals, _ORDER_SETS)):
-            holders = tuple(one.holders for one in some)
-            orders.append(replace(order, sets=holders, scheme=some[0].scheme))
+    for _, equally_urgent in groupby(sorted(sets, key=urgency), urgency):
+        while order_sets := tuple(islice(equally_urgent, _ORDER_SETS)):
+            holders = tuple(holder_set.holders for holder_set in order_sets)
+            orders.append(replace(order, sets=holders, scheme=order_sets[0].scheme))
     return orders
 
 
 def _expected_share(sets: list[HolderSet], planner: Planner) -> tuple[int, int]:
     """Return the blobs and bytes that one member pulls if the candidates get equal parts."""
     blobs = size_bytes = 0.0
-    for one in sets:
-        plan = planner.for_scheme(one.scheme)
-        share = min(plan.shortfall(one.holders) / len(plan.candidates(one.holders)), 1)
+    for holder_set in sets:
+        plan = planner.for_scheme(holder_set.scheme)
+        share = min(
+            plan.shortfall(holder_set.holders) / len(plan.candidates(holder_set.holders)), 1
+        )
         share = 1 if plan.redundancy.is_full_replication else share
-        blobs += share * one.blob_count
-        size_bytes += share * one.node_bytes
+        blobs += share * holder_set.blob_count
+        size_bytes += share * holder_set.node_bytes
     return round(blobs), round(size_bytes)

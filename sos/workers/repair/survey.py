@@ -1,4 +1,4 @@
-"""The leader's standing job: reads the holder sets, and reports which members have work."""
+"""The leader's permanent job, which reads the holder sets and reports which members have work."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 _ROUND_S: Final = 0.5
 _SETTLE_ROUNDS: Final = 2  # The last replica of a write usually arrives within this many rounds.
-_PAUSE_FACTOR: Final = 10  # With very many holder sets, reading them takes a tenth at most.
+_PAUSE_FACTOR: Final = 10  # With very many holder sets, surveys take about a tenth of the time.
 
 
 class Surveyor:
@@ -69,7 +69,8 @@ class Surveyor:
     async def _survey_forever(
         self, conditions: Conditions, converter: Converter, report: Report[Survey]
     ) -> None:
-        # A new job does not wait for uploads, because a loss may have started it.
+        # The applied indexes of the last rounds. A blob from before the oldest one counts as
+        # settled. In the first round that is every blob, because a loss may have started this job.
         indexes: deque[int] = deque(maxlen=_SETTLE_ROUNDS + 1)
         surveyed = None
         reported = None
@@ -84,7 +85,7 @@ class Surveyor:
             if tally is None or tally.phase == "trim":
                 tally = self._rebalancer.tally or tally
             converting = converter.tally
-            if converting and (tally is None or _gives_way(tally, converting)):
+            if converting and (tally is None or _shows_conversion_instead(tally, converting)):
                 tally = converting
             if (survey := Survey(found.backlogs, tally, found.rebuilds, found.index)) != reported:
                 report(reported := survey)
@@ -96,17 +97,24 @@ class Surveyor:
         found = _Findings(planner, settled_index, index)
         if access.peek(View.lists_missing_replicas):
             for node in found.backlogs:
-                async for one, oldest in unindexed.oldest_missing(access, node, planner.is_lost):
-                    found.add(one, oldest, (node,))
+                async for holder_set, oldest in unindexed.oldest_missing(
+                    access, node, planner.is_lost
+                ):
+                    found.add(holder_set, oldest, (node,))
         elif access.peek(View.has_holder_index):
-            async for one in unindexed.indexed_sets(access):
-                plan = planner.for_scheme(one.scheme)
-                if (nodes := plan.candidates(one.holders)) or plan.shortfall(one.holders):
+            async for holder_set in unindexed.indexed_sets(access):
+                plan = planner.for_scheme(holder_set.scheme)
+                if (nodes := plan.candidates(holder_set.holders)) or plan.shortfall(
+                    holder_set.holders
+                ):
                     first = partial(
-                        View.ids_held_by, holders=one.holders, limit=1, scheme=one.scheme
+                        View.ids_held_by,
+                        holders=holder_set.holders,
+                        limit=1,
+                        scheme=holder_set.scheme,
                     )
                     for oldest in access.peek(first):
-                        found.add(one, oldest, nodes)
+                        found.add(holder_set, oldest, nodes)
         return found
 
     def _advance(self, remaining: Tally | None) -> None:
@@ -128,9 +136,14 @@ class Surveyor:
         self._tally = remaining
 
 
-def _gives_way(moving: Tally, converting: Tally) -> bool:
-    """Return whether to report ``converting``. If both are blocked, only a repair goes first."""
-    return bool(moving.last_error) and not (converting.last_error and moving.phase == "repair")
+def _shows_conversion_instead(moving: Tally, converting: Tally) -> bool:
+    """Return whether the status shows ``converting`` in place of a repair, trim or rebalance.
+
+    It does so only if ``moving`` is blocked. If both are blocked, a repair is still shown.
+    """
+    if not moving.last_error:
+        return False
+    return not (converting.last_error and moving.phase == "repair")
 
 
 class _Findings:
@@ -147,43 +160,45 @@ class _Findings:
         self.remaining: dict[str, Tally] = {}  # By phase.
         self.rebuilds = dict.fromkeys(self.backlogs, Rebuild())
 
-    def add(self, one: HolderSet, oldest: BlobId, nodes: Iterable[NodeId]) -> None:
-        """Count a set that needs work, which may fall to ``nodes``."""
-        planner = self._planner.for_scheme(one.scheme)
-        is_lost = planner.is_lost(one.holders)
+    def add(self, holder_set: HolderSet, oldest: BlobId, nodes: Iterable[NodeId]) -> None:
+        """Count a set that needs work from some of ``nodes``. ``oldest`` is its lowest blob id."""
+        planner = self._planner.for_scheme(holder_set.scheme)
+        is_lost = planner.is_lost(holder_set.holders)
         index = first_index_of(oldest)
         for node in self.backlogs.keys() & nodes:
             backlog = self.backlogs[node]
             if is_lost:
                 lost = backlog.lost
                 lost = Lost(
-                    lost.blobs + one.blob_count,
-                    lost.size_bytes + one.size_bytes,
+                    lost.blobs + holder_set.blob_count,
+                    lost.size_bytes + holder_set.size_bytes,
                     oldest,
-                    lost.encoded + (one.blob_count if one.scheme else 0),
+                    lost.encoded + (holder_set.blob_count if holder_set.scheme else 0),
                 )
                 self.backlogs[node] = replace(backlog, lost=lost)
             elif index < backlog.from_index:
                 self.backlogs[node] = Backlog(index < self._settled_index, index, backlog.lost)
         if index < self._settled_index and not planner.redundancy.is_full_replication:
-            self._add_remaining(one, describe_failure(oldest) if is_lost else "")
+            self._add_remaining(holder_set, describe_failure(oldest) if is_lost else "")
             # The oldest blob stands for its set, because ranking every blob would take too long.
-            for node in planner.lacking(oldest, one.holders):
+            for node in planner.lacking(oldest, holder_set.holders):
                 before = self.rebuilds[node]
                 self.rebuilds[node] = Rebuild(
-                    before.size_bytes + one.node_bytes, before.has_fragments or bool(one.scheme)
+                    before.size_bytes + holder_set.node_bytes,
+                    before.has_fragments or bool(holder_set.scheme),
                 )
 
-    def _add_remaining(self, one: HolderSet, error: str) -> None:
-        planner = self._planner.for_scheme(one.scheme)
-        shortfall = planner.shortfall(one.holders)
+    def _add_remaining(self, holder_set: HolderSet, error: str) -> None:
+        planner = self._planner.for_scheme(holder_set.scheme)
+        shortfall = planner.shortfall(holder_set.holders)
         phase = "repair" if shortfall else "trim"
         if shortfall:
-            error = planner.obstacle(one.holders) or error
+            error = planner.obstacle(holder_set.holders) or error
         before = self.remaining.get(phase, Tally(phase=phase, last_error=error))
         self.remaining[phase] = Tally(
             phase=phase,
-            blobs_total=before.blobs_total + one.blob_count,
-            bytes_total=before.bytes_total + one.node_bytes * shortfall,
-            last_error=error and before.last_error,  # Only while no set can advance.
+            blobs_total=before.blobs_total + holder_set.blob_count,
+            bytes_total=before.bytes_total + holder_set.node_bytes * shortfall,
+            # The phase shows an error only if every one of its sets has an error.
+            last_error=error and before.last_error,
         )

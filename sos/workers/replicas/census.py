@@ -1,4 +1,7 @@
-"""The job that takes a census for the leader, whose core must not read all holder sets."""
+"""Counts the blobs by their redundancy, for the leader.
+
+The job runs in a gateway, because reading all holder sets would stall the core.
+"""
 
 from __future__ import annotations
 
@@ -39,23 +42,34 @@ class TakeCensus(Job[None, Counted], frozen=True):
         index = catalog.peek(lambda view: view.applied_index)
         redundancy = self.scope.redundancy()
         tally = Tally(self.scope)
-        is_compared = all(one.is_compared for one in self.scope.members if one.is_reachable)
-        sets = await holder_sets(catalog, redundancy.reachable if is_compared else ())
+        are_all_compared = all(
+            member.is_compared for member in self.scope.members if member.is_reachable
+        )
+        sets = await holder_sets(catalog, redundancy.reachable if are_all_compared else ())
         short_from = index
         for start in range(0, len(sets), _PAGE_SETS):
             page = sets[start : start + _PAGE_SETS]
             tally.add(page)
-            short = [
-                one for one in page if redundancy.of(one.scheme).is_under_replicated(one.holders)
+            under_replicated = [
+                holder_set
+                for holder_set in page
+                if redundancy.of(holder_set.scheme).is_under_replicated(holder_set.holders)
             ]
-            short_from = min(short_from, catalog.peek(partial(_oldest_upload, short)))
+            short_from = min(short_from, catalog.peek(partial(_oldest_upload, under_replicated)))
             await asyncio.sleep(0)
         census = tally.census()
+        # The estimate needs the free space of every member that could take the replicas.
         remaining = self.scope.redundancy(without=self.to_remove)
         if self.to_remove is not None and remaining.usable <= self.room_bytes.keys():
-            placed = (one for one in sets if not remaining.of(one.scheme).is_full_replication)
-            held = [one for one in placed if self.to_remove in one.holders]
-            census.room[self.to_remove] = estimate_room(held, remaining, self.room_bytes)
+            placed = (
+                holder_set
+                for holder_set in sets
+                if not remaining.of(holder_set.scheme).is_full_replication
+            )
+            to_relocate = [
+                holder_set for holder_set in placed if self.to_remove in holder_set.holders
+            ]
+            census.room[self.to_remove] = estimate_room(to_relocate, remaining, self.room_bytes)
         return Counted(census, index, short_from)
 
 
@@ -65,7 +79,7 @@ def _oldest_upload(sets: list[HolderSet], view: View) -> int:
         return 0
     oldest = [
         record
-        for one in sets
-        for record in view.blobs_held_by(one.holders, limit=1, scheme=one.scheme)
+        for holder_set in sets
+        for record in view.blobs_held_by(holder_set.holders, limit=1, scheme=holder_set.scheme)
     ]
     return min((first_index_of(record.blob) for record in oldest), default=view.applied_index)

@@ -36,7 +36,8 @@ if TYPE_CHECKING:
     from sos.service.catalog_access.client import CatalogClient
 
 _PAGE_PAUSE_S: Final = 0.01  # A long backup can leave millions of rows to step over.
-_LOCK: Final = (b"dropped replicas",)  # Only its holder proposes ClearDropped for this node.
+# A gateway proposes ClearDropped for this node only while it holds this lock.
+_LOCK: Final = (b"dropped replicas",)
 
 
 class _Plan(NamedTuple):
@@ -44,7 +45,7 @@ class _Plan(NamedTuple):
 
     round: int
     unlink: list[BlobId]
-    keep: list[BlobId]  # The blob needs this replica again.
+    keep: list[BlobId]  # These replicas are needed again, so their rows are cleared and files kept.
 
 
 class DroppedReplicaCollector:
@@ -69,7 +70,8 @@ class DroppedReplicaCollector:
         self._self_id = self_id
         self._unlink_delay_s = unlink_delay_s
         self._on_kept = on_kept
-        self._seen: tuple[float, int] | None = None  # When the drops up to an index are due.
+        # A time and an applied index. The drops up to that index may be unlinked from that time on.
+        self._pending: tuple[float, int] | None = None
 
     async def run(self, poll_interval_s: float) -> None:
         """Collect until cancelled."""
@@ -85,24 +87,25 @@ class DroppedReplicaCollector:
 
         The delay lets reads in progress finish or pin the blob.
         """
-        if self._seen is not None and self._clock.monotonic() >= self._seen[0]:
-            index = self._seen[1]
-            self._seen = None
+        if self._pending is not None and self._clock.monotonic() >= self._pending[0]:
+            index = self._pending[1]
+            self._pending = None
             await self._collect_up_to(await self._access.durable(index))
-        if self._seen is None and self._page(b"", limit=1):
+        if self._pending is None and self._page(b"", limit=1):
             index = self._access.peek(lambda view: view.applied_index)
-            self._seen = (self._clock.monotonic() + self._unlink_delay_s, index)
+            self._pending = (self._clock.monotonic() + self._unlink_delay_s, index)
 
     async def take_back(self, blobs: Collection[BlobId]) -> None:
         """Clear the dropped rows of ``blobs``, so that the caller can report their files as gained.
 
-        The files stay, so reads and holds need no delay. Raises: Unavailable, OutcomeUnknown.
+        Nothing is unlinked, so this waits for neither reads nor holds. Raises: Unavailable,
+        OutcomeUnknown.
         """
-        rows = self._access.peek(partial(self._replicated_with_row, blobs))
-        for start in range(0, len(rows), DROPS_MAX):
+        dropped = self._access.peek(partial(self._replicated_with_row, blobs))
+        for start in range(0, len(dropped), DROPS_MAX):
             async with self._siblings.lock(_LOCK):
-                await self._clear(await self._read_round(), rows[start : start + DROPS_MAX])
-        if rows:
+                await self._clear(await self._read_round(), dropped[start : start + DROPS_MAX])
+        if dropped:
             await self._access.read(lambda _: None)  # The report must see that the rows are gone.
 
     def _replicated_with_row(self, blobs: Collection[BlobId], view: View) -> list[BlobId]:
@@ -118,17 +121,26 @@ class DroppedReplicaCollector:
         after = b""
         while page := self._page(after):
             query = partial(self._plan, list(page), index)
-            guess = self._access.peek(query)
-            if guess.unlink or guess.keep:
+            # ``_carry_out`` costs log entries, so first check in the local view that there is work.
+            preview = self._access.peek(query)
+            if preview.unlink or preview.keep:
                 await self._carry_out(query)
             after = max(page)
             await asyncio.sleep(_PAGE_PAUSE_S)
 
     def _plan(self, blobs: Sequence[BlobId], index: int, view: View) -> _Plan:
+        """Decide for each replica dropped up to ``index`` whether to unlink it, keep it, or wait.
+
+        The other holders were verified when the drop committed, but may have failed since. A file
+        is therefore unlinked only if its blob is deleted or has all its replicas or fragments on
+        reachable members, and no backup's hold needs the file.
+        """
         plan = _Plan(drop_progress(view, self._self_id).round, [], [])
         holds = view.backups().holds
         # After `sos recover`, the catalog lists the lost members for longer than the core does.
-        reachable = [one.node for one in self._access.link.state.members if one.is_reachable]
+        reachable = [
+            member.node for member in self._access.link.state.members if member.is_reachable
+        ]
         policy = placement_policy(view)
         redundancy = Redundancy(policy, view.members(), reachable=reachable)
         for blob in blobs:
@@ -138,34 +150,42 @@ class DroppedReplicaCollector:
                 continue
             is_held = any(hold.keeps(first_index_of(blob), row.index) for hold in holds)
             if record is not None and record.scheme is not None:
-                coded = redundancy.of(record.scheme)
-                if is_held or coded.is_under_replicated(record.nodes):
-                    # The row would block the blob's return to replicas, which may need this file.
-                    if policy.erasure is None or coded.is_lost(record.nodes):
+                fragments = redundancy.of(record.scheme)
+                if is_held or fragments.is_under_replicated(record.nodes):
+                    # This file is a whole replica from before the encoding, and normally just
+                    # waits. But if the blob has to become replicas again, this row would block that
+                    # change, which may also need the file as its source.
+                    returns_to_replicas = policy.erasure is None or fragments.is_lost(record.nodes)
+                    if returns_to_replicas:
                         plan.keep.append(blob)
                     continue
             elif record is not None:
-                if not redundancy.allows_drop(redundancy.counted.intersection(record.holders)):
+                counted_holders = redundancy.counted.intersection(record.holders)
+                if not redundancy.allows_drop(counted_holders):
                     plan.keep.append(blob)
                     continue
                 if redundancy.is_under_replicated(record.holders):
-                    continue  # A holder may have failed since it verified its replica.
+                    continue  # A holder is unreachable. Wait until it returns or is out.
             if not is_held:
                 plan.unlink.append(blob)
         return plan
 
     async def _carry_out(self, query: Callable[[View], _Plan]) -> None:
+        """Run ``query`` after a read barrier, unlink or keep the files, and clear their rows."""
         async with self._siblings.lock(_LOCK):
-            # An earlier holder's command may be in flight. It could lift a fence, and the file
-            # could be listed before its unlinking.
+            # A ClearDropped from an earlier owner of the lock may still be in flight. If it
+            # committed after the plan below, it would clear a row, and the catalog could list the
+            # file again just before this task unlinks it. An empty command ends the current round,
+            # so apply ignores the late command.
             await self._clear(await self._read_round(), [])
             # After the read barrier, only this task can clear the rows that it sees.
             plan = await self._access.read(query)
-            gone = [blob for blob in plan.unlink if await self._files.drop(blob)]
-            if gone or plan.keep:
-                await self._clear(plan.round, gone + plan.keep)
+            unlinked = [blob for blob in plan.unlink if await self._files.drop(blob)]
+            if unlinked or plan.keep:
+                await self._clear(plan.round, unlinked + plan.keep)
         if plan.keep:
-            # The report must see that the rows are gone. An encoded blob has no replicas to list.
+            # Use a read barrier, because the reporter skips a blob while it sees a dropped row. An
+            # encoded blob is not reported, because it lists no replicas.
             records = await self._access.read(lambda view: [*map(view.blob_file, plan.keep)])
             absent = set(await self._files.absent(plan.keep))
             for record in filter(None, records):

@@ -57,31 +57,36 @@ class ReplicaDropper:
     async def drop(self, surplus: Sequence[Surplus]) -> list[Surplus]:
         """Have each ``keep`` node read its replica, then drop the replicas that are still surplus.
 
-        Returns those of ``surplus`` that the catalog no longer lists. A holder that is unreachable
-        or finds its replica corrupt does not count. Raises: Unavailable, OutcomeUnknown.
+        Returns the ``surplus`` replicas that the catalog no longer lists. A holder that is
+        unreachable or finds its replica corrupt does not count. Raises: Unavailable,
+        OutcomeUnknown.
         """
         dropped: list[Surplus] = []
         for start in range(0, len(surplus), _BATCH_REPLICAS):
             batch = surplus[start : start + _BATCH_REPLICAS]
             verified = await self._verify(batch)
-            if promising := self._access.peek(partial(_with_enough_holders, verified)):
-                await self._access.propose(DropReplicas(replicas=promising))
+            if droppable := self._access.peek(partial(_with_enough_holders, verified)):
+                await self._access.propose(DropReplicas(replicas=droppable))
             dropped += await self._access.read(partial(_unlisted, batch))
         return dropped
 
     async def _verify(self, batch: Sequence[Surplus]) -> list[Surplus]:
         """Return ``batch`` with only the verified holders in ``keep``."""
-        asked: dict[NodeId, set[BlobId]] = {}
-        for one in batch:
-            for node in one.keep:
-                asked.setdefault(node, set()).add(one.blob)
+        blobs_by_holder: dict[NodeId, set[BlobId]] = {}
+        for surplus in batch:
+            for node in surplus.keep:
+                blobs_by_holder.setdefault(node, set()).add(surplus.blob)
         valid: set[tuple[NodeId, BlobId]] = set()
         async with asyncio.TaskGroup() as group:
-            for holder in self._members.of(frozenset(asked)):
-                group.create_task(self._verify_at(holder, sorted(asked[holder.node]), valid))
+            for holder in self._members.of(frozenset(blobs_by_holder)):
+                group.create_task(
+                    self._verify_at(holder, sorted(blobs_by_holder[holder.node]), valid)
+                )
         return [
-            replace(one, keep=tuple(node for node in one.keep if (node, one.blob) in valid))
-            for one in batch
+            replace(
+                surplus, keep=tuple(node for node in surplus.keep if (node, surplus.blob) in valid)
+            )
+            for surplus in batch
         ]
 
     async def _verify_at(
@@ -97,8 +102,8 @@ class ReplicaDropper:
 
 def _with_enough_holders(batch: Sequence[Surplus], view: View) -> tuple[Surplus, ...]:
     redundancy = Redundancy(placement_policy(view), view.members())
-    return tuple(one for one in batch if redundancy.allows_drop(one.keep))
+    return tuple(surplus for surplus in batch if redundancy.allows_drop(surplus.keep))
 
 
 def _unlisted(batch: Sequence[Surplus], view: View) -> list[Surplus]:
-    return [one for one in batch if one.node not in view.holders(one.blob)]
+    return [surplus for surplus in batch if surplus.node not in view.holders(surplus.blob)]

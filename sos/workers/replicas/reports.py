@@ -41,7 +41,7 @@ ROUTE: Final = "/stored"
 # A report takes effect only after the command that references the blob has committed, and that
 # command may follow the late replica.
 _PAUSE_S: Final = 0.25
-_IDS_MAX: Final = 4096  # This makes a message of 64 KiB.
+_IDS_MAX: Final = 4096  # A full message takes 64 KiB.
 RETRY_S: Final = 1.0  # Without a leader, each attempt itself takes seconds.
 _KEPT_MAX: Final = 200_000  # This is about 25 MB. A full comparison finds any excess.
 
@@ -86,8 +86,8 @@ class ReplicaReporter:
             "Replicas of this node that a read, the scrub or a comparison found corrupt or missing",
         )
         self._late: dict[NodeId, list[BlobId]] = {}  # Late replicas of other members.
-        # Whether each local replica is present. The latest event wins.
-        self._own: dict[BlobId, bool] = {}
+        # The local replicas to report, each with whether it is present. The latest event wins.
+        self._queued: dict[BlobId, bool] = {}
         self._in_flight: dict[BlobId, bool] = {}  # The same, for the report in flight.
         self._is_failing = False
         self._task: asyncio.Task[None] | None = None
@@ -95,7 +95,7 @@ class ReplicaReporter:
     def late(self, blob: BlobId, node: NodeId) -> None:
         """Record that ``node`` stored ``blob`` after the write had its quorum."""
         if node == self._self_id:
-            self._keep(blob, True)
+            self._enqueue(blob, True)
         else:
             self._late.setdefault(node, []).append(blob)
         self._schedule()
@@ -104,10 +104,10 @@ class ReplicaReporter:
         """Record that this node no longer has a valid replica of ``blob``."""
         # Every read of the blob calls this, so count the loss only once.
         with suppress(Unavailable):
-            was_here = self._own.get(blob, self._in_flight.get(blob, True))
+            was_here = self._queued.get(blob, self._in_flight.get(blob, True))
             if was_here and self._self_id in self._holders_of(blob):
                 self._losses.add()
-        self._keep(blob, False)
+        self._enqueue(blob, False)
         self._schedule()
 
     def missed(self, blob: BlobId) -> None:
@@ -115,24 +115,28 @@ class ReplicaReporter:
         self._losses.add()
         log.warning("resync.replica.was_lost", blob=blob.hex())
 
-    def _keep(self, blob: BlobId, is_here: bool) -> None:
-        if len(self._own) >= _KEPT_MAX and blob not in self._own:
+    def _enqueue(self, blob: BlobId, is_here: bool) -> None:
+        if len(self._queued) >= _KEPT_MAX and blob not in self._queued:
             log.error("service.holders.overflow", blob=blob.hex(), here=is_here)
             if not is_here:
                 self._link.send(LossesUnknown())
             return
-        self._own[blob] = is_here
+        self._queued[blob] = is_here
 
     def serve(self, server: PeerServer) -> None:
         """Accept notices from other members on the blob port."""
-        server.add_route("POST", ROUTE, self._stored)
+        server.add_route("POST", ROUTE, self._receive_notice)
 
     async def close(self) -> None:
-        """Discard unsent reports. If one is of a loss, the node needs a full comparison."""
+        """Stop reporting, and mark the stop as clean unless an unsent report is of a loss.
+
+        Without that mark, the node's replicas count again only after a full comparison.
+        """
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-        if all((self._in_flight | self._own).values()):
+        has_unsent_loss = not all((self._in_flight | self._queued).values())
+        if not has_unsent_loss:
             await self._link.report_clean_stop()
 
     def _schedule(self) -> None:
@@ -141,49 +145,51 @@ class ReplicaReporter:
 
     async def _send_all(self) -> None:
         try:
-            while self._late or self._own:
+            while self._late or self._queued:
                 await asyncio.sleep(RETRY_S if self._is_failing else _PAUSE_S)
                 late = self._late
                 self._late = {}
-                self._in_flight = self._own
-                self._own = {}
+                self._in_flight = self._queued
+                self._queued = {}
                 await self._report(self._in_flight)
                 for address in self._members.of(frozenset(late)):
                     await self._notify(address, late[address.node])
         finally:
             self._task = None
 
-    async def _report(self, own: dict[BlobId, bool]) -> None:
+    async def _report(self, unsent: dict[BlobId, bool]) -> None:
         """Report local replicas. Failed entries are retried unless a newer event replaces them."""
         try:
-            fences = self._fences_of(own)
-            for blob in fences.blobs:  # The replica is not listed, and its file will be unlinked.
-                del own[blob]
-            gained, lost = await self._split_by_presence(own)
+            fences = self._fences_of(unsent)
+            # A dropped replica is not listed and will be unlinked, so neither event is reported.
+            for blob in fences.blobs:
+                del unsent[blob]
+            gained, lost = await self._split_by_presence(unsent)
             for start in range(0, max(len(gained), len(lost)), _IDS_MAX):
-                now_gained, now_lost = gained[start:][:_IDS_MAX], lost[start:][:_IDS_MAX]
-                await self._link.report_holders(now_gained, now_lost, fences.index)
-                for blob in (*now_gained, *now_lost):
-                    del own[blob]
+                gained_page = gained[start : start + _IDS_MAX]
+                lost_page = lost[start : start + _IDS_MAX]
+                await self._link.report_holders(gained_page, lost_page, fences.index)
+                for blob in (*gained_page, *lost_page):
+                    del unsent[blob]
         except Unavailable as error:
             if not self._is_failing:
-                log.warning("service.holders.unreported", blobs=len(own), reason=str(error))
+                log.warning("service.holders.unreported", blobs=len(unsent), reason=str(error))
             self._is_failing = True
-            self._own = own | self._own
+            self._queued = unsent | self._queued
         else:
             self._is_failing = False
 
     async def _split_by_presence(
-        self, own: dict[BlobId, bool]
+        self, events: dict[BlobId, bool]
     ) -> tuple[list[BlobId], list[BlobId]]:
-        """Split ``own`` into present and absent replicas, by the current state of the disk.
+        """Return the present and the absent replicas of ``events``, as the disk shows them now.
 
         Other gateways of this node may have quarantined or replaced a file. Raises: Unavailable.
         """
-        gone = set(await self._files.absent([blob for blob, is_here in own.items() if is_here]))
+        gone = set(await self._files.absent([blob for blob, is_here in events.items() if is_here]))
         gained: list[BlobId] = []
         lost: list[BlobId] = []
-        for blob, was_here in own.items():
+        for blob, was_here in events.items():
             is_here = blob not in gone if was_here else await self._files.exists(blob)
             (gained if is_here else lost).append(blob)
         return gained, lost
@@ -197,7 +203,7 @@ class ReplicaReporter:
             except (Unavailable, NotHere, Damaged) as error:
                 log.info("service.holders.untold", peer=address.node, reason=str(error))
 
-    async def _stored(self, exchange: PeerExchange) -> None:
+    async def _receive_notice(self, exchange: PeerExchange) -> None:
         """Handle a notice of late replicas on this node, and report those that are present."""
         received = await receive_ids(exchange, _IDS_MAX)
         if received is None:

@@ -27,28 +27,32 @@ _PAUSE_S: Final = 0.001  # The pause after each page leaves half of the gateway'
 async def holder_sets(catalog: CatalogClient, compared: Collection[NodeId] = ()) -> list[HolderSet]:
     """Return the holder sets of all blobs, from the index if it is complete.
 
-    Without the index, all blobs are read, unless the caller names ``compared`` members. These must
-    have had an inventory comparison, which completes their rows. Only those rows are then read,
-    and all other blobs form one set with just these members, although others may hold them too.
+    Without the index, this reads every blob row. The caller can avoid that by naming ``compared``
+    members, whose missing-replica rows an inventory comparison has completed. Only those rows are
+    then read. All other blobs form one set with exactly these members, although further members may
+    hold them too.
 
-    Meanwhile, a blob that gains a replica can be counted twice, and one that loses one be missed.
+    The rows are read in pages. A blob that gains a replica meanwhile can be counted twice, and a
+    blob that loses a replica can be missed.
     """
     if catalog.peek(View.has_holder_index):
-        return [one async for one in indexed_sets(catalog)]
+        return [holder_set async for holder_set in indexed_sets(catalog)]
     reads_rows = bool(compared) and catalog.peek(View.lists_missing_replicas)
     nodes = tuple(sorted(compared))
-    blobs: Counter[tuple[NodeId, ...]] = Counter()
+    blob_counts: Counter[tuple[NodeId, ...]] = Counter()
     size_bytes: Counter[tuple[NodeId, ...]] = Counter()
-    async for record in _missing_on_any(catalog, nodes) if reads_rows else all_blobs(catalog):
-        blobs[record.holders] += 1
+    records = _missing_on_any(catalog, nodes) if reads_rows else all_blobs(catalog)
+    async for record in records:
+        blob_counts[record.holders] += 1
         size_bytes[record.holders] += record.size_bytes
     if reads_rows:
         totals = catalog.peek(View.counters)
-        blobs[nodes] = totals.blob_count - blobs.total()
+        blob_counts[nodes] = totals.blob_count - blob_counts.total()
         size_bytes[nodes] = max(totals.blob_bytes - size_bytes.total(), 0)
     return [
         HolderSet(holders=holders, blob_count=count, size_bytes=size_bytes[holders])
-        for holders, count in (+blobs).items()
+        for holders, count in blob_counts.items()
+        if count > 0
     ]
 
 
@@ -65,10 +69,10 @@ def missing_page(view: View, *, node: NodeId, after: bytes, limit: int) -> list[
 async def oldest_missing(
     catalog: CatalogClient, node: NodeId, is_lost: Callable[[Collection[NodeId]], bool]
 ) -> AsyncIterator[tuple[HolderSet, BlobId]]:
-    """Yield the blobs that ``node`` lacks as sets of one, up to the first that is not lost."""
+    """Yield a holder set for each blob that ``node`` lacks, up to the first that is not lost."""
     async for record in missing_on(catalog, node):
-        one = HolderSet(holders=record.holders, blob_count=1, size_bytes=record.size_bytes)
-        yield one, record.blob
+        holder_set = HolderSet(holders=record.holders, blob_count=1, size_bytes=record.size_bytes)
+        yield holder_set, record.blob
         if not is_lost(record.holders):
             return
 
@@ -84,7 +88,8 @@ async def _missing_on_any(
     """Yield each blob that any of ``nodes`` lacks, once, from the first such node's rows."""
     for node in nodes:
         async for record in missing_on(catalog, node):
-            if next((one for one in nodes if one not in record.holders), None) == node:
+            lacking = (member for member in nodes if member not in record.holders)
+            if next(lacking, None) == node:
                 yield record
 
 
@@ -103,14 +108,16 @@ async def _paged(
 
 async def indexed_sets(catalog: CatalogClient) -> AsyncIterator[HolderSet]:
     """Yield the sets of the holder index."""
-    # Between two views, a blob could move to a set that is already read, and a removal miss it.
+    # Read all rows in one view, and only decode them in pages. Between two views, a blob could move
+    # to a set that was already read, and the removal of a member would overlook that blob.
     rows = catalog.peek(lambda view: list(view.scan_rows(HOLDER_SETS.prefix, HOLDER_SETS.prefix)))
 
-    def decode(start: int, _: View) -> list[HolderSet]:  # A query, so that corruption is reported.
+    # This runs as a catalog query, so that a corrupt row is reported to the core.
+    def decode(start: int, _: View) -> list[HolderSet]:
         return [HOLDER_SETS.decode(*row) for row in rows[start : start + _ROWS]]
 
     for start in range(0, len(rows), _ROWS):
         if start:
             await asyncio.sleep(_PAUSE_S)
-        for one in catalog.peek(partial(decode, start)):
-            yield one
+        for holder_set in catalog.peek(partial(decode, start)):
+            yield holder_set

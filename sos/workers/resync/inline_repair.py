@@ -25,13 +25,13 @@ async def restore_inline_bodies(access: CatalogClient, catalog: Path) -> None:
         return
     log.error("service.rotten.found")
     for _ in range(PASSES_MAX):
-        if (bad := await _restore_once(access)) is None:
+        if (corrupt_row := await _restore_once(access)) is None:
             check_markers.clear_corrupt_bodies(catalog)
             log.info("service.rotten.put_back")
             return
         await asyncio.sleep(RETRY_S)
-    assert bad is not None
-    access.report_corruption(bad)
+    assert corrupt_row is not None
+    access.report_corruption(corrupt_row)
 
 
 async def _is_marked(catalog: Path) -> bool:
@@ -45,9 +45,10 @@ async def _is_marked(catalog: Path) -> bool:
 
 
 async def _restore_once(access: CatalogClient) -> CorruptRow | None:
-    """Run ``repair_inline_bodies`` once a majority is reachable.
+    """Run ``repair_inline_bodies`` once a majority is reachable, and return its result.
 
-    Without a majority, reporting damage would not help: an emptied member could not be rebuilt.
+    A report of damage makes this member discard its catalog. Without a majority the catalog could
+    not be rebuilt, so this waits instead of failing.
     """
     while True:
         try:

@@ -42,7 +42,7 @@ class Outcomes(NamedTuple):
 
 
 class LocalPuller(Protocol):
-    """The part of ``resync_pull.Puller`` that answers a request to this node."""
+    """The part of ``pull.Puller`` that answers a request to this node."""
 
     def pull(
         self, blobs: Sequence[BlobId], *, download: bool = True
@@ -79,10 +79,12 @@ async def as_pieces(
     """Encode each page of results, and yield it with its checksum."""
     async with aclosing(pages):
         async for page in pages:
-            begun = Pulled(
+            progress = Pulled(
                 BlobId(_PROGRESS_PREFIX + page.begun_bytes.to_bytes(8, "big")), is_here=False
             )
-            piece = b"".join(one.blob + bytes((one.is_here,)) for one in (*page.pulled, begun))
+            piece = b"".join(
+                pulled.blob + bytes((pulled.is_here,)) for pulled in (*page.pulled, progress)
+            )
             yield piece, crc64nvme(piece)
 
 
@@ -92,8 +94,8 @@ def parse_outcomes(data: bytes | memoryview) -> Outcomes:
         raise Unavailable("malformed pull response")
     data = bytes(data)
     pulled = [
-        Pulled(BlobId(data[at : at + BLOB_ID_BYTES]), data[at + BLOB_ID_BYTES] == 1)
-        for at in range(0, len(data), _OUTCOME_BYTES)
+        Pulled(BlobId(data[start : start + BLOB_ID_BYTES]), data[start + BLOB_ID_BYTES] == 1)
+        for start in range(0, len(data), _OUTCOME_BYTES)
     ]
     if pulled and pulled[-1].blob.startswith(_PROGRESS_PREFIX):
         return Outcomes(

@@ -52,7 +52,8 @@ if TYPE_CHECKING:
 
 # Catalog rows per page. A page blocks the gateway for about a millisecond.
 ROWS: Final = 256
-_PROGRESS_S: Final = 1.0  # A large blob takes longer than an operator or a peer waits for progress.
+# Progress is sent this often, because one large blob can take longer than a peer's timeout.
+_PROGRESS_S: Final = 1.0
 # Results within this time share a report. Each report costs every member two fsyncs and delays
 # reads.
 GATHER_S: Final = 0.1
@@ -84,12 +85,12 @@ class _Group(NamedTuple):
 class _PullState:
     """The state shared by the workers of one request.
 
-    ``begun`` holds the bytes received for each blob whose result is not reported yet.
+    ``partial_bytes`` holds the bytes received for each blob whose result is not reported yet.
     """
 
     queue: Iterator[_Group]
     done: list[Pulled] = field(default_factory=list)
-    begun: Counter[BlobId] = field(default_factory=Counter)
+    partial_bytes: Counter[BlobId] = field(default_factory=Counter)
     downloaded: set[BlobId] = field(default_factory=set)  # These had no valid file before.
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
@@ -102,7 +103,7 @@ class _PullState:
         finished = self.done
         self.done = []
         for pulled in finished:
-            del self.begun[pulled.blob]
+            del self.partial_bytes[pulled.blob]
         return finished
 
 
@@ -124,7 +125,7 @@ class Puller:
         on_missed: Callable[[BlobId], None],
         take_back: Callable[[Collection[BlobId]], Awaitable[None]],
     ) -> None:
-        """``on_missed`` is called for a replica that the catalog listed here, but was not here.
+        """``on_missed`` is called for a replica that is listed on this node but was missing.
 
         ``take_back`` cancels the unlinking of replicas that this node has dropped.
         """
@@ -168,17 +169,28 @@ class Puller:
         for start in range(ROWS, len(blobs), ROWS):
             await asyncio.sleep(0)
             wanted += self._access.peek(_referenced_among(blobs[start : start + ROWS]))
-        # A blob that was encoded meanwhile needs no replica, like a deleted one.
-        wanted = [one for one in wanted if not (download and one.record.scheme)]
-        named = {record.blob for record, _ in wanted}
-        yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in named])
-        nowhere = await self._unrecoverable(wanted) if download else frozenset()
-        # Every retry of lost blobs would otherwise write them all to the log again.
-        unrecorded = self._access.peek(partial(_not_known_missing, self._self_id, sorted(nowhere)))
-        if recorded := sorted(nowhere.difference(unrecorded)):
+        if download:  # Like a deleted blob, a blob that was encoded meanwhile needs no replica.
+            wanted = [referenced for referenced in wanted if not referenced.record.scheme]
+        wanted_ids = {record.blob for record, _ in wanted}
+        yield Outcomes([Pulled(blob, is_here=True) for blob in blobs if blob not in wanted_ids])
+        unrecoverable = await self._unrecoverable(wanted) if download else frozenset()
+        # Report only the losses that the catalog does not know yet. Every retry of lost blobs would
+        # otherwise write them all to the log again.
+        unrecorded = self._access.peek(
+            partial(_not_known_missing, self._self_id, sorted(unrecoverable))
+        )
+        if recorded := sorted(unrecoverable.difference(unrecorded)):
             yield Outcomes([Pulled(blob, is_here=False) for blob in recorded])
         pulling = _PullState(
-            iter(self._groups([w for w in wanted if w.record.blob not in nowhere]))
+            iter(
+                self._groups(
+                    [
+                        referenced
+                        for referenced in wanted
+                        if referenced.record.blob not in unrecoverable
+                    ]
+                )
+            )
         )
         pulling.add(*(Pulled(blob, is_here=False) for blob in unrecorded))
         work = self._work if download else self._verify_all
@@ -195,7 +207,7 @@ class Puller:
                 reported = await self._report(finished, download=download) if finished else finished
                 if reported is None:
                     return
-                yield Outcomes(reported, pulling.begun.total())
+                yield Outcomes(reported, pulling.partial_bytes.total())
         finally:
             for worker in workers:
                 worker.cancel()
@@ -204,32 +216,34 @@ class Puller:
     async def _unrecoverable(self, wanted: Sequence[_Referenced]) -> frozenset[BlobId]:
         """Return the blobs without a holder for which no member has even a quarantined file.
 
-        Finding this out blob by blob would take minutes for thousands of blobs.
+        This asks each member once for all blobs. A failed pull of each blob would show the same,
+        but would take minutes for thousands of blobs.
         """
         unheld = [record.blob for record, holders in wanted if not self._members.has_any(holders)]
         if len(unheld) <= RESYNC_PARALLEL:
             return frozenset()
-        nowhere = await self._bundles.nowhere(self._members.all(), unheld)
-        if nowhere:
-            log.warning("resync.blobs.nowhere", blobs=len(nowhere))
-        return nowhere
+        unrecoverable = await self._bundles.nowhere(self._members.all(), unheld)
+        if unrecoverable:
+            log.warning("resync.blobs.nowhere", blobs=len(unrecoverable))
+        return unrecoverable
 
     def _groups(self, wanted: Sequence[_Referenced]) -> list[_Group]:
         """Batch small blobs that have the same holders. Every other blob is its own group."""
         groups: list[_Group] = []
-        open_ones: dict[frozenset[NodeId], _Group] = {}
-        down = self._members.unreachable()  # A single pull still asks them, but last.
+        open_groups: dict[frozenset[NodeId], _Group] = {}
+        # Batches skip these members. The pull of a single blob still tries them, but last.
+        down = self._members.unreachable()
         # Keep row order, so that each report changes few catalog pages; reads wait for its commit.
         for record, holders in wanted:
             is_small = record.size_bytes <= RESYNC_BUNDLE_BLOB_BYTES
-            group = open_ones.get(holders) if is_small else None
+            group = open_groups.get(holders) if is_small else None
             if group is None or len(group.blobs) >= RESYNC_BUNDLE_BLOBS:
                 group = _Group(
                     self._bundles.sources(self._members.of(holders - down)) if is_small else (), []
                 )
                 groups.append(group)
                 if group.sources:
-                    open_ones[holders] = group
+                    open_groups[holders] = group
             group.blobs.append(_Referenced(record, holders))
         return groups
 
@@ -239,12 +253,22 @@ class Puller:
                 if not self._files.has_room():
                     await self._pull_on_full_disk(group, pulling)
                     continue
-                here = await self._pull_batch(group)
-                pulling.downloaded |= here
-                pulling.add(*(Pulled(r.blob, True) for r, _ in group.blobs if r.blob in here))
-                for named in group.blobs:
-                    if named.record.blob not in here:
-                        pulling.add(Pulled(named.record.blob, await self._pull_one(named, pulling)))
+                copied = await self._pull_batch(group)
+                pulling.downloaded |= copied
+                pulling.add(
+                    *(
+                        Pulled(record.blob, True)
+                        for record, _ in group.blobs
+                        if record.blob in copied
+                    )
+                )
+                for referenced in group.blobs:
+                    if referenced.record.blob not in copied:
+                        pulling.add(
+                            Pulled(
+                                referenced.record.blob, await self._pull_one(referenced, pulling)
+                            )
+                        )
         finally:
             pulling.changed.set()
 
@@ -283,10 +307,13 @@ class Puller:
         Existing files are still verified, and quarantined replicas are still replaced.
         """
         sizes = {record.blob: record.size_bytes for record, _ in group.blobs}
-        left_out = set(await self._files.absent([*sizes])) - {*await self._files.repairable(sizes)}
-        for named in group.blobs:
-            is_here = named.record.blob not in left_out and await self._pull_one(named, pulling)
-            pulling.add(Pulled(named.record.blob, is_here))
+        absent = await self._files.absent([*sizes])
+        without_room = set(absent).difference(await self._files.repairable(sizes))
+        for referenced in group.blobs:
+            is_here = referenced.record.blob not in without_room and await self._pull_one(
+                referenced, pulling
+            )
+            pulling.add(Pulled(referenced.record.blob, is_here))
 
     async def _pull_batch(self, group: _Group) -> frozenset[BlobId]:
         """Pull ``group`` as one batch, and return the blobs that arrived."""
@@ -295,19 +322,22 @@ class Puller:
         async with self._batch_slots:
             copied = await self._bundles.pull(
                 group.sources,
-                [WantedBlob(r.blob, r.size_bytes, r.crc64) for r, _ in group.blobs],
+                [
+                    WantedBlob(record.blob, record.size_bytes, record.crc64)
+                    for record, _ in group.blobs
+                ],
                 throttle=self._throttle,
             )
-        came = [named for named in group.blobs if named.record.blob in copied]
-        self._count(came, size_bytes=sum(record.size_bytes for record, _ in came))
+        arrived = [referenced for referenced in group.blobs if referenced.record.blob in copied]
+        self._count(arrived, size_bytes=sum(record.size_bytes for record, _ in arrived))
         return copied
 
-    async def _pull_one(self, named: _Referenced, pulling: _PullState) -> bool:
+    async def _pull_one(self, referenced: _Referenced, pulling: _PullState) -> bool:
         """Pull one blob. Return whether a valid replica is now present or no longer needed."""
-        record, holders = named
+        record, holders = referenced
 
-        def came(size_bytes: int) -> None:
-            pulling.begun[record.blob] = size_bytes
+        def note_progress(size_bytes: int) -> None:
+            pulling.partial_bytes[record.blob] = size_bytes
 
         async with self._slots_for(record):
             await self._throttle(RESYNC_BLOB_BYTES)
@@ -318,7 +348,7 @@ class Puller:
                     crc64=record.crc64,
                     holders=self._members.of(holders),
                     throttle=self._throttle,
-                    progress=came,
+                    progress=note_progress,
                 )
             except (Unavailable, Corruption, DiskFull) as error:
                 if not self._access.peek(lambda view: view.has_blob_file(record.blob)):
@@ -327,7 +357,7 @@ class Puller:
                 return False
             if copied:
                 pulling.downloaded.add(record.blob)
-                self._count([named], size_bytes=copied)
+                self._count([referenced], size_bytes=copied)
             return True
 
     def _count(self, copied: Sequence[_Referenced], *, size_bytes: int) -> None:
@@ -338,44 +368,54 @@ class Puller:
                 self._on_missed(record.blob)
 
     async def _drop_deleted(self, finished: list[Pulled], pulling: _PullState) -> None:
-        """Unlink the downloads of deleted blobs, which garbage collection may have passed already.
+        """Unlink the new downloads of blobs that were deleted during the pull.
 
-        No commit of this node's catalog counted such a file. An older file is left to the
-        collector, which waits until the deletion is durable. So is any file during a hold, because
-        a backup may need it.
+        Garbage collection may have handled the deletion before the file arrived, and would not come
+        back to it. No commit of this node's catalog has listed such a file, so it can go at once.
+        An older file is left to the collector, which waits until the deletion is durable. So is any
+        file during a hold, because a backup may need it.
         """
         new = [pulled.blob for pulled in finished if pulled.blob in pulling.downloaded]
         pulling.downloaded.difference_update(new)
-        for blob in self._access.peek(partial(_deleted_among, new)) if new else ():
+        if not new:
+            return
+        for blob in self._access.peek(partial(_deleted_among, new)):
             if self._access.peek(lambda view: view.hold_index()) is None:
                 await self._files.drop(blob)
 
     async def _report(self, finished: list[Pulled], *, download: bool) -> list[Pulled] | None:
         """Report the current state of ``finished``. Return None if the report did not commit."""
         gained = [pulled.blob for pulled in finished if pulled.is_here]
-        named = self._access.peek(lambda view: {b for b in gained if view.has_blob_file(b)})
-        if download:  # A comparison also finds dropped files, which no repair has asked for.
+        referenced = self._access.peek(
+            lambda view: {blob for blob in gained if view.has_blob_file(blob)}
+        )
+        # Only a repair takes dropped replicas back. A comparison finds their files too, and must
+        # leave them to be unlinked.
+        if download:
             try:
-                await self._take_back(named)
+                await self._take_back(referenced)
             except (Unavailable, OutcomeUnknown) as error:
                 log.warning("resync.unreported", blobs=len(finished), why=str(error))
                 return None
-        # While earlier reports waited for a leader, a read may have quarantined a new replica and
-        # reported the loss.
-        fences = self._access.peek(lambda view: read_fences(view, self._self_id, named))
-        gone = fences.blobs.union(await self._files.absent([b for b in gained if b in named]))
+        # Check the gains again just before reporting them. While earlier reports waited for a
+        # leader, a replica may have been dropped, or a read may have quarantined it and reported
+        # the loss. This report would then list a replica that does not exist.
+        fences = self._access.peek(lambda view: read_fences(view, self._self_id, referenced))
+        gone = fences.blobs.union(
+            await self._files.absent([blob for blob in gained if blob in referenced])
+        )
         reported = [Pulled(blob, is_here and blob not in gone) for blob, is_here in finished]
         lost = [blob for blob, is_here in reported if not is_here]
         # On a full disk the same blobs fail every time, and repeated log entries would use up the
         # remaining space.
         if lost and not self._files.has_room():
             lost = self._access.peek(partial(_not_known_missing, self._self_id, lost))
-        gained = [blob for blob, is_here in reported if is_here and blob in named]
+        gained = [blob for blob, is_here in reported if is_here and blob in referenced]
         if not download:
             # Most verifications confirm the catalog, and need no log entry.
             listed = self._access.peek(partial(_listed_on, self._self_id, gained + lost))
-            gained = [b for b in gained if b not in listed]
-            lost = [b for b in lost if b in listed]
+            gained = [blob for blob in gained if blob not in listed]
+            lost = [blob for blob in lost if blob in listed]
             for blob in lost:
                 self._on_missed(blob)
             if not gained and not lost:
@@ -406,6 +446,7 @@ def _listed_on(node: NodeId, blobs: Sequence[BlobId], view: View) -> set[BlobId]
 
 
 def _not_known_missing(node: NodeId, blobs: Sequence[BlobId], view: View) -> list[BlobId]:
+    """Return the blobs for which a report of their loss on ``node`` would change the catalog."""
     return [blob for blob in blobs if node in view.holders(blob) or not view.is_counted(node, blob)]
 
 

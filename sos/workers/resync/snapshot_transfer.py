@@ -49,7 +49,8 @@ ROUTE: Final = "/snapshot/"
 SERVED: Final = "outgoing"  # A subdirectory of DATA/catalog.
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
-# For the peer to write more of a snapshot. An older release must write all of it in this time.
+# How long a fetch waits for the peer to write more of a snapshot. A peer of an older release
+# reports no progress, and must write all of it in this time.
 _WRITE_S_MAX: Final = 600.0
 # Consecutive attempts without progress. A transfer over a slow link can take hours.
 _ATTEMPTS_MAX: Final = 8
@@ -102,7 +103,7 @@ class SnapshotServer:
         stops the process after an I/O error.
         """
         self._restore_bodies = repair_inline_bodies
-        self._checked_batches = 0  # Of inline bodies.
+        self._checked_batches = 0  # Batches of inline bodies checked so far, as a sign of progress.
         self._served: set[NodeId] = set()
         self._on_fatal = on_fatal
         self._floor_bytes = floor_bytes
@@ -156,7 +157,10 @@ class SnapshotServer:
         self._checked_batches += 1
 
     def _position(self) -> tuple[int, int]:
-        """Return the progress of writing, also of another snapshot for which a request waits."""
+        """Return a value that changes while any snapshot of this node is being written.
+
+        A request that waits for another member's snapshot thus reports progress too.
+        """
         written_bytes = 0
         with suppress(OSError):  # The writer may just have renamed its file.
             written_bytes = sum(part.stat().st_size for part in self._directory.glob(f"*{_PART}"))
@@ -176,7 +180,8 @@ class SnapshotServer:
     async def _write_snapshot(self, path: Path, member: NodeId) -> None:
         """Write a snapshot for ``member`` to ``path``. Raises: Unavailable."""
         self._remove_abandoned(member)
-        if member in self._served:  # The member may have found the last snapshot corrupt.
+        # A member that asks again may have found the last snapshot corrupt.
+        if member in self._served:
             self._served.remove(member)
             await self._restore_bodies(self._count_batch)
         self._reader.refresh()
@@ -261,9 +266,9 @@ class SnapshotFetcher:
             raise Unavailable(f"{node} is not a member")
         await asyncio.to_thread(empty_directory, self._directory)
         # Check the space before making the peer write its whole catalog again.
-        at, size_bytes = self._too_large or (0.0, 0)
-        is_known = asyncio.get_running_loop().time() - at < _SIZE_KEPT_S
-        _check_space(self._directory, self._floor_bytes + (size_bytes if is_known else 0))
+        rejected_at_s, size_bytes = self._too_large or (0.0, 0)
+        is_size_known = asyncio.get_running_loop().time() - rejected_at_s < _SIZE_KEPT_S
+        _check_space(self._directory, self._floor_bytes + (size_bytes if is_size_known else 0))
         report(Downloaded(0, 0))  # This signals that the space check passed.
         token = self._ids.random_bytes(_TOKEN_HEX // 2).hex()
         path = self._directory / token
@@ -355,10 +360,10 @@ def _check_space(directory: Path, needed_bytes: int, *, disk: str = OWN_DISK_WOR
     A snapshot must leave space for the journal and the catalog. It may use the larger reserve at
     which client writes are rejected, because a member cannot recover without its snapshot.
     """
-    if (lacking := needed_bytes - free_bytes(directory)) > 0:
+    if (lacking_bytes := needed_bytes - free_bytes(directory)) > 0:
         raise _NoSpace(
             f"{disk} has no room for a copy of the catalog: "
-            f"{ceil(lacking / MIB)} MiB more must be free"
+            f"{ceil(lacking_bytes / MIB)} MiB more must be free"
         )
 
 

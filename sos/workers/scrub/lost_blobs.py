@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 # Computes a version's S3 id from the cluster secret (``sos.s3.protocol.version_ids``).
 VersionId = Callable[[bytes, VersionNumber], str]
 
-_NAMED_MAX: Final = 16  # The status shows this many. The log lists all.
+_SHOWN_MAX: Final = 16  # The status shows this many blobs and objects. The log lists all.
 
 
 class LostBlobs:
@@ -37,7 +37,7 @@ class LostBlobs:
         self._blobs: dict[BlobId, None] = {}
         self._objects: list[str] = []
         # The blobs that ``_objects`` was computed for.
-        self._named: frozenset[BlobId] = frozenset()
+        self._blobs_at_last_search: frozenset[BlobId] = frozenset()
 
     def __contains__(self, blob: BlobId) -> bool:
         return blob in self._blobs
@@ -52,7 +52,7 @@ class LostBlobs:
     @property
     def shown(self) -> tuple[list[str], list[str]]:
         """The first few blob ids in hex, and the first few objects as BUCKET/KEY."""
-        return [blob.hex() for blob in self.blobs[:_NAMED_MAX]], self._objects[:_NAMED_MAX]
+        return [blob.hex() for blob in self.blobs[:_SHOWN_MAX]], self._objects[:_SHOWN_MAX]
 
     def note(self, blob: BlobId, record: BlobRecord | None) -> None:
         """Update the list from the blob's current record. None means that it is unreferenced.
@@ -71,13 +71,13 @@ class LostBlobs:
         The catalog has no index from blobs to objects. ``anew`` forces the scan, since objects that
         share a blob come and go, and logs every object again. Raises: Unavailable.
         """
-        wanted = frozenset(self._blobs)
-        if wanted == self._named and not anew:
+        blobs = frozenset(self._blobs)
+        if blobs == self._blobs_at_last_search and not anew:
             return
         logged = frozenset(() if anew else self._objects)
-        affected = affected_objects(self._access, wanted)
-        self._objects = [self._describe(one, logged) async for one in affected]
-        self._named = wanted
+        objects = affected_objects(self._access, blobs)
+        self._objects = [self._describe(affected, logged) async for affected in objects]
+        self._blobs_at_last_search = blobs
 
     def _describe(self, affected: AffectedObject, logged: Set[str]) -> str:
         """Return the object's display name, and log it unless it is in ``logged``.
@@ -95,7 +95,8 @@ class LostBlobs:
             return name
         if snapshots is not None:
             name += history_note(snapshots)
-            if name not in logged:  # Another event, because the key's current object may be intact.
+            # This has its own event name, because the key's current object may be intact.
+            if name not in logged:
                 log.error("scrub.history.damaged", snapshots=",".join(snapshots), **fields)
             return name
         if bucket.versioning is not Versioning.NEVER:

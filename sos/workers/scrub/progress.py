@@ -31,8 +31,8 @@ class ScrubProgress:
         self._access = access
         self._self_id = self_id
         self._clock = clock
-        self._indexed: tuple[float, int] | None = None  # The time and result of the last sum.
-        self._memory = memory
+        self._cached_sum: tuple[float, int] | None = None  # The time and result of the last sum.
+        self._state_file = memory
         # ``position`` belongs to the paced pass, ``manual`` to a running manual pass.
         self.position, self.last_pass_ms, unreadable, self.paced_s = memory.load()
         self.manual: Position | None = None
@@ -41,7 +41,7 @@ class ScrubProgress:
         self.no_manual_pass.set()
         self.found = 0
         self.repaired = 0
-        self._rate_from = (0.0, 0)
+        self._rate_baseline = (0.0, 0)  # The time and ``bytes_done`` at the last ``start``.
         self._last = Position(unreadable=unreadable)  # The last completed pass.
         self._last_bytes_s: int | None = None
         self._saved_at = clock.monotonic()
@@ -81,7 +81,7 @@ class ScrubProgress:
         """Begin measuring the rate of a pass in ``mode``."""
         self.mode = mode
         position = self.manual or self.position
-        self._rate_from = (self._clock.monotonic(), position.bytes_done)
+        self._rate_baseline = (self._clock.monotonic(), position.bytes_done)
 
     async def finish_pass(self, position: Position) -> None:
         """Record a completed pass. The paced pass starts from the beginning next time."""
@@ -111,19 +111,23 @@ class ScrubProgress:
         def query(view: View) -> int:
             if placement_policy(view).is_placed:
                 return self._indexed_bytes(view)
-            copies = view.member_replicas(self._self_id)
-            missing = 0 if copies is None else copies.bytes_missing
-            return max(view.counters().blob_bytes - missing, 0)
+            replicas = view.member_replicas(self._self_id)
+            missing_bytes = 0 if replicas is None else replicas.bytes_missing
+            return max(view.counters().blob_bytes - missing_bytes, 0)
 
         return self._access.peek(query)
 
     def _indexed_bytes(self, view: View) -> int:
         """Sum this node's holder sets. The sum is cached, because a large cluster has many sets."""
         now = self._clock.monotonic()
-        if self._indexed is None or now - self._indexed[0] >= _RECOUNT_S:
-            held = (one for one in view.holder_sets() if self._self_id in one.holders)
-            self._indexed = now, sum(one.node_bytes for one in held)
-        return self._indexed[1]
+        if self._cached_sum is None or now - self._cached_sum[0] >= _RECOUNT_S:
+            held = (
+                holder_set
+                for holder_set in view.holder_sets()
+                if self._self_id in holder_set.holders
+            )
+            self._cached_sum = now, sum(holder_set.node_bytes for holder_set in held)
+        return self._cached_sum[1]
 
     def _phase(self, position: Position) -> str:
         if self.mode == "now" and self.manual is None:  # The manual pass is waiting for repairs.
@@ -132,7 +136,7 @@ class ScrubProgress:
 
     def _rate(self, position: Position) -> int | None:
         """Return the bytes per second of the running pass since it started in this process."""
-        since, bytes_before = self._rate_from
+        since, bytes_before = self._rate_baseline
         elapsed = self._clock.monotonic() - since
         if self.mode == "resting" or elapsed <= 0:
             return None
@@ -142,7 +146,7 @@ class ScrubProgress:
         self._saved_at = self._clock.monotonic()
         async with self._saving:  # Even without a sync, rewriting a file waits for a busy disk.
             await asyncio.to_thread(
-                self._memory.save,
+                self._state_file.save,
                 self.position,
                 self.last_pass_ms,
                 self._last.unreadable,

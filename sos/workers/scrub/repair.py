@@ -35,7 +35,8 @@ if TYPE_CHECKING:
 
 PAGE_ROWS: Final = 500  # Catalog rows that scrub decodes between two yields to the event loop.
 REPAIR_POLL_S: Final = 0.25
-# The leader asks every member at once to rebuild a blob from quarantined replicas, two at a time.
+# The expected time for repair to start, and its speed, when it rebuilds a lost blob from
+# quarantined replicas. A manual pass waits that long before it calls the blob lost.
 _REBUILD_START_S: Final = 5.0
 _REBUILD_BYTES_S: Final = 10 * MIB
 
@@ -48,10 +49,10 @@ class _ScanPosition(NamedTuple):
 
 
 class _BadFile(NamedTuple):
-    """A local replica or fragment of the blob ``whole`` that is not replaced yet."""
+    """A corrupt or missing local file that is not replaced yet."""
 
     expected: Expected
-    whole: BlobId
+    whole: BlobId  # The blob itself for a replica, and the parent for a fragment.
 
 
 class ScrubRepairer:
@@ -111,7 +112,7 @@ class ScrubRepairer:
         return True
 
     async def pull_unheld(self, page: Sequence[BlobRecord]) -> None:
-        """Try to pull the blobs in ``page`` that seem to be lost.
+        """Try to pull the blobs in ``page`` that seem to be lost, and list those that still are.
 
         A new member lists older blobs as missing only after its inventory comparison, and may have
         unreported replicas of them.
@@ -128,35 +129,39 @@ class ScrubRepairer:
             self.lost_blobs.note(blob, self._record(blob))
 
     async def wait_repaired(self, known: Set[BlobId]) -> None:
-        """Wait until each bad replica is replaced, deleted or lost everywhere, or progress stops.
+        """Wait until each bad file is replaced, deleted or lost everywhere, or progress stops.
 
-        ``known`` holds the blobs that were lost before this pass. A blob counts as progress at most
-        twice, on gaining a replica anywhere and on gaining one here, so the wait ends.
+        ``known`` holds the blobs that were lost before this pass. Any progress extends the
+        deadline. The wait still ends, because a blob counts as progress at most twice: when it
+        gains a replica anywhere, and when its local file is replaced.
         """
-        # The leader retries lost blobs with back-off, and an operator may have restored a file.
+        # Try the lost blobs now. An operator may have restored a file, and the leader retries them
+        # only with back-off.
         await self._pull_blobs(self.lost_blobs.blobs)
         # The last time that an unrepaired blob had a valid replica somewhere.
         repairable_at = self._clock.monotonic()
-        end = repairable_at + self._repair_s_max
+        deadline = repairable_at + self._repair_s_max
         recovered: set[BlobId] = set()
-        damaged = set(self.lost_blobs.blobs)
-        open_min = len(self.unrepaired)
+        lost = set(self.lost_blobs.blobs)
+        fewest_unrepaired = len(self.unrepaired)
         while True:
             await self.refresh()
             now = self._clock.monotonic()
-            before = damaged
-            damaged = set(self.lost_blobs.blobs)
-            newly_recovered = before - damaged - recovered
-            if newly_recovered or len(self.unrepaired) < open_min:
+            lost_before = lost
+            lost = set(self.lost_blobs.blobs)
+            newly_recovered = lost_before - lost - recovered
+            if newly_recovered or len(self.unrepaired) < fewest_unrepaired:
                 recovered |= newly_recovered
-                open_min = min(open_min, len(self.unrepaired))
+                fewest_unrepaired = min(fewest_unrepaired, len(self.unrepaired))
                 repairable_at = now
-                end = now + self._repair_s_max
-            if all(one.whole in self.lost_blobs for one in self.unrepaired.values()):
-                if now >= min(repairable_at + self._rebuild_s(known), end):
+                deadline = now + self._repair_s_max
+            are_all_lost = all(bad.whole in self.lost_blobs for bad in self.unrepaired.values())
+            if are_all_lost:
+                # No source is left. Wait only as long as a rebuild from quarantine would take.
+                if now >= min(repairable_at + self._rebuild_s(known), deadline):
                     await self.lost_blobs.find_names(anew=True)
                     return
-            elif now >= end:
+            elif now >= deadline:
                 log.error("scrub.unrepaired", blobs=len(self.unrepaired))
                 return
             else:
@@ -169,7 +174,7 @@ class ScrubRepairer:
         await self.check_lost(unchanged_max=len(self.lost_blobs))
 
     async def check_lost(self, *, unchanged_max: int) -> None:
-        """Check the lost blobs in turns, until ``unchanged_max`` of them are still lost."""
+        """Check the lost blobs round-robin, until ``unchanged_max`` of them are still lost."""
         blobs = self.lost_blobs.blobs
         start = self._next_lost if self._next_lost < len(blobs) else 0
         unchanged_count = 0
@@ -193,7 +198,7 @@ class ScrubRepairer:
             record = self._record(blob)
             whole = self._record(bad.whole)
             self.lost_blobs.note(bad.whole, whole)
-            if whole is None:
+            if whole is None:  # The blob was deleted.
                 del self.unrepaired[blob]
             elif record is None:
                 self._count_repaired(blob)  # A rebuilt fragment has a new id.
@@ -214,7 +219,9 @@ class ScrubRepairer:
             before = len(self.lost_blobs)
             page, scanned = self._access.peek(self._next_candidates)
             if any(map(self._seems_newly_lost, page)):
-                try:  # A catalog that is catching up lists holders that are no longer members.
+                # Confirm after a read barrier. A catalog that is catching up may list only former
+                # members as the holders of a blob that has since been repaired.
+                try:
                     await self._access.read(lambda _: None)
                 except Unavailable:
                     return
@@ -238,13 +245,17 @@ class ScrubRepairer:
         last, after = self._scanned
         if view.lists_missing_replicas():
             last = None
-            page = [one.blob for one in view.missing_replica_rows(self._self_id, after, PAGE_ROWS)]
+            page = [row.blob for row in view.missing_replica_rows(self._self_id, after, PAGE_ROWS)]
         else:
             if last is None or not after:
                 rest = view.holder_sets(last.holders, last.scheme) if last else view.holder_sets()
                 sets = list(islice(rest, PAGE_ROWS))
                 redundancy = self._members.redundancy(placement_policy(view))
-                lost = (one for one in sets if redundancy.of(one.scheme).is_lost(one.holders))
+                lost = (
+                    holder_set
+                    for holder_set in sets
+                    if redundancy.of(holder_set.scheme).is_lost(holder_set.holders)
+                )
                 last = next(lost, None)
                 after = b""
                 if last is None:
@@ -286,7 +297,9 @@ class ScrubRepairer:
             if record.scheme is None:
                 files.append(record.blob)
             unlisted = filter(self._members.is_lost, record.fragment_records())
-            files += [one.blob for one in unlisted if await self._files.exists(one.blob)]
+            files += [
+                fragment.blob for fragment in unlisted if await self._files.exists(fragment.blob)
+            ]
         return files
 
     def _rebuild_s(self, tried: Set[BlobId]) -> float:
@@ -294,13 +307,18 @@ class ScrubRepairer:
 
         Blobs in ``tried`` are excluded, because resync does not retry them now.
         """
-        sizes = [one.size_bytes for one, whole in self.unrepaired.values() if whole not in tried]
+        sizes = [
+            expected.size_bytes
+            for expected, whole in self.unrepaired.values()
+            if whole not in tried
+        ]
         return _REBUILD_START_S + sum(sizes) / _REBUILD_BYTES_S if sizes else 0.0
 
     async def _recheck_listed(self, checked: Checked) -> None:
         """Handle an unrepaired replica that the catalog lists on this node.
 
-        Either it has been replaced, its loss is not committed yet, or its replacement is bad too.
+        There are three cases: the replica has been replaced, its loss is not committed yet, or its
+        replacement is corrupt too.
         """
         blob = checked.expected.blob_id
         if checked.state is ReplicaState.SOUND:
@@ -309,6 +327,7 @@ class ScrubRepairer:
             self._on_lost(blob)
 
     def _count_repaired(self, blob: BlobId) -> None:
-        if self.unrepaired.pop(blob, None) is not None:  # Both jobs may check the same blob.
+        # The manual and the rate-limited job may both get here for the same blob.
+        if self.unrepaired.pop(blob, None) is not None:
             self._progress.repaired += 1
             log.info("scrub.replica.repaired", blob=blob.hex())

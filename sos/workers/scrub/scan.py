@@ -66,13 +66,13 @@ class ScrubScanner:
         self._budget = budget
         self._scan_catalog = scan_catalog
         self._self_id = self_id
-        self._seldom = RateLimitedLog(clock)
+        self._limited_log = RateLimitedLog(clock)
 
     async def scan(self, position: Position, bucket: TokenBucket | None) -> None:
         """Verify the local replicas in id order and then the catalog records, from ``position``.
 
-        ``bucket`` is None for a manual pass. Blobs written meanwhile wait for the next pass,
-        because clients may write faster than scrub reads.
+        ``bucket`` is the rate limiter, or None for a manual pass. Blobs written meanwhile wait for
+        the next pass, because clients may write faster than scrub reads.
         """
         last = await self._query(position, lambda view: view.last_blob())
         position.bytes_total = self._progress.bytes_total()
@@ -95,10 +95,10 @@ class ScrubScanner:
             position.after = b"" if position.is_in_catalog else page[-1].blob
 
     async def verify_catalog_checksum(self) -> None:
-        """Detect a stale page whose records are individually valid.
+        """Detect a stale catalog page, whose records are each valid but out of date.
 
-        The paced pass skips this, because the long read transaction makes the catalog file grow by
-        everything written meanwhile, and the file never shrinks.
+        The rate-limited pass skips this, because the long read transaction makes the catalog file
+        grow by everything written meanwhile, and the file never shrinks.
 
         Raises: Unavailable. Any damage has then been reported to the core.
         """
@@ -108,12 +108,14 @@ class ScrubScanner:
             raise self._access.report_corruption(error) from error
 
     def _step(self, bucket: TokenBucket | None) -> AbstractAsyncContextManager[None]:
-        """Only a paced pass keeps to the budget of disk time."""
+        """Return the context for one disk access. A manual pass ignores the budget of disk time."""
         return nullcontext() if bucket is None else self._budget.step()
 
     async def _may_continue(self, position: Position, bucket: TokenBucket | None) -> bool:
-        """Return whether the pass continues. A paced pass waits for a manual one, then may be
-        obsolete.
+        """Return whether the pass should continue.
+
+        A rate-limited pass waits here while a manual pass runs. If the manual pass completes, it
+        has read everything, and the rate-limited pass ends.
         """
         if bucket is None:
             return True
@@ -141,8 +143,10 @@ class ScrubScanner:
         return last is not None
 
     async def _within_table(self, position: Position, key: bytes) -> bytes:
-        """Return the position after ``key``, skipping rows added since the scan entered its
-        table.
+        """Return where to continue after ``key``.
+
+        Rows beyond the table's last key at the time that the scan entered it are skipped, so that a
+        growing table cannot keep the pass running.
         """
         table = key[: keys.PREFIX_BYTES]
         if not position.table_end.startswith(table):
@@ -168,7 +172,9 @@ class ScrubScanner:
             if group[0].size_bytes > SLICE_BYTES:
                 checked = [await self._check_in_slices(group[0], bucket)]
             else:
-                await bucket.take(sum(max(one.size_bytes, SCRUB_FILE_BYTES_MIN) for one in group))
+                await bucket.take(
+                    sum(max(expected.size_bytes, SCRUB_FILE_BYTES_MIN) for expected in group)
+                )
                 async with self._budget.step():
                     checked = await self._checker.check(group)
             await self._record_results(checked, position)
@@ -189,7 +195,7 @@ class ScrubScanner:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(SCRUB_PARALLEL):
                     tasks.create_task(work())
-        # Python 3.11.2 would wrap an error raised from ``except*``.
+        # ``except*`` is not used, because Python 3.11.2 would wrap the error raised from it.
         except ExceptionGroup as errors:
             raise first_error(errors) from errors
 
@@ -211,22 +217,24 @@ class ScrubScanner:
         return Checked(expected=expected, state=ReplicaState.SOUND)
 
     async def _record_results(self, checked: Sequence[Checked], position: Position) -> None:
-        for one in checked:
+        for result in checked:
             position.blobs_done += 1
-            position.bytes_done += one.expected.size_bytes
-            if one.state is ReplicaState.UNREADABLE:
-                self._count_unreadable(position, one.why)
-            elif one.state is not ReplicaState.SOUND:
+            position.bytes_done += result.expected.size_bytes
+            if result.state is ReplicaState.UNREADABLE:
+                self._count_unreadable(position, result.why)
+            elif result.state is not ReplicaState.SOUND:
                 try:
-                    is_lost = await self._repairer.report_bad(one)
+                    is_lost = await self._repairer.report_bad(result)
                 except DiskFull as error:
-                    self._count_unreadable(position, f"{one.why}; it cannot be put away: {error}")
+                    self._count_unreadable(
+                        position, f"{result.why}; it cannot be put away: {error}"
+                    )
                 else:
                     position.found += is_lost
 
     def _count_unreadable(self, position: Position, why: str) -> None:
         position.unreadable += 1
-        self._seldom.warning("scrub.replica.unreadable", "", why=why)
+        self._limited_log.warning("scrub.replica.unreadable", "", why=why)
 
 
 def _expected(record: BlobRecord) -> Expected:

@@ -36,19 +36,23 @@ class Position:
 
 
 class SavedScrubState(NamedTuple):
-    """The paced pass's position, and the end time and unreadable count of the last full pass."""
+    """The rate-limited pass's position, and the results of the last complete pass."""
 
     position: Position
     last_pass_ms: int | None = None
     last_unreadable: int = 0
-    paced_s: int = 0  # How long the last paced pass took.
+    paced_s: int = 0  # How long the last rate-limited pass took.
 
 
 class ScrubStateFile:
-    """Persists the paced pass's position. The file is only a hint, so it is never synced."""
+    """Persists the rate-limited pass's position. The file is only a hint, so it is never synced."""
 
     def __init__(self, path: Path, node: NodeId) -> None:
-        """A new incarnation of ``node`` ignores the file: it had damage, and must reread all."""
+        """The file is valid only for the incarnation ``node``.
+
+        A node gets a new incarnation after its catalog was damaged, and then has to read all its
+        files again.
+        """
         self._path = path
         self._node = node
 

@@ -54,7 +54,8 @@ _BARRIER_RETRY_S: Final = 0.25
 WATCH_INTERVAL_S: Final = 5.0  # How often the paced job checks on repairs and reports its figures.
 _REPORT_S: Final = 0.5
 _NAMES_S: Final = 60.0
-# With more lost blobs, as during a restore, a check covers only some, and names are found rarely.
+# A restore can leave more lost blobs than this. Each check then covers only this many, and the
+# search for their objects pauses for ``_NAMES_PAUSE_FACTOR`` times its duration.
 _FEW_LOST_BLOBS: Final = 2000
 _NAMES_PAUSE_FACTOR: Final = 20
 _RETRY_S: Final = 60.0
@@ -72,7 +73,7 @@ class ScrubNow(Job[ScrubFigures, ScrubFigures], frozen=True):
 def pause_between_passes_s(
     *, blob_count: int, size_bytes: int, bytes_s: int, last_pass_s: float
 ) -> float:
-    """The pause grows with the store, but lets the next pass finish within a month."""
+    """Return the pause, which grows with the store but lets the next pass finish within a month."""
     size_share = max(blob_count / LARGE_STORE_BLOBS, size_bytes / LARGE_SCRUB_BYTES)
     wanted_s = max(size_share * SCRUB_PERIOD_S_MAX, SCRUB_PERIOD_S)
     next_pass_s = _DURATION_MARGIN * max(last_pass_s, size_bytes / bytes_s)
@@ -181,8 +182,9 @@ class Scrub:
         return self._progress.values(repairer.lost_blobs, unrepaired=len(repairer.unrepaired))
 
     async def _catch_up(self) -> None:
-        """Wait for a read barrier, as a restarted node may lack recent writes. Raises:
-        Unavailable.
+        """Wait for a read barrier, because a restarted node may lack recent writes.
+
+        Raises: Unavailable.
         """
         for _ in range(_BARRIER_ATTEMPTS - 1):
             with suppress(Unavailable):
@@ -224,11 +226,11 @@ class Scrub:
     async def _watch(self, report: Report[ScrubFigures]) -> None:
         """Periodically check on repairs and lost blobs, and report the figures.
 
-        A blob that no member holds is missing on every member, so the local list shows it.
+        Every node finds all lost blobs in its own catalog, so no other member is asked.
         """
         lost_blobs = self._repairer.lost_blobs
-        named_at = self._clock.monotonic()
-        naming_s = 0.0
+        searched_at = self._clock.monotonic()
+        search_s = 0.0
         while True:
             try:
                 await self._repairer.scan_missing()
@@ -238,11 +240,11 @@ class Scrub:
                 # Finding names scans every key, so it does not run for each page.
                 pause_s = 0.0 if self._repairer.has_scanned_missing else _NAMES_S
                 if len(lost_blobs) > _FEW_LOST_BLOBS:
-                    pause_s = max(pause_s, _NAMES_PAUSE_FACTOR * naming_s)
-                if (began_at := self._clock.monotonic()) - named_at >= pause_s:
+                    pause_s = max(pause_s, _NAMES_PAUSE_FACTOR * search_s)
+                if (began_at := self._clock.monotonic()) - searched_at >= pause_s:
                     await lost_blobs.find_names()
-                    named_at = self._clock.monotonic()
-                    naming_s = named_at - began_at
+                    searched_at = self._clock.monotonic()
+                    search_s = searched_at - began_at
                 report(self.values())
             except (Unavailable, DiskFull) as error:
                 log.info("scrub.unseen", why=str(error))

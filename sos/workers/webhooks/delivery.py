@@ -88,7 +88,9 @@ class WebhookDelivery:
         listed: set[tuple[str, str]] = set()
         after = ""
         while rows := self._access.peek(partial(list_deliveries, after=after, limit=_PAGE_ROWS)):
-            listed.update((row.bucket, each.webhook) for row in rows for each in row.deliveries)
+            listed.update(
+                (row.bucket, delivery.webhook) for row in rows for delivery in row.deliveries
+            )
             after = rows[-1].bucket
             await asyncio.sleep(0)  # Let requests run.
         return listed
