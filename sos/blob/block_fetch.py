@@ -218,10 +218,10 @@ class BlockFetcher:
         if self._locate is None or not wanted.may_move:
             return False
         location = await self._locate(wanted.blob_id)
-        known = {one.node for one in wanted.holders}
+        known = {holder.node for holder in wanted.holders}
         if wanted.is_resync and wanted.stripe is None:
             known.add(self._self_id)
-        has_new_holder = any(one.node not in known for one in location.holders)
+        has_new_holder = any(holder.node not in known for holder in location.holders)
         if not has_new_holder and location.stripe in (None, wanted.stripe):
             return False
         wanted.holders, wanted.stripe = location
@@ -252,9 +252,9 @@ class BlockFetcher:
 
         The blocks end at that replica's next corrupt block.
         """
-        others = [one for one in self._members() if one.node != self._self_id]
+        others = [member for member in self._members() if member.node != self._self_id]
         before = start
-        for source in (None, *(one for one in others if not self._peers.is_down(one))):
+        for source in (None, *(member for member in others if not self._peers.is_down(member))):
             with suppress(Unavailable, FileNotFoundError, Corruption):
                 async with aclosing(
                     self._from(source, wanted, start, stop, allow_quarantined=True)

@@ -1,7 +1,7 @@
 """Reads the blob files of the store's other drives from the page cache, without their gateways.
 
-Only a drive's own gateway waits for its disk and judges its files. After a cache miss or any
-failure here, the caller asks that gateway. No file stays open between two blocks.
+Only a drive's own gateway waits for its disk, and reports its files as missing or corrupt. After a
+cache miss or any failure here, the caller asks that gateway. No file stays open between two blocks.
 """
 
 from __future__ import annotations
@@ -35,12 +35,16 @@ class DriveCaches:
     async def read(
         self, node: NodeId, blob_id: BlobId, start: int, stop: int
     ) -> CachedRange | None:
-        """Return a verified range, or None within ``BUSY_S``. Raises: Unavailable."""
+        """Return a verified range, or None if it is not available within ``BUSY_S``.
+
+        Raises: Unavailable.
+        """
         if node not in self._directories:
             return None
         reader, thread = self._readers[self._directories[node]]
         if thread.is_behind(BUSY_S):
             return None
         job = thread.submit(reader.read, blob_id, start, stop)
-        await asyncio.wait((job,), timeout=BUSY_S)  # A late job keeps the thread behind.
+        # A job that takes longer keeps running, and later reads skip this drive until it ends.
+        await asyncio.wait((job,), timeout=BUSY_S)
         return job.result() if job.done() else None

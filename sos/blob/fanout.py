@@ -156,7 +156,11 @@ class FanOut:
                 raise self._unavailable()
 
     def _is_overloaded(self, began_s: float) -> bool:
-        """Whether a substitute would be as slow as the members, and the client would give up."""
+        """Return whether the write should fail now instead of waiting for substitutes.
+
+        This is so when half of the time is used up and the cluster's disks are at their slowest. A
+        substitute would then be just as slow, and the client would time out first.
+        """
         is_late = self._clock.monotonic() - began_s > BLOB_DURABLE_S_MAX / 2
         return is_late and deadline_factor(self._slowdown.disk_wait_s()) == DEADLINE_FACTOR_MAX
 
@@ -210,7 +214,7 @@ class FanOut:
         ]
 
     async def _wait_for_disks(self, seconds: float) -> bool:
-        """Like ``_wait``, but stretched, also if the disks become slow meanwhile."""
+        """Like ``_wait``, but extend the timeout if the disks are slow or become slow meanwhile."""
         waited_s = 0.0
         while (allowed_s := self._slowdown.disk_stretched(seconds)) > waited_s:
             if await self._wait(allowed_s - waited_s):

@@ -35,8 +35,9 @@ class BlobIds:
         self._left = self._count = self._directory = 0
 
     def of_inline_body(self, index: int) -> BlobId:
-        """Return an id for an inline body. It is outside any run, to keep runs of files
-        contiguous.
+        """Return an id for an inline body.
+
+        The id is not part of a run, so that the runs of files stay contiguous.
         """
         return BlobId(index.to_bytes(8, "big") + self._source.random_bytes(8))
 
@@ -61,10 +62,13 @@ class BlobIds:
 
 
 def id_prefix(index: int) -> bytes:
-    """Return the bound that exactly the ids with a lower applied index sort below."""
+    """Return a bound that sorts above an id exactly if the id's index is below ``index``."""
     return index.to_bytes(8, "big")
 
 
 def is_fragment_id(blob: BlobId) -> bool:
-    """This is only a hint for an id of a release up to 0.6.0, which drew the byte at random."""
+    """Return whether the id has the mark of a fragment.
+
+    Releases up to 0.6.0 drew that byte at random, so for their ids the result is only a hint.
+    """
     return blob[_MARK_AT] == _FRAGMENT_MARK

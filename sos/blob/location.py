@@ -33,7 +33,10 @@ class Stripe(NamedTuple):
         """Map ``[start, stop)`` of the blob to fragment numbers, each with a start and a stop."""
         size = self.slice_bytes
         numbers = range(start // size, -(-stop // size)) if start < stop else ()
-        return [(n, max(start - n * size, 0), min(stop - n * size, size)) for n in numbers]
+        return [
+            (number, max(start - number * size, 0), min(stop - number * size, size))
+            for number in numbers
+        ]
 
 
 class Location(NamedTuple):
@@ -46,4 +49,4 @@ class Location(NamedTuple):
         """Return the id and the holders of each file that a reader of the blob may need."""
         if self.stripe is None:
             return [(blob_id, self.holders)]
-        return [(one.blob_id, one.holders) for one in self.stripe.fragments]
+        return [(fragment.blob_id, fragment.holders) for fragment in self.stripe.fragments]

@@ -237,8 +237,10 @@ class BlobWriter:
         resort all members are tried, because one may just have come back.
         """
         up = [member for member in members if not self._peers.is_down(member)]
-        free = [member for member in up if not self._slow_peers.has_backlog(member.node)]
-        return next((some for some in (free, up) if len(some) >= quorum), list(members))
+        without_backlog = [member for member in up if not self._slow_peers.has_backlog(member.node)]
+        if len(without_backlog) >= quorum:
+            return without_backlog
+        return up if len(up) >= quorum else list(members)
 
     def open_fragment(
         self, member: PeerAddress, blob_id: BlobId, size_bytes: int, changed: Callable[[], None]

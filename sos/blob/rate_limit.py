@@ -32,7 +32,7 @@ _IDLE_SHARE: Final = 0.5
 # A monthly scrub and a daily inventory of a full 8 TB hard disk need about a tenth of its time.
 _GUARANTEED_SHARE: Final = 0.15
 _BUSY_S: Final = 2.0  # A disk counts as busy for this long after another request was seen.
-_DEBT_S_MAX: Final = 30.0  # A stalled disk or a long urgent pass causes no longer pause.
+_DEBT_S_MAX: Final = 30.0  # The longest pause, even after a stalled disk or a long urgent pass.
 
 
 async def unthrottled(size_bytes: int) -> None:
@@ -106,7 +106,7 @@ class DiskBudget:
 
     @asynccontextmanager
     async def step(self) -> AsyncGenerator[None, None]:
-        """Wait for the debt of earlier steps. Later steps cannot prolong the wait."""
+        """Wait until the disk time of earlier steps is paid off. Later steps do not add to it."""
         wait_s = self._repaid_at - self._clock.monotonic()
         if wait_s > _BURST_S:
             await asyncio.sleep(wait_s)
@@ -115,7 +115,7 @@ class DiskBudget:
 
     @asynccontextmanager
     async def urgent_step(self) -> AsyncGenerator[None, None]:
-        """Start at once, at the expense of the routine steps."""
+        """Start at once. The step's disk time is charged to the routine steps."""
         began_at = self._clock.monotonic()
         was_busy = self._is_disk_behind(0)
         try:

@@ -226,10 +226,10 @@ class BlobReader:
             raise
 
     async def is_here(self, *, blob_id: BlobId, size_bytes: int, crc64: bytes) -> bool:
-        """Read the whole local replica, listed in the catalog or not, and return whether it is
-        valid.
+        """Read the whole local replica, and return whether it is valid.
 
-        Raises: Unavailable if a complete local download has not been verified yet.
+        The catalog need not list the replica. Raises: Unavailable if a complete local download has
+        not been verified yet.
         """
         is_downloaded = await self._files.has_complete_download(blob_id, size_bytes)
         if await self.blocks.has_valid_local_replica(

@@ -1,10 +1,10 @@
-"""Deletes the replicas of a failed or rejected write, so that they need not wait for the sweep.
+"""Deletes the replicas of a failed or rejected write, without waiting for garbage collection.
 
 One request is not enough for a member that has stalled. The member may miss the request, or handle
 it before the write, which travels on another connection and can reach another gateway.
 
-The sweep removes the replicas whose deletion is given up. A write with an unknown outcome must
-delete nothing, because its command may still commit.
+If all requests fail, garbage collection later removes the replica as an orphan. A write with an
+unknown outcome must delete nothing, because its command may still commit.
 """
 
 from __future__ import annotations
@@ -53,7 +53,10 @@ class ReplicaDeleter:
             self._schedule(member, blob_id, may_arrive=False)
 
     def delete_unconfirmed(self, member: PeerAddress, blob_id: BlobId) -> None:
-        """Keep asking a member that may still store the blob, whatever that member answers."""
+        """Repeat the request for two minutes, because the member may yet store the blob.
+
+        A successful request proves nothing here, as the write may arrive after it.
+        """
         self._schedule(member, blob_id, may_arrive=True)
 
     async def close(self) -> None:
@@ -76,7 +79,7 @@ class ReplicaDeleter:
             async with self._locks[member.node]:
                 with suppress(Unavailable):
                     if self._is_named(blob_id):
-                        return  # Only a copy of the blob had failed, as to a substitute.
+                        return  # The write committed, and only this member's replica had failed.
                     if self._peers.is_suspect(member.node):
                         continue
                     if await self._request(member, blob_id) and not may_arrive:

@@ -18,14 +18,16 @@ from sos.catalog.schema.model import BlobId, NodeId
 
 
 def least_busy_first(
-    holders: Sequence[PeerAddress], under_way: Counter[NodeId], blob_id: BlobId
+    holders: Sequence[PeerAddress], pulls_in_flight: Counter[NodeId], blob_id: BlobId
 ) -> list[PeerAddress]:
     """Order ``holders`` by their number of pulls in flight, fewest first.
 
     Without this, all pulls would end up queued at the slowest holder.
     """
     first = crc32(blob_id) % max(len(holders), 1)  # Ties are broken by blob id, to spread the load.
-    return sorted([*holders[first:], *holders[:first]], key=lambda one: under_way[one.node])
+    return sorted(
+        [*holders[first:], *holders[:first]], key=lambda holder: pulls_in_flight[holder.node]
+    )
 
 
 class ReplicaPuller:
@@ -83,7 +85,7 @@ class ReplicaPuller:
             return True
         if await self._files.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64):
             return False
-        # The quarantine leaves a file in place only if its second reading finds it valid.
+        # ``quarantine`` read the file again, and found it either valid or missing.
         return await self._files.exists(blob_id)
 
     async def _copy(
@@ -96,12 +98,13 @@ class ReplicaPuller:
     ) -> int:
         """Download the replica and return the bytes transferred.
 
-        ``resume`` resumes the partial download of an earlier attempt. Raises: DamagedCopy.
+        ``resume`` resumes the partial download of an earlier attempt. Raises:
+        CorruptPartialDownload.
         """
         size_bytes = wanted.size_bytes
         async with await self._files.create_replica(wanted.blob_id, size_bytes) as sink:
-            begun = await sink.resume(size_bytes, throttle) if resume else 0
-            blocks = self._blocks.fetch(wanted, begun, size_bytes, local=False)
+            resumed_bytes = await sink.resume(size_bytes, throttle) if resume else 0
+            blocks = self._blocks.fetch(wanted, resumed_bytes, size_bytes, local=False)
             async with aclosing(blocks):
                 async for block in blocks:
                     await sink.write(block)
@@ -110,7 +113,7 @@ class ReplicaPuller:
                     await throttle(len(block))
             if sink.size_bytes != size_bytes or sink.crc64 != wanted.crc64:
                 # A power loss may have corrupted the resumed part, which was not synced.
-                error = CorruptPartialDownload if begun else Corruption
+                error = CorruptPartialDownload if resumed_bytes else Corruption
                 raise error(f"blob {wanted.blob_id.hex()}: whole-blob checksum mismatch")
             await sink.commit()
-            return size_bytes - begun
+            return size_bytes - resumed_bytes

@@ -52,7 +52,11 @@ class RetainedBody:
         return True
 
     async def receive(self, timeout_s: float) -> bool:
-        """Return whether the body or the memory ended in time. Raises: the errors of ``chunks``."""
+        """Wait up to ``timeout_s``, and return whether receiving has ended.
+
+        It ends when the body is complete or no more memory is available. Raises: the errors of
+        ``chunks``.
+        """
         self._receiving = self._receiving or asyncio.create_task(self._retain())
         await asyncio.wait((self._receiving,), timeout=timeout_s)
         if is_done := self._receiving.done():

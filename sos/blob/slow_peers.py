@@ -80,10 +80,8 @@ class SlowPeers:
 
         If this returns True, the caller must call ``ended`` later.
         """
-        if (
-            sum(one.unsent_bytes for one in (stream, *self._late_streams()))
-            > self._buffer_bytes_max * 2 // 3
-        ):
+        unsent_bytes = sum(late.unsent_bytes for late in (stream, *self._late_streams()))
+        if unsent_bytes > self._buffer_bytes_max * 2 // 3:
             stream.abort_stream("replica did not finish in time")
             return False
         self._lingering[stream.node][stream] = self._clock.monotonic()
@@ -104,8 +102,9 @@ class SlowPeers:
         ) >= self._slowdown.disk_stretched(BACKLOG_S)
 
     def shed_load(self) -> None:
-        """Drop members whose buffered data is not draining. Called while uploads wait for
-        memory.
+        """Drop the members whose buffered data is not draining.
+
+        Uploads call this while they wait for memory.
         """
         now = self._clock.monotonic()
         if now - self._polled_at < self._slowdown.stretched(_OVERDUE_S):

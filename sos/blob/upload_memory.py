@@ -127,7 +127,8 @@ class UploadMemory:
             return
         try:
             async with asyncio.timeout(BODY_IDLE_S_MAX):
-                # ``shed_load`` needs a timer anyway, and a release then has nobody to wake.
+                # This polls instead of waiting for an event, because ``shed_load`` needs a timer
+                # anyway.
                 while self.ledger.held_bytes > self.held_bytes_max:
                     shed_load()
                     await asyncio.sleep(_POLL_S)

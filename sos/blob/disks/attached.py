@@ -106,13 +106,13 @@ class AttachedDisks:
         self._hung_s = hung_s
         self._record: DiskRecord | None = None
         self._attachments: dict[tuple[str, int], _Attachment] = {}
-        self._turn = asyncio.Lock()
+        self._refresh_lock = asyncio.Lock()
         self._measuring: dict[BlobDirectory, asyncio.Task[None]] = {}
 
     async def refresh(self) -> None:
         """Return once this gateway uses the disks of the current record. Raises: Unavailable."""
         if self._read() != self._record:
-            async with self._turn:
+            async with self._refresh_lock:
                 if (record := self._read()) != self._record:
                     await self._apply(record)
 
@@ -127,7 +127,11 @@ class AttachedDisks:
 
     async def _apply(self, record: DiskRecord | None) -> None:
         assert record is not None
-        wanted = {(d.disk_id, d.attachment): d for d in record.disks if d.state.is_read}
+        wanted = {
+            (known.disk_id, known.attachment): known
+            for known in record.disks
+            if known.state.is_read
+        }
         for key in self._attachments.keys() - wanted.keys():
             self._attachments.pop(key).release()
         self.update()
@@ -137,9 +141,16 @@ class AttachedDisks:
             await self._attachments[key].follow(known)
         self.home_state = record.home
         self.update()
-        closed = [a for a in self._attachments.values() if not a.directory and not a.guard.reason]
+        unopened = [
+            attachment
+            for attachment in self._attachments.values()
+            if not attachment.directory and not attachment.guard.reason
+        ]
         for outcome in await asyncio.gather(
-            *(self._attach(one, record.marker_of(one.known)) for one in closed),
+            *(
+                self._attach(attachment, record.marker_of(attachment.known))
+                for attachment in unopened
+            ),
             return_exceptions=True,
         ):
             if outcome is not None:
@@ -147,7 +158,10 @@ class AttachedDisks:
         self._record = record
 
     async def _attach(self, attachment: _Attachment, marker: Marker) -> None:
-        """Raises: Unavailable for a shortage, after which the next refresh tries again."""
+        """Open a disk, or mark it as failed.
+
+        Raises: Unavailable for a shortage of resources, after which the next refresh tries again.
+        """
         guard = attachment.guard
         try:
             async with self.cpu.running_timeout(self._hung_s):
@@ -179,9 +193,14 @@ class AttachedDisks:
     def update(self) -> None:
         """Take failed disks out of service, and leave a note about each for the core."""
         self.others = [
-            OpenDisk(path=a.known.path, directory=a.directory, state=a.known.use, checker=a.checker)
-            for a in self._attachments.values()
-            if a.directory is not None and a.guard.reason is None
+            OpenDisk(
+                path=attachment.known.path,
+                directory=attachment.directory,
+                state=attachment.known.use,
+                checker=attachment.checker,
+            )
+            for attachment in self._attachments.values()
+            if attachment.directory is not None and attachment.guard.reason is None
         ]
         self.is_single = not self.others and self.home_state is DiskState.ACTIVE
         for attachment in self._attachments.values():
@@ -194,7 +213,7 @@ class AttachedDisks:
                     log.error("gateway.disk.lost", path=attachment.known.path, reason=reason)
 
     async def follow_forever(self, home: BlobDirectory) -> None:
-        """Follow the record, measure the free space, and give up disks that hang."""
+        """Follow the record, measure the free space, and take hung disks out of service."""
         while True:
             with suppress(Unavailable):
                 await self.refresh()
@@ -204,7 +223,7 @@ class AttachedDisks:
                     attachment.guard.abandon(f"a read or write took more than {limit_s:.0f} s")
             self.update()
             directories = (
-                [] if self._record is None else [home, *(d.directory for d in self.others)]
+                [] if self._record is None else [home, *(disk.directory for disk in self.others)]
             )
             for directory in directories:
                 if directory not in self._measuring:
@@ -246,7 +265,7 @@ class DiskGuard:
         return _GuardedThreads(self, count, name)
 
     def fail(self, reason: str) -> None:
-        """Give up the disk because of an error, and report that."""
+        """Take the disk out of service because of an error, and report that."""
         self.abandon(reason)
         self._on_failure()
 

@@ -25,17 +25,21 @@ class AllDisksChecker:
                     yield disk.checker or self._home
 
     async def check(self, group: Sequence[Expected]) -> list[Checked]:
-        results = {one.expected: one for one in await self._home.check(group)}
+        results = {checked.expected: checked for checked in await self._home.check(group)}
 
         def missing() -> list[Expected]:
-            return [one for one in group if results[one].state is ReplicaState.MISSING]
+            return [
+                expected for expected in group if results[expected].state is ReplicaState.MISSING
+            ]
 
         if missing():
             async for checker in self._after_a_miss():
                 if rest := missing():
                     with suppress(DiskLost):
-                        results |= {one.expected: one for one in await checker.check(rest)}
-        return [results[one] for one in group]
+                        results |= {
+                            checked.expected: checked for checked in await checker.check(rest)
+                        }
+        return [results[expected] for expected in group]
 
     async def slices(self, expected: Expected) -> AsyncGenerator[int, None]:
         others = self._after_a_miss()

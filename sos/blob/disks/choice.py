@@ -19,8 +19,8 @@ from sos.blob.store.directory import BlobDirectory
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk_usage import DiskState
 
-# A client's blob has no known size yet. It avoids a disk that has room neither for the largest blob
-# nor for this share of the most room on any disk.
+# The size of a client's blob may not be known yet. A disk then counts as too full if it has room
+# neither for the largest blob nor for an eighth of the room of the emptiest disk.
 _BLOB_BYTES_MAX: Final = 5 * GIB
 _ROOM_SHARE: Final = 8
 _HASH_BYTES: Final = 6
@@ -43,12 +43,16 @@ def read_order(disks: Sequence[OpenDisk], blob_id: BlobId) -> list[BlobDirectory
 def write_order(disks: Sequence[OpenDisk], blob_id: BlobId, size_bytes: int) -> list[BlobDirectory]:
     """Return the disks that take blobs, best first. ``size_bytes`` is 0 if it is unknown."""
     active = [disk for disk in disks if disk.state is DiskState.ACTIVE]
-    most = max((disk.directory.room_bytes for disk in active), default=0)
-    needed = size_bytes or min(most // _ROOM_SHARE, _BLOB_BYTES_MAX)
+    most_room_bytes = max((disk.directory.room_bytes for disk in active), default=0)
+    needed_bytes = size_bytes or min(most_room_bytes // _ROOM_SHARE, _BLOB_BYTES_MAX)
 
     def rank(disk: OpenDisk) -> tuple[bool, bool, float]:
         directory = disk.directory
-        return directory.room_bytes <= needed, directory.is_behind(STALLED_S), _cost(disk, blob_id)
+        return (
+            directory.room_bytes <= needed_bytes,
+            directory.is_behind(STALLED_S),
+            _cost(disk, blob_id),
+        )
 
     return [disk.directory for disk in sorted(active, key=rank)]
 

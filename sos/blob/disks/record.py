@@ -54,7 +54,7 @@ class KnownDisk:
     attachment: int = 0  # Rises whenever the gateways must open the disk afresh.
     total_bytes: int = 0
     reserve_bytes: int = 0
-    mount_point: str = "/"  # Of the disk's file system, when the disk was last attached.
+    mount_point: str = "/"  # Where the disk's file system was mounted when it was last attached.
     is_from_flag: bool = False  # False if only `sos disk add` has named the disk.
     has_duplicates: bool = False  # Its blobs may have been restored while the disk was lost.
 

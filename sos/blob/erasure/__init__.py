@@ -1,1 +1,5 @@
-"""Erasure coding of blobs: the code itself, and reads from fragments."""
+"""Erasure coding of blobs.
+
+``codec`` is the Reed-Solomon code. ``reader`` reads encoded blobs, and ``rows`` decodes the blocks
+that are missing. ``writer`` stores the fragments of an upload.
+"""

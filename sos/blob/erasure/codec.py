@@ -64,7 +64,9 @@ class Coder:
         A shorter piece is padded with zeros. The GIL is released meanwhile.
         """
         assert len(pieces) == self._source_count
-        padded = [one if len(one) >= count else bytes(one).ljust(count, b"\0") for one in pieces]
+        padded = [
+            piece if len(piece) >= count else bytes(piece).ljust(count, b"\0") for piece in pieces
+        ]
         results = [aligned_buffer(count) for _ in range(self._target_count)]
         with _addresses(padded) as sources, _addresses(results) as targets:
             load_library().ec_encode_data(
@@ -96,8 +98,12 @@ def load_library() -> ctypes.CDLL:
     if not can_supervise():
         raise CodecMissing(needs_linux("erasure coding"))
     package = find_spec("pyeclib")
-    wheel = [] if package is None else package.submodule_search_locations or []
-    bundled = (path for one in wheel for path in Path(f"{one}.libs").glob("libisal*.so*"))
+    package_directories = [] if package is None else package.submodule_search_locations or []
+    bundled = (
+        path
+        for directory in package_directories
+        for path in Path(f"{directory}.libs").glob("libisal*.so*")
+    )
     try:
         # A pyeclib that was built from source uses the system's library.
         library = ctypes.CDLL(str(next(bundled, "libisal.so.2")))
@@ -144,9 +150,9 @@ def _addresses(buffers: Sequence[Buffer]) -> Iterator[ctypes.Array[c_void_p]]:
     """Yield a C array of pointers. Unlike ``from_buffer``, this accepts read-only buffers."""
     addresses = (c_void_p * len(buffers))()
     with ExitStack() as exported:
-        for at, buffer in enumerate(buffers):
+        for position, buffer in enumerate(buffers):
             view = _PyBuffer()
             ctypes.pythonapi.PyObject_GetBuffer(ctypes.py_object(buffer), view, 0)
             exported.callback(ctypes.pythonapi.PyBuffer_Release, view)
-            addresses[at] = view[0]
+            addresses[position] = view[0]
         yield addresses

@@ -42,7 +42,10 @@ class FragmentReader:
 
     def seems_readable(self, stripe: Stripe) -> bool:
         """Return whether enough fragments have a holder that is not known to be down."""
-        return sum(self._blocks.is_up(one.holders) for one in stripe.fragments) >= stripe.data_count
+        return (
+            sum(self._blocks.is_up(fragment.holders) for fragment in stripe.fragments)
+            >= stripe.data_count
+        )
 
     async def read(self, wanted: BlobRead, stripe: Stripe, start: int, stop: int) -> Blocks:
         """Yield ``[start, stop)`` of a blob. Raises: as ``RowReader.read``."""
@@ -71,11 +74,14 @@ class FragmentReader:
         return self._rows(stripe, targets, sources, 0, stripe.slice_bytes, verifies=False)
 
     def _suits_one_pass(self, wanted: BlobRead, stripe: Stripe) -> bool:
-        """One pass saves round trips for short slices, and a second transfer in a degraded read."""
+        """Return whether to read the whole blob with ``_read_in_one_pass``.
+
+        That saves round trips for short slices, and a second transfer in a degraded read.
+        """
         if wanted.size_bytes > min(_ONE_PASS_BYTES_MAX, self._read_ahead.free_bytes):
             return False
         data = stripe.fragments[: stripe.data_count]
-        if all(self._blocks.is_up(one.holders) for one in data):
+        if all(self._blocks.is_up(fragment.holders) for fragment in data):
             return stripe.slice_bytes <= BLOCK_BYTES
         return True
 
@@ -137,5 +143,7 @@ class FragmentReader:
             return Source(blocks, number, wanted, stop)
 
         numbers = sorted(range(len(stripe.fragments)), key=cost)
-        listed = [source(n, is_listed=True) for n in numbers if stripe.fragments[n].holders]
-        return listed + [source(n, is_listed=False) for n in numbers]
+        listed = [
+            source(number, is_listed=True) for number in numbers if stripe.fragments[number].holders
+        ]
+        return listed + [source(number, is_listed=False) for number in numbers]

@@ -53,7 +53,8 @@ class Source:
             if stop >= self._stop:  # Only a stream that has ended can reuse its connection.
                 await anext(self._stream, None)
         except (Unavailable, Corruption) as error:
-            self._stream, self.is_unreachable = None, isinstance(error, Unavailable)
+            self._stream = None
+            self.is_unreachable = isinstance(error, Unavailable)
             return None
         self._position = stop
         self.is_unreachable = False
@@ -83,7 +84,8 @@ class RowReader:
         With ``verifies``, the targets are data fragments, and what is decoded of them is checked.
         """
         self._verifies = verifies
-        self._checksums: dict[int, int] = {}  # Of each target whose first row was decoded.
+        # The running checksum of each target that has been decoded from its first row on.
+        self._checksums: dict[int, int] = {}
         self._stripe = stripe
         self._targets = targets
         self._sources = sources
@@ -94,7 +96,9 @@ class RowReader:
         pieces = await self._collect(start, stop)
         if missing := [number for number in self._targets if number not in pieces]:
             known = sorted(pieces)
-            decoded = await Coder(known, missing).run([pieces[n] for n in known], stop - start)
+            decoded = await Coder(known, missing).run(
+                [pieces[number] for number in known], stop - start
+            )
             for number, piece in zip(missing, decoded, strict=True):
                 pieces[number] = piece[: max(self._stripe.fragments[number].size_bytes - start, 0)]
                 self._on_decoded(len(pieces[number]))
@@ -109,17 +113,17 @@ class RowReader:
     async def _check_decoding(
         self, pieces: dict[int, memoryview], known: list[int], decoded: list[int]
     ) -> None:
-        """Compute a verified parity piece back from the decoded pieces, and compare it.
+        """Compute a parity piece from the decoded pieces, and compare it with the stored one.
 
-        The checksums of a fragment's blocks are lost with its file.
+        There is no other check for a decoded block, because its checksum was in the lost file.
         """
         parity = known[-1]
         data_count = self._stripe.data_count
         assert max(decoded) < data_count <= parity
         others = (decoded + known)[:data_count]
         coder = Coder(others, [parity])
-        (again,) = await coder.run([pieces[n] for n in others], len(pieces[parity]))
-        if crc64nvme(again) != crc64nvme(pieces[parity]):
+        (recomputed,) = await coder.run([pieces[number] for number in others], len(pieces[parity]))
+        if crc64nvme(recomputed) != crc64nvme(pieces[parity]):
             blob_id = self._stripe.fragments[decoded[0]].blob_id
             raise Corruption(f"fragment {blob_id.hex()}: the decoded bytes contradict the parity")
 

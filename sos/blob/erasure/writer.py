@@ -1,4 +1,4 @@
-"""Writes the fragments of one upload in parallel, and gives up early because a client waits."""
+"""Writes the fragments of one upload in parallel, with short timeouts because a client waits."""
 
 from __future__ import annotations
 
@@ -74,11 +74,11 @@ class FragmentWriter:
         sizes = [0] * len(streams)
         crcs = [0] * len(streams)
         async for row in rows:
-            for at, block in enumerate(row):
+            for column, block in enumerate(row):
                 if block:
-                    streams[at].push(piece := Piece(block, crc64nvme(block)))
-                    crcs[at] = combine_crc64nvme(crcs[at], piece.crc, len(block))
-                    sizes[at] += len(block)
+                    streams[column].push(piece := Piece(block, crc64nvme(block)))
+                    crcs[column] = combine_crc64nvme(crcs[column], piece.crc, len(block))
+                    sizes[column] += len(block)
             self._lag_left_s += _LAG_PER_BLOCK_S
             await self._wait_for_all(lambda stream: stream.queued_bytes < BLOCK_BYTES)
         for stream in streams:
@@ -120,7 +120,9 @@ class FragmentWriter:
                     await self._changed.wait()
         except TimeoutError:
             if not is_over():
-                raise SlowTargets([one.node for one in self._streams if not is_done(one)]) from None
+                raise SlowTargets(
+                    [stream.node for stream in self._streams if not is_done(stream)]
+                ) from None
 
 
 def _confirmed(stream: ReplicaStream, size_bytes: int, crc: int) -> Fragment:

@@ -170,8 +170,8 @@ class BatchReader:
         """Return the blobs for which ``member`` has no file. Raises: Unavailable, Corruption."""
         question = b"".join(sorted(asked))
         async with (
-            # The deadline is short because no pull runs, and the leader sees no progress,
-            # meanwhile.
+            # The deadline is short, because no pull runs during this request, and the leader sees
+            # no progress.
             deadline(self._peers.slowdown, PEER_DEAD_S),
             self._peers.call(member, "POST", _LACKING_ROUTE, body=question) as answer,
             aclosing(answer.body()) as body,
@@ -197,13 +197,13 @@ class BatchReader:
 
         Raises: FatalStop.
         """
-        blob_ids = [one.blob_id for one in wanted]
+        blob_ids = [blob.blob_id for blob in wanted]
         async with self._files.lock_blobs(blob_ids):
             new = set(await self._files.absent_without_partial(blob_ids))
-            by_id = {one.blob_id: one for one in wanted if one.blob_id in new}
+            by_id = {blob.blob_id: blob for blob in wanted if blob.blob_id in new}
             if not by_id:
                 return frozenset()
-            await throttle(sum(one.size_bytes + RESYNC_BLOB_BYTES for one in by_id.values()))
+            await throttle(sum(blob.size_bytes + RESYNC_BLOB_BYTES for blob in by_id.values()))
             # A source may have failed since it was chosen.
             return await self._copy(self.sources(sources) or sources, by_id)
 
@@ -256,12 +256,12 @@ def _blobs_of(piece: memoryview, wanted: dict[BlobId, WantedBlob]) -> Iterator[S
     while piece:
         blob_id = BlobId(bytes(piece[:BLOB_ID_BYTES]))
         piece = piece[BLOB_ID_BYTES:]
-        one = wanted.pop(blob_id, None)
-        if one is None:
+        expected = wanted.pop(blob_id, None)
+        if expected is None:
             raise Corruption(f"blob {blob_id.hex()} was not requested")
-        data = piece[: one.size_bytes]
-        piece = piece[one.size_bytes :]
+        data = piece[: expected.size_bytes]
+        piece = piece[expected.size_bytes :]
         crc = crc64nvme(data)
-        if (len(data), crc.to_bytes(8, "big")) != (one.size_bytes, one.crc64):
+        if (len(data), crc.to_bytes(8, "big")) != (expected.size_bytes, expected.crc64):
             raise Corruption(f"blob {blob_id.hex()}: size or checksum differs from the catalog")
         yield SmallBlob(blob_id=blob_id, data=data, crc=crc)

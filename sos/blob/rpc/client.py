@@ -54,7 +54,7 @@ from sos.peer.frames import FrameError
 from sos.peer.refusals import HandshakeFailed
 from sos.peer.stream import PeerStream, Role
 
-_LISTING_S_MAX: Final = 120.0  # For the peer to list one more of its directories.
+_LISTING_S_MAX: Final = 120.0  # How long a peer may take to list one more of its directories.
 # The pool size per peer. Calls beyond it open a new connection each time.
 IDLE_CONNECTIONS_MAX: Final = 32
 # Concurrent dials per peer. TLS handshakes take CPU time, so in an unlimited burst they would all
@@ -170,7 +170,7 @@ class PeerClient:
         self._failed_dials: Counter[NodeId] = Counter()
         self._channels: dict[NodeId, put_channel.PutSender] = {}
         self._no_channel_until: dict[NodeId, float] = {}
-        identity.credentials.on_change(self._forget_unusable)
+        identity.credentials.on_change(self._close_unusable_pools)
         identity.credentials.on_change(self._close_channels)
 
     # --- health -----------------------------------------------------------------------------------
@@ -453,7 +453,7 @@ class PeerClient:
                     self.suspect(peer, down=True)
                     raise
                 self._forget_connections(peer.node)
-        self._forget_unusable()
+        self._close_unusable_pools()
         while True:
             credentials = self._identity.credentials.state
             try:
@@ -537,7 +537,7 @@ class PeerClient:
         for _, connection in self._idle.pop(node, []):
             connection.abort()
 
-    def _forget_unusable(self) -> None:
+    def _close_unusable_pools(self) -> None:
         """Release the pools of removed nodes, and all pools after the credentials changed."""
         for node, idle in tuple(self._idle.items()):
             if not any(connection.is_usable for _, connection in idle):
@@ -549,7 +549,10 @@ class PeerClient:
             channel.close(PeerUnreachable("this node is stopping"))
         for probe in self._probes.values():
             probe.cancel()
-        if tasks := [*self._probes.values(), *(one.task for one in self._channels.values())]:
+        if tasks := [
+            *self._probes.values(),
+            *(channel.task for channel in self._channels.values()),
+        ]:
             await asyncio.wait(tasks)
         for node in tuple(self._idle):
             self._forget_connections(node)

@@ -215,7 +215,11 @@ class BlobConnection(asyncio.BufferedProtocol):
 
     @property
     def is_admitted(self) -> bool:
-        """False under a retired cluster key, and without TLS once the cluster requires it."""
+        """Whether the connection's credentials are still accepted.
+
+        They are not if its cluster key was retired, or if it lacks TLS and the cluster now requires
+        it.
+        """
         return self._credentials.admits(self.stream.peer_credential)
 
     @property

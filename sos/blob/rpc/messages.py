@@ -158,7 +158,12 @@ def decode_put(content: bytes) -> tuple[int, BlobId, int]:
 
 
 def encode_stored(outcomes: list[Outcome]) -> bytes:
-    return pack([[one.number, int(one.status), one.text[:_OUTCOME_CHARS_MAX]] for one in outcomes])
+    return pack(
+        [
+            [outcome.number, int(outcome.status), outcome.text[:_OUTCOME_CHARS_MAX]]
+            for outcome in outcomes
+        ]
+    )
 
 
 def decode_stored(content: bytes) -> list[Outcome]:

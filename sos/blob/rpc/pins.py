@@ -39,7 +39,9 @@ class Pins:
         """Pin the blobs that are present for ``PIN_S``, and return them."""
         with self._locked():
             end_ns = int((self._clock.monotonic() + PIN_S) * _NS)
-            present = [b for b in blob_ids if self._exists(blob_path(self._directory, b))]
+            present = [
+                blob_id for blob_id in blob_ids if self._exists(blob_path(self._directory, blob_id))
+            ]
             for blob_id in present:
                 path = self._path(blob_id)
                 os.close(_create(path))

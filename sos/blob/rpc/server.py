@@ -132,15 +132,15 @@ class PeerServer:
         self.add_route("GET", put_channel.ROUTE, self._put_channel)
 
     def add_route(self, method: str, prefix: str, handler: Handler) -> None:
-        """Route requests of ``method`` whose path starts with ``prefix``. The longest prefix
-        wins.
+        """Route the ``method`` requests whose path starts with ``prefix``.
+
+        If several prefixes match, the longest one wins.
         """
         self._routes.append((method, prefix, handler))
         self._routes.sort(key=lambda route: -len(route[1]))
 
     async def check_replica(self, blob_id: BlobId) -> None:
-        """Check a small replica that a batch could not include, and report it if missing or
-        corrupt.
+        """Check a small replica that a batch left out, and report it if it is missing or corrupt.
 
         Raises: Unavailable if the local catalog cannot be read.
         """
@@ -191,9 +191,9 @@ class PeerServer:
         return connection.stream
 
     def _close_unadmitted(self) -> None:
-        """Close idle connections that the new credentials exclude.
+        """Close the idle connections that the new credentials exclude.
 
-        A busy one ends after its request, so that a key rotation fails no upload.
+        A busy connection is closed after its request, so that a key rotation fails no upload.
         """
         for connection in tuple(self._idle):
             if not connection.is_admitted:
@@ -280,7 +280,8 @@ class PeerServer:
             await exchange.answer(Status.BAD_REQUEST, "not a blob id")
             return
         self._check_memory()
-        purpose = next((one for one in Purpose if one == exchange.query.get("for")), Purpose.UPLOAD)
+        requested = exchange.query.get("for")
+        purpose = next((known for known in Purpose if known == requested), Purpose.UPLOAD)
         claim = Claim(purpose, _number(exchange.query.get("size"), 0))
         exchange.accept()
         async with self._files.create(blob_id, claim=claim) as sink:
@@ -444,7 +445,9 @@ def split_ids(joined: bytes | bytearray) -> list[BlobId]:
     if len(joined) % BLOB_ID_BYTES:
         raise FrameError("malformed list of blob ids")
     data = bytes(joined)
-    return [BlobId(data[i : i + BLOB_ID_BYTES]) for i in range(0, len(data), BLOB_ID_BYTES)]
+    return [
+        BlobId(data[start : start + BLOB_ID_BYTES]) for start in range(0, len(data), BLOB_ID_BYTES)
+    ]
 
 
 def _blob_id(text: str) -> BlobId | None:

@@ -36,7 +36,10 @@ _YIELDED_S_MAX: Final = 0.025
 
 @value()
 class SmallBlob:
-    """The whole data of a blob, with its CRC64NVME. Whoever keeps it holds it in ``ledger``."""
+    """The whole data of a blob, with its CRC64NVME.
+
+    Code that keeps the data must take a hold on it in ``ledger``.
+    """
 
     blob_id: BlobId
     data: Buffer
@@ -83,7 +86,10 @@ def store_batch(spool: Spool, blobs: Sequence[SmallBlob]) -> None:
 
 
 def store_group(spool: Spool, blobs: Sequence[SmallBlob], clock: Clock) -> float:
-    """Like ``store_batch``, for blobs that clients wait for. Return the fastest fsync's seconds."""
+    """Like ``store_batch``, for blobs that clients wait for.
+
+    Returns the duration of the fastest fsync, in seconds.
+    """
     with _new_files(spool, UPLOAD) as batch:
         name = spool.new_name()
         for number, blob in enumerate(blobs):

@@ -44,7 +44,7 @@ class CachedReader:
         self._blocks_max = blocks_max
         self._directory = directory
         self._disk = CachedDisk()
-        # By blob and block index, oldest first. Each array starts with 0.
+        # The running checksums by blob and block index, oldest first. Each array starts with 0.
         self._running: OrderedDict[tuple[BlobId, int], array[int]] = OrderedDict()
 
     def read(self, blob_id: BlobId, start: int, stop: int) -> CachedRange | None:
@@ -65,7 +65,8 @@ class CachedReader:
     def _read_piece(self, file: OpenedFile, blob_id: BlobId, start: int, stop: int) -> memoryview:
         if file.only_block is not None:
             return _cut(file.only_block, start, stop)
-        (index, offset), count = divmod(start, BLOCK_BYTES), stop - start
+        index, offset = divmod(start, BLOCK_BYTES)
+        count = stop - start
         block_bytes = block_size(file.layout.size_bytes, index)
         if count == block_bytes:
             return file.read_block(index)

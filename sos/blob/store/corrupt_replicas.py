@@ -22,15 +22,18 @@ class CorruptReplicaHandler:
     def report(
         self, blob_id: BlobId, *, size_bytes: int | None = None, crc64: bytes | None = None
     ) -> None:
-        """Re-verify a replica that failed a read, in the background so the request need not
-        wait.
+        """Verify a replica that failed a read again, and quarantine it if it is corrupt.
+
+        The work runs in the background, so that the request does not wait for it.
         """
         if blob_id not in self._tasks:
-            task = asyncio.ensure_future(self._put_away(blob_id, size_bytes, crc64))
+            task = asyncio.ensure_future(self._quarantine(blob_id, size_bytes, crc64))
             self._tasks[blob_id] = task
             task.add_done_callback(lambda _: self._tasks.pop(blob_id, None))
 
-    async def _put_away(self, blob_id: BlobId, size_bytes: int | None, crc64: bytes | None) -> None:
+    async def _quarantine(
+        self, blob_id: BlobId, size_bytes: int | None, crc64: bytes | None
+    ) -> None:
         try:
             moved = await self._files.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64)
         except (DiskFull, Unavailable, FatalStop):

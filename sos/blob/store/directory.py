@@ -66,17 +66,18 @@ class BlobDirectory:
         self._directory = directory
         self._disk = disk or SystemDisk()
         self._cached = cached_reader_for(directory) if isinstance(self._disk, SystemDisk) else None
-        self.cached_path: Final = directory if self._cached else ""  # Other drives may read here.
+        # The directory from which the gateways of other drives may read cached files, or "".
+        self.cached_path: Final = directory if self._cached else ""
         self._ids = ids or SystemIds()
         self._reserve_bytes = reserve_bytes
         self.encoding_room = EncodingRoom()  # As of the start of the latest upload.
         self.room_bytes = 0  # The last result of ``free_bytes``.
         self._threads = new_threads(threads, "blob")
         # Unlinking a file of several GiB can take a second, and must not delay reads and writes.
-        self._slow = new_threads(1, "blob-slow")
+        self._slow_threads = new_threads(1, "blob-slow")
         # Scanning millions of files takes minutes, and must not delay quarantine or unlinking.
         self._scanning = new_threads(1, "blob-scan")
-        self.listed_count = 0  # Of subdirectories.
+        self.listed_count = 0  # The subdirectories scanned so far, as a sign of progress.
         # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
         self._bulk = new_threads(BULK_THREADS, "blob-bulk")
         self._quarantine_directory = Quarantine(self._disk, directory)
@@ -99,7 +100,7 @@ class BlobDirectory:
         )
         self.groups = GroupCommit(self.spool, clock or SystemClock(), threads=threads)
         # For each directory, a hash of the ids that a scan has made durable.
-        self._synced: dict[str, int] = {}
+        self._synced_hashes: dict[str, int] = {}
 
     def _claim_temporary_directory(self) -> Lock:
         """Create this process's temporary directory.
@@ -219,7 +220,7 @@ class BlobDirectory:
         if not self._disk.exists(blob_path(self._directory, blob_id)):
             return False
         # Another gateway may have died between its rename and its directory fsync.
-        self._sync_names(blob_directory(self._directory, blob_id))
+        self._sync_directory(blob_directory(self._directory, blob_id))
         return True
 
     # --- batches ----------------------------------------------------------------------------------
@@ -228,12 +229,18 @@ class BlobDirectory:
         return await self._threads.submit(self._absent, blob_ids)
 
     def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        return [b for b in blob_ids if not self._disk.exists(blob_path(self._directory, b))]
+        return [
+            blob_id
+            for blob_id in blob_ids
+            if not self._disk.exists(blob_path(self._directory, blob_id))
+        ]
 
     async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """Return the blobs that have neither a file nor a partial download."""
         return await self._threads.submit(
-            lambda: [b for b in self._absent(blob_ids) if not self._partials.has(b)]
+            lambda: [
+                blob_id for blob_id in self._absent(blob_ids) if not self._partials.has(blob_id)
+            ]
         )
 
     async def has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
@@ -258,7 +265,9 @@ class BlobDirectory:
         """
         absent = await self.absent_without_partial(blob_ids)
         return await self._threads.submit(
-            lambda: [b for b in absent if not any(self._quarantine_directory.of(b))]
+            lambda: [
+                blob_id for blob_id in absent if not any(self._quarantine_directory.of(blob_id))
+            ]
         )
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
@@ -300,7 +309,7 @@ class BlobDirectory:
         Raises: Unavailable if the file cannot be read now; it then stays in place.
         """
         return await await_uncancelled(
-            self._slow.submit(self._quarantine, blob_id, size_bytes, crc64)
+            self._slow_threads.submit(self._quarantine, blob_id, size_bytes, crc64)
         )
 
     def _quarantine(self, blob_id: BlobId, size_bytes: int | None, crc64: bytes | None) -> bool:
@@ -310,11 +319,12 @@ class BlobDirectory:
             return False
         except Corruption:
             found = None
-        if (
+        is_valid = (
             found is not None
             and size_bytes in (None, found.size_bytes)
             and crc64 in (None, found.crc64)
-        ):
+        )
+        if is_valid:
             return False
         try:
             self._quarantine_directory.take(blob_id)
@@ -323,46 +333,51 @@ class BlobDirectory:
         except OSError as error:
             raise write_error(error, blob_path(self._directory, blob_id)) from error
         # The corrupt file must not reappear after a crash once it has been reported lost.
-        self._sync_names(blob_directory(self._directory, blob_id))
+        self._sync_directory(blob_directory(self._directory, blob_id))
         return True
 
     async def quarantined(self) -> list[QuarantinedFile]:
         """List all quarantined files."""
-        return await self._slow.submit(self._quarantine_directory.copies)
+        return await self._slow_threads.submit(self._quarantine_directory.list_files)
 
     async def renumber_bad(self) -> None:
         """Renumber the files that an older release quarantined. Runs when the node starts."""
-        await self._slow.submit(self._quarantine_directory.renumber)
+        await self._slow_threads.submit(self._quarantine_directory.renumber)
 
-    async def remove_quarantined(self, copies: Sequence[QuarantinedFile]) -> None:
+    async def remove_quarantined(self, files: Sequence[QuarantinedFile]) -> None:
         """Delete quarantined files, given in the order of ``quarantined``.
 
         Raises: OSError, Unavailable.
         """
-        await self._slow.submit(self._quarantine_directory.remove, copies)
+        await self._slow_threads.submit(self._quarantine_directory.remove, files)
 
     async def drop(self, blob_id: BlobId) -> bool:
-        """Unlink an unreferenced blob. Return False if it is pinned, and True if it is gone."""
-        return await self._slow.submit(self._drop, blob_id)
+        """Unlink a blob's file. Return False if it is pinned, and True if it is gone.
+
+        The caller must know that the file is no longer needed. Nothing here reads the catalog.
+        """
+        return await self._slow_threads.submit(self._drop, blob_id)
 
     def _drop(self, blob_id: BlobId) -> bool:
         path = blob_path(self._directory, blob_id)
-        # The name depends only on the id, so a retry finds a file that could not be unlinked.
-        aside = f"{self.spool.temporary_directory}/dropped-{blob_id.hex()}"
-        with self._pins.unpinned(blob_id) as unpinned:
-            if not unpinned:
+        # Unlinking a large file is slow, and the pins' lock blocks all readers that need a pin. The
+        # file is therefore only renamed under that lock, and unlinked afterwards. The temporary
+        # name depends only on the id, so a retry finds a file that could not be unlinked.
+        temporary = f"{self.spool.temporary_directory}/dropped-{blob_id.hex()}"
+        with self._pins.unpinned(blob_id) as is_unpinned:
+            if not is_unpinned:
                 return False
             hit("gc.before_unlink")
             try:
-                self._disk.rename(path, aside)
+                self._disk.rename(path, temporary)
             except OSError as error:
                 if not is_no_space(error) and not isinstance(error, FileNotFoundError):
-                    raise write_error(error, aside) from error
+                    raise write_error(error, temporary) from error
                 # There is no space for a new name, the temporary directory was removed, or the blob
                 # is already gone.
                 self._unlink(path)
-        if self._disk.exists(aside):
-            self._unlink(aside)  # Unlinking a large file is slow, so it happens outside the lock.
+        if self._disk.exists(temporary):
+            self._unlink(temporary)
         return True
 
     def _unlink(self, path: str) -> None:
@@ -379,7 +394,7 @@ class BlobDirectory:
 
     async def remove_expired_pins(self) -> None:
         """Delete the files of expired pins. Raises: Unavailable."""
-        await self._slow.submit(self._pins.remove_expired)
+        await self._slow_threads.submit(self._pins.remove_expired)
 
     # --- scan -------------------------------------------------------------------------------------
     async def list_ids(
@@ -399,10 +414,12 @@ class BlobDirectory:
             listed = self._disk.listing(path)
         except OSError as error:
             if isinstance(error, FileNotFoundError):
-                self._sync_names(path)  # This takes the disk out of service, as a write would.
+                # A missing subdirectory is a disk failure. The fsync raises the same fatal error as
+                # a write would.
+                self._sync_directory(path)
             return error
         in_range = listed[bisect_right(listed, after) : bisect_right(listed, through)]
-        # No read would find a file that is in the wrong directory.
+        # Skip a file that is in the wrong subdirectory, because no read would find it.
         found = (blob_id_of_name(file_name) for file_name in in_range if file_name.endswith(name))
         return SortedIds(b"".join(filter(None, found)))
 
@@ -423,7 +440,7 @@ class BlobDirectory:
             return True  # A crash can also leave a name whose inode is damaged.
 
     async def scan(self, names: Sequence[str] = FAN_OUT) -> list[SortedIds]:
-        """Return the ids in each of the subdirectories ``names``. Each has a durable entry."""
+        """Return the ids in each of the subdirectories ``names``. Their entries are durable."""
         return await self._scanning.submit(lambda: [self._scan(name) for name in names])
 
     def _scan(self, name: str) -> SortedIds:
@@ -432,14 +449,14 @@ class BlobDirectory:
             found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
         except OSError:
             # The fsync stops the process if the directory is missing, but not if it is unreadable.
-            self._sync_names(path)
+            self._sync_directory(path)
             raise
         joined = b"".join(sorted(blob_id for blob_id in found if blob_id is not None))
         # On a stalling disk, 256 fsyncs outlast the leader's timeout. Skipping unchanged
         # directories lets a retry finish.
-        if joined and self._synced.get(name) != hash(joined):
-            self._sync_names(path)
-            self._synced[name] = hash(joined)
+        if joined and self._synced_hashes.get(name) != hash(joined):
+            self._sync_directory(path)
+            self._synced_hashes[name] = hash(joined)
         self.listed_count += 1
         return SortedIds(joined)
 
@@ -450,13 +467,13 @@ class BlobDirectory:
         Every gateway runs this at startup, and recognizes live gateways by their locks. Partial
         downloads are kept. Renames that a dead process did not sync are made durable.
         """
-        return await self._slow.submit(self._remove_leftovers)
+        return await self._slow_threads.submit(self._remove_leftovers)
 
     def _remove_leftovers(self) -> int:
         dead = list(self._dead_directories())
         if dead:
             for name in FAN_OUT:
-                self._sync_names(f"{self._directory}/{name}")
+                self._sync_directory(f"{self._directory}/{name}")
         return sum([self._remove_temporary_directory(path, lock) for path, lock in dead])
 
     def _dead_directories(self) -> Iterator[tuple[str, Lock]]:
@@ -490,7 +507,7 @@ class BlobDirectory:
         """Retry unlinking each temporary file that could not be removed."""
         spool = self.spool
         for _ in range(len(spool.undiscarded)):
-            await self._slow.submit(spool.discard, spool.undiscarded[0])
+            await self._slow_threads.submit(spool.discard, spool.undiscarded[0])
             spool.undiscarded.popleft()
 
     async def is_writing(self, *, seals: bool) -> bool:
@@ -499,7 +516,7 @@ class BlobDirectory:
         ``seals`` removes the idle temporary directories. Their gateways then cannot store another
         blob here until they call ``unseal``.
         """
-        return self.groups.is_busy or await self._slow.submit(self._is_writing, seals=seals)
+        return self.groups.is_busy or await self._slow_threads.submit(self._is_writing, seals=seals)
 
     def _is_writing(self, *, seals: bool) -> bool:
         self._remove_leftovers()
@@ -529,15 +546,16 @@ class BlobDirectory:
 
     async def begun(self) -> list[BlobId]:
         """List the blobs that have a partial download."""
-        return await self._slow.submit(self._partials.blob_ids)
+        return await self._slow_threads.submit(self._partials.blob_ids)
 
     async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:
-        """Delete partial downloads that are unchanged since the last call, and return their
-        number.
-        """
-        return await self._slow.submit(self._partials.remove_stale, but)
+        """Delete the partial downloads that have not changed since the last call.
 
-    def _sync_names(self, directory: str) -> None:
+        The blobs in ``but`` are kept. Returns the number of files deleted.
+        """
+        return await self._slow_threads.submit(self._partials.remove_stale, but)
+
+    def _sync_directory(self, directory: str) -> None:
         """Fsync ``directory``.
 
         Raises: FatalStop (also if it is missing), Unavailable (no file descriptors).
@@ -576,7 +594,7 @@ class BlobDirectory:
         return await self._threads.submit(lambda: [*filter(fits, sizes)])
 
     def _repair_purpose(self, blob_id: BlobId) -> Purpose:
-        """A quarantined file is deleted once its replacement is stored."""
+        """Treat a repair as an exchange if it lets a quarantined file of the blob be deleted."""
         return Purpose.EXCHANGE if any(self._quarantine_directory.of(blob_id)) else Purpose.REPAIR
 
     def _fits(self, purpose: Purpose, size_bytes: int) -> bool:
@@ -605,12 +623,13 @@ class BlobDirectory:
         self._lock.close()
 
     def close(self) -> None:
-        """Wait for running jobs and remove the temporary directory. All sinks must have
-        finished.
+        """Wait for running jobs, and remove the temporary directory.
+
+        All sinks must have finished.
         """
         self._threads.close()
         self._bulk.close()
-        self._slow.close()
+        self._slow_threads.close()
         self._scanning.close()
         with closing(self._lock), suppress(FileNotFoundError):  # An operator may have deleted it.
             self._remove_temporary_directory(self.spool.temporary_directory, self._lock)

@@ -98,23 +98,27 @@ class BlobFiles:
         await self.attached.refresh()
         return bool(self.attached.others)
 
-    def _to_read(self, blob_id: BlobId) -> Sequence[BlobDirectory]:
+    def _read_order(self, blob_id: BlobId) -> Sequence[BlobDirectory]:
         return read_order(self.disks(), blob_id) if self.attached.others else (self.home,)
 
-    def _to_write(
+    def _write_order(
         self, blob_id: BlobId, size_bytes: int = 0, but: str | None = None
     ) -> Sequence[BlobDirectory]:
         """Return the disks for a new file, best first. Raises: DiskFull if there is none."""
         if self.attached.is_single and but is None:
             return (self.home,)
-        if ranked := write_order([d for d in self.disks() if d.path != but], blob_id, size_bytes):
+        if ranked := write_order(
+            [disk for disk in self.disks() if disk.path != but], blob_id, size_bytes
+        ):
             return ranked
         raise DiskFull("no disk of this node takes blobs: see `sos disk list`")
 
-    async def _first(self, blob_id: BlobId, work: Callable[[BlobDirectory], Awaitable[_T]]) -> _T:
+    async def _on_first_disk(
+        self, blob_id: BlobId, work: Callable[[BlobDirectory], Awaitable[_T]]
+    ) -> _T:
         """Return the result of the first disk that has the file. Raises: FileNotFoundError."""
         for is_last in (False, True):
-            for directory in self._to_read(blob_id):
+            for directory in self._read_order(blob_id):
                 try:
                     return await work(directory)
                 except (FileNotFoundError, DiskLost):
@@ -123,15 +127,21 @@ class BlobFiles:
                 break
         raise FileNotFoundError(f"blob {blob_id.hex()}: no local replica can be used")
 
-    async def _narrow(
+    async def _filter_by_disks(
         self,
         blob_ids: Sequence[BlobId],
         work: Callable[[BlobDirectory, list[BlobId]], Awaitable[list[BlobId]]],
     ) -> list[BlobId]:
-        """Pass the blobs from disk to disk. ``work`` returns those that its disk lacks."""
+        """Return the blobs that no disk has. ``work`` returns the blobs that its disk lacks.
+
+        Each disk is asked only about the blobs that are left. If any remain, all disks are asked
+        once more, because a blob may have moved to a disk that was already asked.
+        """
         rest = list(blob_ids)
+        if not rest:
+            return rest
         for is_last in (False, True):
-            for directory in self._to_read(rest[0]) if rest else ():
+            for directory in self._read_order(rest[0]):
                 with suppress(DiskLost):
                     rest = await work(directory, rest)
                 if not rest:
@@ -140,7 +150,7 @@ class BlobFiles:
                 break
         return rest
 
-    async def _each(self, work: Callable[[BlobDirectory], Awaitable[_T]]) -> dict[str, _T]:
+    async def _on_every_disk(self, work: Callable[[BlobDirectory], Awaitable[_T]]) -> dict[str, _T]:
         """Run ``work`` on every disk in turn, and return the results by path."""
         results = {}
         for disk in self.disks():
@@ -163,15 +173,19 @@ class BlobFiles:
         self, blob_id: BlobId, *, is_resync: bool = False, claim: Claim = UPLOAD
     ) -> BlobSink:
         """Return a sink on a disk that is chosen by free space. Raises: DiskFull, Unavailable."""
-        rank = partial(self._to_write, blob_id, claim.size_bytes)
+        rank = partial(self._write_order, blob_id, claim.size_bytes)
         return _create(self._prepared(rank()[0]), blob_id, rank, claim, is_resync=is_resync)
 
     def commit_small(self, blob: SmallBlob) -> asyncio.Future[None]:
         """Queue a new blob for the ``GroupCommit`` of one disk. Raises: DiskFull, Unavailable."""
-        return self._prepared(self._to_write(blob.blob_id)[0]).groups.commit(blob)
+        return self._prepared(self._write_order(blob.blob_id)[0]).groups.commit(blob)
 
     def _prepared(self, directory: BlobDirectory) -> BlobDirectory:
-        """Update the room for encoding, because the disk's threads cannot read the catalog."""
+        """Return ``directory``, updated with the space that uploads must leave for encoding.
+
+        That figure comes from the catalog, which the disk's threads cannot read. It matters only on
+        a disk that is almost full.
+        """
         if directory.room_bytes < 2 * AMPLE_BYTES:  # Concurrent uploads take space too.
             directory.encoding_room = self._encoding_room()
         return directory
@@ -184,19 +198,20 @@ class BlobFiles:
         A disk with a partial download or a corrupt file of the blob is preferred, so that the
         download resumes or the file is replaced. The disk with the path ``but`` is never chosen.
         """
-        rank = partial(self._to_write, blob_id, size_bytes, but)
+        rank = partial(self._write_order, blob_id, size_bytes, but)
         claim = Claim(Purpose.REPAIR if but is None else Purpose.MOVE, size_bytes)
         ranked = rank()
-        for directory in ranked if len(ranked) > 1 else ():
-            is_usable = directory.room_bytes > 0 or not self.has_room()
-            if is_usable and not await directory.absent_everywhere([blob_id]):
-                return _create(directory, blob_id, rank, claim, is_resync=True)
+        if len(ranked) > 1:
+            for directory in ranked:
+                is_usable = directory.room_bytes > 0 or not self.has_room()
+                if is_usable and not await directory.absent_everywhere([blob_id]):
+                    return _create(directory, blob_id, rank, claim, is_resync=True)
         return _create(ranked[0], blob_id, rank, claim, is_resync=True)
 
     async def store_small(self, blobs: Sequence[SmallBlob]) -> None:
-        """The whole batch goes to one disk, where its files share their fsyncs."""
+        """Store ``blobs`` durably on one disk, where their files share their fsyncs."""
         if blobs:
-            await self._to_write(blobs[0].blob_id)[0].store_small(blobs)
+            await self._write_order(blobs[0].blob_id)[0].store_small(blobs)
 
     def lock_blobs(self, blob_ids: Collection[BlobId]) -> AbstractAsyncContextManager[None]:
         """Lock blobs against other pulls and moves on this node.
@@ -210,7 +225,7 @@ class BlobFiles:
     def read_cached(self, blob_id: BlobId, start: int, stop: int) -> CachedRange | None:
         """A range that is empty or longer than a block returns None."""
         if 0 <= start < stop <= start + BLOCK_BYTES:
-            for directory in self._to_read(blob_id):
+            for directory in self._read_order(blob_id):
                 if (found := directory.read_cached(blob_id, start, stop)) is not None:
                     return found
         return None
@@ -224,7 +239,7 @@ class BlobFiles:
         from_disk: bool = False,
         is_direct: bool = False,
     ) -> BlobFile:
-        return await self._first(
+        return await self._on_first_disk(
             blob_id,
             lambda directory: directory.open(
                 blob_id,
@@ -236,7 +251,9 @@ class BlobFiles:
         )
 
     async def open_any(self, blob_id: BlobId, *, crc64: bytes, index: int) -> BlobFile:
-        return await self._first(blob_id, lambda d: d.open_any(blob_id, crc64=crc64, index=index))
+        return await self._on_first_disk(
+            blob_id, lambda directory: directory.open_any(blob_id, crc64=crc64, index=index)
+        )
 
     async def read_small(self, blob_ids: Sequence[BlobId], *, bytes_max: int) -> list[SmallBlob]:
         found: dict[BlobId, SmallBlob] = {}
@@ -246,34 +263,38 @@ class BlobFiles:
             found.update((blob.blob_id, blob) for blob in blobs)
             return [blob_id for blob_id in rest if blob_id not in found]
 
-        await self._narrow(blob_ids, read)
+        await self._filter_by_disks(blob_ids, read)
         return [found[blob_id] for blob_id in blob_ids if blob_id in found]
 
     async def exists(self, blob_id: BlobId) -> bool:
         async def lacking(directory: BlobDirectory, rest: list[BlobId]) -> list[BlobId]:
             return [] if await directory.exists(blob_id) else rest
 
-        return not await self._narrow([blob_id], lacking)
+        return not await self._filter_by_disks([blob_id], lacking)
 
     async def absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        return await self._narrow(blob_ids, BlobDirectory.absent)
+        return await self._filter_by_disks(blob_ids, BlobDirectory.absent)
 
     async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        return await self._narrow(blob_ids, BlobDirectory.absent_without_partial)
+        return await self._filter_by_disks(blob_ids, BlobDirectory.absent_without_partial)
 
     async def absent_everywhere(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        return await self._narrow(blob_ids, BlobDirectory.absent_everywhere)
+        return await self._filter_by_disks(blob_ids, BlobDirectory.absent_everywhere)
 
     async def has_complete_download(self, blob_id: BlobId, size_bytes: int) -> bool:
-        found = await self._each(lambda d: d.has_complete_download(blob_id, size_bytes))
+        found = await self._on_every_disk(
+            lambda directory: directory.has_complete_download(blob_id, size_bytes)
+        )
         return any(found.values())
 
     async def list_ids(
         self, names: Sequence[str], after: bytes, through: bytes
     ) -> dict[str, list[tuple[str, SortedIds | OSError]]]:
-        """The results are keyed by the path of their disk."""
+        """Return the result of ``BlobDirectory.list_ids`` for each disk, keyed by its path."""
         await self.attached.refresh()
-        return await self._each(lambda directory: directory.list_ids(names, after, through))
+        return await self._on_every_disk(
+            lambda directory: directory.list_ids(names, after, through)
+        )
 
     async def list_on(self, path: str, name: str) -> SortedIds | OSError:
         """Return the ids in one subdirectory of one disk, or its error. Raises: Unavailable."""
@@ -308,7 +329,7 @@ class BlobFiles:
         return sum(disk.directory.listed_count for disk in self.disks())
 
     async def _scan(self) -> list[SortedIds]:
-        """Scan a draining disk first, so that a blob that leaves it is seen on its new disk."""
+        """List all disks. Draining ones go first, so a blob that moves is seen on its new disk."""
         await self.attached.refresh()
         scanned = []
         for disk in sorted(self.disks(), key=lambda disk: disk.state is not DiskState.DRAINING):
@@ -322,43 +343,52 @@ class BlobFiles:
     ) -> bool:
         # Without the lock, a slow check of the corrupt file could move its valid replacement.
         async with self.lock_blobs((blob_id,)):
-            moved = await self._each(
-                lambda d: d.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64)
+            moved = await self._on_every_disk(
+                lambda directory: directory.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64)
             )
         return any(moved.values())
 
     async def quarantined(self) -> list[QuarantinedFile]:
-        found = await self._each(BlobDirectory.quarantined)
-        return [copy._replace(disk=path) for path, copies in found.items() for copy in copies]
+        found = await self._on_every_disk(BlobDirectory.quarantined)
+        return [file._replace(disk=path) for path, files in found.items() for file in files]
 
     async def renumber_bad(self) -> None:
         await self.home.renumber_bad()
 
-    async def remove_quarantined(self, copies: Sequence[QuarantinedFile]) -> None:
+    async def remove_quarantined(self, files: Sequence[QuarantinedFile]) -> None:
         for disk in self.disks():
             with suppress(DiskLost):
-                await disk.directory.remove_quarantined([c for c in copies if c.disk == disk.path])
+                await disk.directory.remove_quarantined(
+                    [file for file in files if file.disk == disk.path]
+                )
 
     async def drop(self, blob_id: BlobId) -> bool:
-        """A file that moves between disks meanwhile may remain as an orphan."""
-        return all((await self._each(lambda directory: directory.drop(blob_id))).values())
+        """Unlink the blob on every disk. Return False if one of its files is pinned.
+
+        A file that moves between disks meanwhile may remain as an orphan.
+        """
+        return all((await self._on_every_disk(lambda directory: directory.drop(blob_id))).values())
 
     async def pin(self, blob_ids: list[BlobId]) -> list[BlobId]:
-        """Only the first file of each blob is pinned, so a draining disk can drop its own."""
+        """Pin the blobs that are present, and return them.
+
+        A blob that is on two disks is pinned only on the first, so that a draining disk can unlink
+        its file.
+        """
 
         async def pin(directory: BlobDirectory, rest: list[BlobId]) -> list[BlobId]:
             pinned = set(await directory.pin(rest))
             return [blob_id for blob_id in rest if blob_id not in pinned]
 
-        absent = set(await self._narrow(blob_ids, pin))
+        absent = set(await self._filter_by_disks(blob_ids, pin))
         return [blob_id for blob_id in blob_ids if blob_id not in absent]
 
     async def remove_expired_pins(self) -> None:
-        await self._each(BlobDirectory.remove_expired_pins)
+        await self._on_every_disk(BlobDirectory.remove_expired_pins)
 
     # --- temporary files, disk space, shutdown ----------------------------------------------------
     async def remove_leftovers(self) -> int:
-        return sum((await self._each(BlobDirectory.remove_leftovers)).values())
+        return sum((await self._on_every_disk(BlobDirectory.remove_leftovers)).values())
 
     async def retry_unlinks_forever(self) -> None:
         """Retry failed unlinks forever. Only the owning process may touch its temporary files."""
@@ -368,15 +398,17 @@ class BlobFiles:
                 await self.retry_unlinks()
 
     async def retry_unlinks(self) -> None:
-        await self._each(BlobDirectory.retry_unlinks)
+        await self._on_every_disk(BlobDirectory.retry_unlinks)
 
     async def begun(self) -> list[BlobId]:
         return [
-            blob for found in (await self._each(BlobDirectory.begun)).values() for blob in found
+            blob
+            for found in (await self._on_every_disk(BlobDirectory.begun)).values()
+            for blob in found
         ]
 
     async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:
-        removed = await self._each(partial(BlobDirectory.remove_stale_partials, but=but))
+        removed = await self._on_every_disk(partial(BlobDirectory.remove_stale_partials, but=but))
         return sum(removed.values())
 
     def free_bytes(self) -> int:
@@ -388,13 +420,13 @@ class BlobFiles:
 
     async def least_free_bytes(self) -> int:
         """Return the free space of the fullest disk, including its reserve."""
-        return min((await self._each(BlobDirectory.disk_free_bytes)).values())
+        return min((await self._on_every_disk(BlobDirectory.disk_free_bytes)).values())
 
     def has_room(self) -> bool:
         return self.home.has_room() if self.attached.is_single else self.free_bytes() > 0
 
     async def repairable(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
-        found = await self._each(lambda directory: directory.repairable(sizes))
+        found = await self._on_every_disk(lambda directory: directory.repairable(sizes))
         active = (disk.path for disk in self.disks() if disk.state is DiskState.ACTIVE)
         return list(dict.fromkeys(blob for path in active for blob in found.get(path, ())))
 
@@ -417,7 +449,10 @@ def _create(
     *,
     is_resync: bool,
 ) -> BlobSink:
-    """Return a sink on ``chosen``, which moves if ``rank`` omits that disk at the first flush."""
+    """Return a sink on ``chosen``.
+
+    If ``rank`` no longer offers that disk at the first flush, the sink uses the best one instead.
+    """
 
     def choose_again() -> BlobDirectory:
         ranked = rank()

@@ -15,9 +15,9 @@ from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
 
-_PAGE_IDS: Final = 4096  # This makes 64 KiB on the wire.
+_PAGE_IDS: Final = 4096  # A full page takes 64 KiB on the wire.
 _COMPARISONS_MAX: Final = 16  # An evicted token only costs another scan.
-_RANDOM_BYTE: Final = 14  # See ``sos.blob.ids``.
+_RANDOM_BYTE: Final = 14  # The offset of a byte that is random in every id. See ``sos.blob.ids``.
 
 
 class SortedIds:
@@ -67,14 +67,14 @@ class InventoryPages:
     ) -> None:
         self._scan = scan
         self._threads = threads
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._scanned: list[SortedIds] | None = None
         # Tokens of the comparisons that began before the current scan.
         self._comparisons: deque[str] = deque(maxlen=_COMPARISONS_MAX)
 
     async def page(self, after: BlobId | None, limit: int, comparison: str) -> list[BlobId]:
         """See ``BlobFiles.inventory``."""
-        async with self._turn:
+        async with self._lock:
             if after is None or self._scanned is None or comparison not in self._comparisons:
                 self._scanned = await self._scan()
                 if comparison not in self._comparisons:
@@ -95,7 +95,7 @@ def _page(scanned: Sequence[SortedIds], after: BlobId | None, limit: int) -> lis
 
 
 class InventoryCursor:
-    """One member's blob files, which are looked up in ascending order."""
+    """Pages through one member's blob files. The blobs must be looked up in ascending order."""
 
     def __init__(self, read_page: Callable[[BlobId | None, int], Awaitable[list[BlobId]]]) -> None:
         self._read_page = read_page
@@ -112,8 +112,9 @@ class InventoryCursor:
             if not self._has_more:
                 return False
             page = await self._read_page(self._after, _PAGE_IDS)
-            if any(a >= b for a, b in pairwise((self._after or b"", *page))):
-                raise Unavailable("the inventory is not in ascending order")  # It might never end.
+            if any(first >= second for first, second in pairwise((self._after or b"", *page))):
+                # A listing that does not ascend might never end.
+                raise Unavailable("the inventory is not in ascending order")
             self._ids.extend(page)
             self._has_more = len(self._ids) == _PAGE_IDS
 

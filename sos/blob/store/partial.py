@@ -32,7 +32,7 @@ class PartialDownloads:
         self._disk = disk
         self._directory = directory
         self._has_room = has_room
-        self._seen: frozenset[tuple[str, int]] = frozenset()
+        self._seen_last_time: frozenset[tuple[str, int]] = frozenset()
 
     def keep(self, path: str) -> bool:
         """Move the temporary file ``path`` here if it is a useful partial download.
@@ -45,10 +45,10 @@ class PartialDownloads:
         kept = self._path(blob_id.hex())
         # The file is missing if no descriptor was available to create it.
         size_bytes = self._size(path)
-        is_here = self._disk.exists(blob_path(self._directory, blob_id))
-        if is_here or not size_bytes or size_bytes < self._size(kept):
+        has_replica = self._disk.exists(blob_path(self._directory, blob_id))
+        if has_replica or not size_bytes or size_bytes < self._size(kept):
             return False
-        return self._moves(path, kept)
+        return self._try_rename(path, kept)
 
     def has(self, blob_id: BlobId) -> bool:
         """Return whether ``blob_id`` has a partial download."""
@@ -66,14 +66,16 @@ class PartialDownloads:
         for token in self._disk.listing(root):
             # The entry is a lock file, or its process has exited.
             with suppress(FileNotFoundError, NotADirectoryError):
-                names = [n for n in self._disk.listing(f"{root}/{token}") if n.endswith(ending)]
+                names = [
+                    name for name in self._disk.listing(f"{root}/{token}") if name.endswith(ending)
+                ]
                 if any(self._size(f"{root}/{token}/{name}") >= size_bytes for name in names):
                     return True
         return False
 
     def take(self, blob_id: BlobId, path: str) -> bool:
         """Rename the partial download of ``blob_id`` to ``path``. Only one caller succeeds."""
-        return self.has(blob_id) and self._moves(self._path(blob_id.hex()), path)
+        return self.has(blob_id) and self._try_rename(self._path(blob_id.hex()), path)
 
     def blob_ids(self) -> list[BlobId]:
         """List the blobs that have a partial download. Raises: OSError."""
@@ -84,16 +86,18 @@ class PartialDownloads:
         """Delete the files that are unchanged since the last call, and return their number."""
         names = self._disk.listing(f"{self._directory}/{BEGUN}")
         found = frozenset((name, self._size(self._path(name))) for name in names)
-        old = {
-            (name, size) for name, size in found & self._seen if blob_id_of_name(name) not in but
+        stale = {
+            (name, size)
+            for name, size in found & self._seen_last_time
+            if blob_id_of_name(name) not in but
         }
-        self._seen = found - old
-        for name, _ in old:
+        self._seen_last_time = found - stale
+        for name, _ in stale:
             try:
                 self._disk.unlink(self._path(name))
             except FileNotFoundError:
                 continue  # A pull has just resumed this file.
-        return len(old)
+        return len(stale)
 
     def _path(self, name: str) -> str:
         return f"{self._directory}/{BEGUN}/{name}"
@@ -104,7 +108,7 @@ class PartialDownloads:
         except FileNotFoundError:
             return 0
 
-    def _moves(self, old: str, new: str) -> bool:
+    def _try_rename(self, old: str, new: str) -> bool:
         """Rename a file and return whether that worked. Nothing depends on these files."""
         try:
             self._disk.rename(old, new)

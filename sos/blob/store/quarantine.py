@@ -20,7 +20,7 @@ from sos.host.storage.disk_interface import Disk
 
 
 class QuarantinedFile(NamedTuple):
-    """A quarantined file."""
+    """One file in the quarantine. A blob can have several, from repeated corruption."""
 
     blob: BlobId
     name: str
@@ -43,8 +43,8 @@ class Quarantine:
             with suppress(FileExistsError):
                 self._disk.mkdir(self._directory)
             self._disk.fsync_directory(self._blobs)
-        free = next(path for path in self._paths(blob_id) if not self._disk.exists(path))
-        self._disk.rename(blob_path(self._blobs, blob_id), free)
+        unused_path = next(path for path in self._paths(blob_id) if not self._disk.exists(path))
+        self._disk.rename(blob_path(self._blobs, blob_id), unused_path)
         self._disk.fsync_directory(self._directory)
 
     def of(self, blob_id: BlobId) -> Iterator[str]:
@@ -54,7 +54,7 @@ class Quarantine:
     def _paths(self, blob_id: BlobId) -> Iterator[str]:
         return (f"{self._directory}/{number:08d}.{blob_id.hex()}" for number in count(1))
 
-    def copies(self) -> list[QuarantinedFile]:
+    def list_files(self) -> list[QuarantinedFile]:
         """List all files, highest number first, so that deleting in this order leaves no gaps."""
         found = []
         names = self._disk.listing(self._directory) if self._disk.exists(self._directory) else []
@@ -70,13 +70,13 @@ class Quarantine:
         A file that cannot be renamed keeps its name.
         """
         paths: dict[BlobId, Iterator[str]] = {}
-        for blob, name, _ in reversed(self.copies()):
+        for blob, name, _ in reversed(self.list_files()):
             path = next(paths.setdefault(blob, self._paths(blob)))
             with suppress(OSError):
                 if not self._disk.exists(path):
                     self._disk.rename(f"{self._directory}/{name}", path)
 
-    def remove(self, copies: Sequence[QuarantinedFile]) -> None:
+    def remove(self, files: Sequence[QuarantinedFile]) -> None:
         """Delete quarantined files. Raises: OSError."""
-        for copy in copies:
-            self._disk.unlink(f"{self._directory}/{copy.name}")
+        for file in files:
+            self._disk.unlink(f"{self._directory}/{file.name}")

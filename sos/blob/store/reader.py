@@ -242,8 +242,9 @@ class BlobFile:
         return self._opened.read_cached_block(index)
 
     async def read(self, start: int, stop: int) -> AsyncGenerator[memoryview, None]:
-        """Yield the verified bytes ``[start, stop)``, reading only their blocks. Raises:
-        Corruption.
+        """Yield the verified bytes ``[start, stop)``, reading only their blocks.
+
+        Raises: Corruption.
         """
         assert 0 <= start <= stop <= self.size_bytes
         if start == stop:

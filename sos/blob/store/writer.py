@@ -120,7 +120,8 @@ class BlobSink:
         self._queued: list[Buffer] = []
         self._queued_bytes = 0
         self._ledger = UNCOUNTED
-        self._holds: list[Hold] = []  # Those of ``_queued``. A job takes them over with the pieces.
+        # The ledger's holds on ``_queued``. A thread job takes them over with the pieces.
+        self._holds: list[Hold] = []
         self._syncs_from = FLUSH_BYTES  # The size from which a resync replica syncs each block.
         self._job: asyncio.Future[None] | None = None
         self._error: BaseException | None = None
@@ -160,7 +161,7 @@ class BlobSink:
         The result is the full size or a whole number of blocks. The kept data is reread but not
         verified, so the caller must compare ``crc64`` before ``commit``.
 
-        Raises: DamagedCopy, Unavailable.
+        Raises: CorruptPartialDownload, Unavailable.
         """
         await self._in_thread(self._take_partial)
         if self._file is None:
