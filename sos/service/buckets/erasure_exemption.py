@@ -26,7 +26,7 @@ class MarkBlobs(Job[None, None], frozen=True):
 
 
 async def mark_blobs(catalog: CatalogClient, job: MarkBlobs) -> None:
-    """Raises: Unavailable, OutcomeUnknown."""
+    """Give each of the bucket's blob files the job's mark. Raises: Unavailable, OutcomeUnknown."""
     name = job.bucket
     is_exempt = job.is_exempt
     if (bucket := await catalog.read(lambda view: view.bucket(name))) is None:
@@ -48,7 +48,11 @@ async def mark_blobs(catalog: CatalogClient, job: MarkBlobs) -> None:
 async def _bodies(
     catalog: CatalogClient, bucket_id: int
 ) -> AsyncIterator[ObjectRecord | PartRecord]:
-    """Yield the bucket's records in the order in which a body can move between their tables."""
+    """Yield the records of the bucket's parts and versions.
+
+    The tables are read in the order in which a body can move between them, so a body that moves
+    during the scan is not missed.
+    """
     for _, upload in catalog.peek(lambda view: list(view.uploads_of_bucket(bucket_id))):
         async for part in _parts(catalog, upload):
             yield part

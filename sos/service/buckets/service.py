@@ -132,9 +132,7 @@ class BucketService:
     async def find_accounts(
         self, session: CatalogSession, access_key: AccessKeyId, names: Set[str]
     ) -> frozenset[str] | Rejection:
-        """Return the ``names`` that are the canonical id or number of an account, including
-        root.
-        """
+        """Return the ``names`` that are the canonical id or number of root or another account."""
 
         def query(view: View) -> frozenset[str] | Rejection:
             if not session.lookups.is_valid_key(view, access_key):

@@ -102,7 +102,11 @@ class SnapshotService:
             found = list(islice(following, limit))
             last = found[-1] if next(following, None) else None
             if holding:
-                found = [one for one in found if view.object_at(bucket_id, holding, one.number)]
+                found = [
+                    snapshot
+                    for snapshot in found
+                    if view.object_at(bucket_id, holding, snapshot.number)
+                ]
             tasks = [task for task in running_tasks(view) if task.bucket_id == bucket_id]
             tasks = [task for task in tasks if task.kind is not TaskKind.MIRROR]
             schedule = view.get(SCHEDULES, bucket.name)
@@ -224,7 +228,11 @@ class SnapshotService:
         options: TaskOptions,
         attempt: invocations.Attempt | None,
     ) -> Result:
-        """Propose a task. Below level 15, it gets options only if they change its result."""
+        """Propose a rollback or fork.
+
+        The options need feature level 15. Below that level they are sent only if they change the
+        result, so that the task does not raise the level needlessly.
+        """
         with_options = replace(command, options=options)
         level = await call.session.read_unauthorized(lambda view: view.level())
         if level >= LEVEL_PROTECTION or options.keeps_encryption:
@@ -292,7 +300,11 @@ class SnapshotService:
 def _future_mark_refusal(
     at_ms: int, now_ms: int, view: View, bucket: BucketRecord
 ) -> Rejection | None:
-    """Without a trusted time, apply must accept a mark in the future as released nodes do."""
+    """Refuse the time ``at_ms`` if a wrong clock has made the bucket's state then unknown.
+
+    Apply makes this check itself once the cluster has a trusted time. Until then, apply must accept
+    a time mark in the future as released nodes do, so the gateway checks instead.
+    """
     if (
         view.get(TRUSTED_TIME, None) is not None
         or reads.state_at(view, bucket, at_ms, now_ms) is None
@@ -312,7 +324,7 @@ def _needs_options(view: View, command: _Start) -> bool:
 
 @contextmanager
 def _after_commit() -> Iterator[None]:
-    """Keep a failed read from becoming a 503, which promises that nothing was changed."""
+    """Report a failed read as an unknown outcome, because a 503 promises that nothing changed."""
     try:
         yield
     except Unavailable as error:

@@ -40,7 +40,7 @@ _BEHIND_RETRY_S: Final = 0.002
 # A report of corruption ends the gateway, which should send the error response first.
 _REPORT_DELAY_S: Final = 0.05
 _DAMAGED: Final = "the catalog of this node is damaged"
-_SCAN_BATCH_ROWS: Final = 100  # inline bodies checked between two yields to the event loop
+_SCAN_BATCH_ROWS: Final = 100  # Inline bodies checked between two yields to the event loop.
 # A watch outlives its last user by this long, because a consumer is absent between two requests.
 _LINGER_S: Final = 1.0
 _CHECKPOINT_POLL_S: Final = 0.5
@@ -97,7 +97,8 @@ class CatalogClient:
         """``barrier`` replaces the link's read barrier in ``read``.
 
         ``find_original`` fetches the intact value of an inline body's row from another member.
-        ``on_fatal`` ends the process after a failed sync, because a second one would succeed.
+        ``on_fatal`` ends the process after a failed sync, because a second sync would report
+        success although the data is lost.
         """
         self.link = link
         self._barrier = barrier or (lambda: self.link.barrier())
@@ -107,7 +108,7 @@ class CatalogClient:
         self._reader = reader
         self._on_fatal = on_fatal
         self._durable_index = 0  # The applied index at this process's last sync of the catalog.
-        self._generation = 0  # the newest catalog generation that the core has announced
+        self._generation = 0  # The newest catalog generation that the core has announced.
         self._shared: _SharedView | None = None
 
     def dating_clock(self, clock: Clock) -> Clock:
@@ -163,12 +164,14 @@ class CatalogClient:
         return self._reader.view(generation=state.generation)
 
     async def durable(self, index: int) -> int:
-        """Lower an applied ``index`` to what the local catalog keeps after a power cut.
+        """Return the highest index up to the applied ``index`` that would survive a power cut.
 
-        A file that was referenced at the result must stay, because `sos recover` may have to use
-        the catalog without its journal. Only the core takes checkpoints, so with those the caller
-        must ask again later. Otherwise just the last commit can be undone, and this call syncs it.
-        That reaches the disk, so ask only if there is something to unlink.
+        A file that was referenced at the returned index must stay, because `sos recover` may have
+        to use the catalog without its journal.
+
+        If the catalog uses checkpoints, only the core can advance that index, and the caller must
+        ask again later. Without checkpoints, a power cut can undo only the last commit, and this
+        call syncs it. A sync wakes the disk, so call this only if there is something to unlink.
 
         Raises: Unavailable, OSError.
         """
@@ -186,7 +189,7 @@ class CatalogClient:
         return min(index, applied_index)
 
     def _sync_commits(self) -> None:
-        """This runs in a thread, so a failure stops the process even if the caller is cancelled."""
+        """Sync the catalog in a thread. A failure stops the process even if the caller is gone."""
         try:
             self._reader.sync_commits()
         except FatalStop as stop:
@@ -228,7 +231,7 @@ class CatalogClient:
             for bad in corrupt_rows:
                 await self._restore(bad, ())
             on_progress()
-            await asyncio.sleep(0)  # let requests run
+            await asyncio.sleep(0)  # Let requests run.
         return bad
 
     def report_corruption(self, error: Corruption) -> Unavailable:
@@ -243,7 +246,7 @@ class CatalogClient:
         """
         if state.generation > self._generation:
             self._generation = state.generation
-            with suppress(Unavailable, OSError, LmdbError):  # the next read tries again
+            with suppress(Unavailable, OSError, LmdbError):  # The next read tries again.
                 self.peek(lambda _: None)
             self.feeds.notify_all()
 
@@ -300,7 +303,7 @@ class CatalogClient:
         shared = self._shared
         if shared is None or shared.barrier is not barrier or shared.is_closed:
             if shared is not None:
-                shared.close()  # LMDB has few reader slots, so keep one view open at most
+                shared.close()  # LMDB has few reader slots, so at most one view stays open.
             view = self._reader.view(barrier.index, barrier.generation)
             shared = self._shared = _SharedView(barrier, view)
             # The reads that the barrier released are already scheduled, so they run before this.

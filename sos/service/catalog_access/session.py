@@ -294,7 +294,7 @@ class CatalogSession:
     async def _rewrapped(self, command: Command) -> Command | None:
         """Return ``command`` under the current master key. A rotation can end during an upload."""
         if isinstance(command, Transact):
-            return None  # its bodies are in memory, so its handler encrypts them again
+            return None  # Its bodies are in memory, so its handler encrypts them again.
         assert isinstance(command, PutObject | CopyObject | CreateUpload | ImportVersion)
         assert command.encryption is not None
         keys = self._factory.keys
@@ -380,7 +380,10 @@ class CatalogSession:
         return self._commit_noting_level(command)
 
     async def _commit_noting_level(self, command: Command) -> Result:
-        """Apply raises the catalog to the level of a command, even of one that it rejects."""
+        """Propose ``command``, and record any rise of the feature level in ``raised_level``.
+
+        Apply raises the catalog to the level of a command even if it rejects the command.
+        """
         before = self.peek(View.level)
         self._factory.has_highest_level = before >= LEVEL
         result = await self._catalog.link.propose(command)
@@ -401,7 +404,8 @@ class CatalogSession:
                 has_lock(bucket) or bucket.window or lifecycle(view, bucket)
             )
 
-        # Authorizing again would renew the token on decisions that the handler made under the old.
+        # If the handler retries by itself, do not authorize again. That would put a new fencing
+        # token on decisions that the handler made under the old access settings.
         checked = None if authorization.handler_retries else authorization
         if await self._catalog.read(self._authorized(checked, depends_on_time)):
             raise ExcessiveClockSkew("the clock of this node differs from that of others")

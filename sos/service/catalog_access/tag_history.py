@@ -18,7 +18,10 @@ _TAG_CONDITION: Final = "s3:existingobjecttag/"
 
 
 class TagHistory:
-    """The level rules out a downgrade, so tags that no policy reads must not raise it."""
+    """Raises the level before a change of tags, but only if a policy depends on tags.
+
+    The higher level rules out a downgrade, so tags that no policy reads must not raise it.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -37,7 +40,7 @@ class TagHistory:
         if self._is_enabled or bucket is None or not has_own_history(view, bucket):
             return False
         if (now_s := self._clock.wall_ms() // 1000) != self._scanned_s:
-            texts = (each.text.lower() for each in identity_policies(view, _TAG_CONDITION))
+            texts = (policy.text.lower() for policy in identity_policies(view, _TAG_CONDITION))
             self._identities_use_tags = any(_TAG_CONDITION in text for text in texts)
             self._scanned_s = now_s
         policy = view.setting(bucket.bucket_id, BucketSetting.POLICY) or b""

@@ -31,8 +31,8 @@ class UnlessETag(WriteCondition):
     def pinned(self, current: ObjectRecord | None) -> WriteCondition:
         """Return a condition that implies this one, and has the same outcome for ``current``.
 
-        If this condition fails, the result can never hold. Proposing it still returns the saved
-        result of an earlier attempt.
+        If this condition fails for ``current``, the returned one can never hold. It is still worth
+        proposing, because apply then returns the saved result of any earlier attempt.
         """
         if current is None or current.is_marker:
             return WriteCondition(if_none_match_any=True)

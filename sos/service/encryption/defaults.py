@@ -55,7 +55,10 @@ class EncryptionDefaults:
         return SSE_S3 if has_default else None
 
     async def applies_to(self, session: CatalogSession, bucket: str) -> bool:
-        """Like ``of_bucket``, but confirm a default after a read barrier, to refuse a request."""
+        """Return whether ``bucket`` has default encryption.
+
+        True is confirmed after a read barrier, so the caller may refuse a request because of it.
+        """
         if await self.of_bucket(session, bucket) is None:
             return False
         return await session.read(partial(_has_default, session, bucket))
@@ -74,6 +77,6 @@ class EncryptionDefaults:
 
 
 def _has_default(session: CatalogSession, bucket: str, view: View) -> bool:
-    """A bucket that is too new for ``view`` still has the cluster's default."""
+    """Return whether the bucket has a default. A bucket not in ``view`` has the cluster's."""
     record = session.lookups.bucket(view, bucket)
     return has_cluster_default(view) if record is None else requires_encryption(view, record)

@@ -131,7 +131,10 @@ class DataKeys:
         return encryption._replace(key_id=sealed.key_id, wrapped_key=sealed.ciphertext)
 
     def _check_level(self) -> None:
-        """Refuse before the body is read. Otherwise only the leader would refuse the command."""
+        """Raise FeatureNotEnabled while a member's release lacks encryption.
+
+        The leader would refuse the command too, but only after the body has been uploaded.
+        """
         reported = self._catalog.link.state.reported_level
         if reported < LEVEL_QUOTAS and self._catalog.peek(View.level) < LEVEL_QUOTAS:
             raise FeatureNotEnabled(f"encryption needs feature level {LEVEL_QUOTAS}")

@@ -39,7 +39,11 @@ async def encode(read: Callable[[int, int], Blocks], size_bytes: int, scheme: Sc
 
 
 async def _verify(row: Sequence[memoryview], scheme: Scheme) -> None:
-    """Decode data blocks in such a way that every parity block takes part."""
+    """Check that the parity decodes back to the data. Raises: Corruption.
+
+    Each round replaces some data blocks with up to K parity blocks, and decodes them. Every parity
+    block takes part in one round.
+    """
     for first in range(scheme.data, scheme.total, scheme.data):
         parity = range(first, min(first + scheme.data, scheme.total))
         sources = [*range(len(parity), scheme.data), *parity]
@@ -53,8 +57,8 @@ async def _verify(row: Sequence[memoryview], scheme: Scheme) -> None:
 def check_slices(slices: Sequence[Fragment], crc64: bytes) -> None:
     """Compare the data fragments with the checksum of their blob. Raises: Corruption."""
     crc = 0
-    for one in slices:
-        crc = combine_crc64nvme(crc, int.from_bytes(one.crc64), one.size_bytes)
+    for fragment in slices:
+        crc = combine_crc64nvme(crc, int.from_bytes(fragment.crc64), fragment.size_bytes)
     if crc.to_bytes(8) != crc64:
         raise Corruption("the data fragments do not match the checksum of the blob")
 
@@ -68,7 +72,8 @@ async def whole_blocks(pieces: Blocks, size_bytes: int) -> Blocks:
             rest = piece
             while rest:
                 wanted = min(size_bytes, BLOCK_BYTES)
-                part, rest = rest[: wanted - filled], rest[wanted - filled :]
+                part = rest[: wanted - filled]
+                rest = rest[wanted - filled :]
                 if len(part) == wanted:
                     block = part
                 else:
@@ -80,4 +85,6 @@ async def whole_blocks(pieces: Blocks, size_bytes: int) -> Blocks:
                     filled = 0
                     if size_bytes:
                         yield block
-    yield block  # The source has ended by now, so its connection can be used again.
+    # The last block is yielded only after the source has ended. The source's connection can then be
+    # reused even if the caller stops reading here.
+    yield block

@@ -40,7 +40,8 @@ class NewFile(NamedTuple):
     blob: BlobId
     node: NodeId
     claim: Claim
-    crc64: bytes | None = None  # If it is known, other bytes are never committed.
+    # The expected checksum, if known. A file with other bytes is not committed.
+    crc64: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,19 +59,22 @@ class FileWriter:
         sizes = [0] * len(new)
         crcs = [0] * len(new)
         async with AsyncExitStack() as stack, aclosing(rows):
-            targets = [await stack.enter_async_context(self._open(one)) for one in new]
+            targets = [await stack.enter_async_context(self._open(file)) for file in new]
             async for row in rows:
-                # Before any wait, so that the holders' checks cover the blocks' time in memory.
-                for at, crc in enumerate([crc64nvme(block) for block in row]):
-                    if size_bytes := len(row[at]):
+                # Compute all checksums before the first wait. If a block is corrupted in memory
+                # during a wait, its holder then detects that.
+                for column, crc in enumerate([crc64nvme(block) for block in row]):
+                    if size_bytes := len(row[column]):
                         async with deadline(self.peers.slowdown, BLOB_DURABLE_S_MAX):
-                            await targets[at].write(row[at], crc)
-                        crcs[at] = combine_crc64nvme(crcs[at], crc, size_bytes)
-                        sizes[at] += size_bytes
+                            await targets[column].write(row[column], crc)
+                        crcs[column] = combine_crc64nvme(crcs[column], crc, size_bytes)
+                        sizes[column] += size_bytes
                         progress(size_bytes)
                         await self.throttle(size_bytes)
                 hit("erasure.fragment.partial")
-                await asyncio.sleep(0)  # Cached blocks and a high rate limit may never wait.
+                # Yield to client requests. With cached blocks and a high rate limit, nothing else
+                # in this loop waits.
+                await asyncio.sleep(0)
             commits = map(_commit, targets, new, sizes, crcs)
             outcomes = await asyncio.gather(*commits, return_exceptions=True)
         written = []
@@ -115,13 +119,13 @@ class FileWriter:
             await _commit(target, new, len(data), blob.crc)
 
     async def discard(self, new: Sequence[NewFile]) -> None:
-        """Try to delete files that no command will list. The sweep finds those that remain."""
-        for one in new:
+        """Try to delete files that no command will list. Garbage collection finds the rest."""
+        for file in new:
             with suppress(Unavailable, DiskFull):
-                if one.node == self.self_id:
-                    await self.files.drop(one.blob)
-                elif not self.peers.is_down(address := self._address(one.node)):
-                    await self.peers.drop(address, one.blob)
+                if file.node == self.self_id:
+                    await self.files.drop(file.blob)
+                elif not self.peers.is_down(address := self._address(file.node)):
+                    await self.peers.drop(address, file.blob)
 
     def _open(self, new: NewFile) -> AbstractAsyncContextManager[Target]:
         if new.node == self.self_id:

@@ -91,7 +91,8 @@ class ArrivalEncoder:
         self._clock = clock
         self._streaming = streaming
         self._avoided_until: dict[NodeId, float] = {}
-        self._planner: tuple[object, Planner] | None = None  # With the arguments that built it.
+        # The cached planner, with the arguments that built it.
+        self._planner: tuple[object, Planner] | None = None
         self._outcomes = metrics.counter(
             "sos_erasure_arrivals",
             "Bodies that were encoded on arrival, or the reason why they were replicated instead",
@@ -131,7 +132,7 @@ class ArrivalEncoder:
             return await replicate(chunks)
         async with aclosing(RetainedBody(chunks, self._memory)) as body:
             with self._memory.upload():
-                fallback = await self._admit(blob, body, size_bytes or 0, scheme)
+                fallback = await self._reserve_memory(blob, body, size_bytes or 0, scheme)
                 fallback = fallback or await self._receive(body, size_bytes or 0)
                 if fallback is None and body.size_bytes >= min_bytes:
                     outcome = await self._encode(blob, body, scheme)
@@ -146,10 +147,14 @@ class ArrivalEncoder:
                     self._outcomes.add(1, fallback.value)
                 return await replicate(replayed)
 
-    async def _admit(
+    async def _reserve_memory(
         self, blob: BlobId, body: RetainedBody, size_bytes: int, scheme: Scheme
     ) -> Fallback | None:
-        """Reserve all memory at once, or else concurrent bodies could all run out halfway."""
+        """Reserve the body's memory. Return why it cannot be encoded on arrival, or None.
+
+        All memory is reserved at once, because concurrent bodies could otherwise all run out
+        halfway.
+        """
         needed_bytes = _needed_bytes(size_bytes, scheme)
         if needed_bytes > self._memory.retained_bytes_max:
             return Fallback.TOO_LARGE
@@ -162,10 +167,14 @@ class ArrivalEncoder:
         return None if is_reserved else Fallback.NO_MEMORY
 
     async def _receive(self, body: RetainedBody, size_bytes: int) -> Fallback | None:
-        """Wait for the whole body. Slow clients keep their memory only while plenty is spare."""
+        """Receive the whole body into memory. Return why that was given up, or None.
+
+        A slow client keeps its memory only while other uploads do not need it.
+        """
         seen_bytes = 0
         while not await body.receive(self._access.link.slowdown.stretched(_CLIENT_INTERVAL_S)):
             is_slow = body.size_bytes - seen_bytes < _CLIENT_SHARE_MIN * (size_bytes or seen_bytes)
+            # A complete body may be waiting for the ``WriteWindow``, and not for its client.
             awaits_admission = 0 < size_bytes == body.size_bytes
             if is_slow and not awaits_admission and self._memory.is_contended:
                 return Fallback.SLOW_CLIENT
@@ -177,7 +186,8 @@ class ArrivalEncoder:
     ) -> WrittenBlob | Fallback:
         if not (targets := self._targets(blob, scheme)):
             return Fallback.NO_TARGETS
-        if not body.reserve(_needed_bytes(body.size_bytes, scheme)):  # If it was not announced.
+        # The first reservation was too small if the client announced no size.
+        if not body.reserve(_needed_bytes(body.size_bytes, scheme)):
             return Fallback.NO_MEMORY
         try:
             fragments = await self._write_fragments(targets, body, scheme)

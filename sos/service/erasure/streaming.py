@@ -3,8 +3,8 @@
 Data fragments are consecutive slices, so each one is written as its bytes arrive. The last slice is
 written together with the parity, for which the earlier fragments are read back.
 
-After a failure the bytes are gone, so the sender must repeat the body. A conversion does that, and
-has no space for replicas.
+After a failure the bytes are gone, so the sender must repeat the body. Only a MinIO conversion uses
+this encoder: it can repeat a body, and its disks have no space for whole replicas.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class _Body:
 
 
 class StreamingEncoder:
-    """Waits for the slowest target, and has no rate limit."""
+    """Encodes a body as it arrives. A write waits for the slowest target, and has no rate limit."""
 
     def __init__(
         self,
@@ -74,7 +74,8 @@ class StreamingEncoder:
         targets: Mapping[BlobId, PeerAddress],
     ) -> WrittenBlob:
         """Make all fragments durable, or none. Raises: Unavailable, the errors of ``chunks``."""
-        # A member that this takes into its reserve reports that, and later bodies pass it over.
+        # The claim of a repair may use a member's disk reserve. That member then reports that it is
+        # full, and later bodies avoid it.
         claim = Claim(Purpose.REPAIR, size_bytes // scheme.data)
         new = [NewFile(fragment, member.node, claim) for fragment, member in targets.items()]
         body = _Body(chunks, size_bytes)

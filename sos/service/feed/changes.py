@@ -146,7 +146,9 @@ class ChangeService:
         """Commit a renewal. If the bucket is gone, the listener's next read reports that."""
         now_s = asyncio.get_running_loop().time()
         await self._sessions.internal().propose(RenewFeedLease(bucket=bucket.name))
-        running = {each: at_s for each, at_s in self._renewed_s.items() if now_s - at_s < LEASE_S}
+        running = {
+            bucket_id: at_s for bucket_id, at_s in self._renewed_s.items() if now_s - at_s < LEASE_S
+        }
         self._renewed_s = running | {bucket.bucket_id: now_s}
 
 

@@ -165,7 +165,9 @@ class FeedWaiters:
                 )
             )
         except (NotRecording, CursorExpired, Unavailable):  # Each waiter's own read reports it.
-            self._wake(group, [each for same in group.by_prefix.values() for each in same])
+            self._wake(
+                group, [waiter for waiters in group.by_prefix.values() for waiter in waiters]
+            )
             return
         matching = group.matching({entry.event.key for entry in page.entries})
         group.unmatched_events = 0 if matching else group.unmatched_events + len(page.entries)

@@ -41,7 +41,7 @@ def check_digests(version: NewVersion, digests: UploadDigests) -> None:
 
 
 def check_etag(version: NewVersion, computed: str) -> None:
-    """Raises: ChangeRefused."""
+    """Raise ChangeRefused unless ``computed`` is the ETag that the source gave."""
     if version.etag.lower() != computed:
         reason = f"the body has the ETag {computed}, but the source gives {version.etag}"
         raise ChangeRefused(Status.BAD_DIGEST, reason)

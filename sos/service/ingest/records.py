@@ -18,7 +18,10 @@ from sos.service.ingest.messages import (
 
 
 def settings_of(rows: RowReader, bucket: BucketRecord) -> tuple[Setting, ...]:
-    """Return the settings that every release decodes. A ``BucketProtection`` has them all."""
+    """Return the bucket's settings that every release can decode.
+
+    The newer settings travel only in a ``BucketProtection``.
+    """
     return tuple(
         Setting(setting=setting, document=document, is_stored=True)
         for setting in BucketSetting

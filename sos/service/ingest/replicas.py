@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 _DELETED: Final = Outcome(status=Status.NOT_FOUND, reason="the blob has been deleted")
 _POLL_S: Final = 0.1
 _POLLS_PER_NOTICE: Final = 20
-# A member that was told to drop its replica of a blob reports a new one only after up to 20 s.
+# This allows 30 s. A member whose replica of the blob was dropped may take 20 s to report a new
+# one.
 _POLLS_MAX: Final = 300
 
 
@@ -115,7 +116,9 @@ class ReplicaRestore:
         if await self._catalog.read(lambda view: _is_garbage(view, blob)):
             await self._writer.drop(blob)
             return _DELETED
-        self._unlisted[blob] = _Stored(written.holders, {one.blob for one in record.fragments})
+        self._unlisted[blob] = _Stored(
+            written.holders, {fragment.blob for fragment in record.fragments}
+        )
         self._announce(blob)
         return Outcome(status=Status.DONE)
 
@@ -168,6 +171,7 @@ class ReplicaRestore:
             self._notify(blob, node)
 
     def _settled(self, view: View) -> list[BlobId]:
+        """Return the stored blobs that are deleted, have a quorum of holders, or new fragments."""
         members = view.members()
         nodes = {member.node for member in members}
         quorum = write_quorum(members, placement_policy(view).replicas)
@@ -176,7 +180,7 @@ class ReplicaRestore:
             for blob, stored in self._unlisted.items()
             if (record := view.blob_file(blob)) is None
             or len(nodes.intersection(record.holders)) >= quorum
-            or any(one.blob not in stored.old_fragments for one in record.fragments)
+            or any(fragment.blob not in stored.old_fragments for fragment in record.fragments)
         ]
 
 
@@ -191,7 +195,11 @@ def _listing(record: BlobRecord, written: WrittenBlob) -> EncodeBlob | ReplaceFr
 
 
 def _pending_drops(blob: BlobId, view: View) -> _Drops:
-    nodes = {one.node for one in view.members() if view.get(DROPPED, (one.node, blob)) is not None}
+    nodes = {
+        member.node
+        for member in view.members()
+        if view.get(DROPPED, (member.node, blob)) is not None
+    }
     return _Drops(nodes, view.applied_index)
 
 

@@ -212,7 +212,7 @@ def _refused(result: Result) -> ChangeRefused:
 
 def _uploads_of_key(bucket: BucketRecord, key: str, view: View) -> list[UploadId]:
     page = view.list_uploads(bucket.bucket_id, prefix=key, limit=_EARLIER_MAX)
-    return [one.upload for one in page.uploads if one.key == key and _is_import(one)]
+    return [upload.upload for upload in page.uploads if upload.key == key and _is_import(upload)]
 
 
 def _is_import(upload: UploadRecord) -> bool:
@@ -221,7 +221,10 @@ def _is_import(upload: UploadRecord) -> bool:
 
 async def abort_idle_uploads(catalog: CatalogClient, now_ms: int) -> None:
     """Abort the uploads that dead imports left behind. Raises: Unavailable, OutcomeUnknown."""
-    for bucket in catalog.peek(lambda view: [one for one in view.buckets() if one.upload_count]):
+    buckets = catalog.peek(
+        lambda view: [bucket for bucket in view.buckets() if bucket.upload_count]
+    )
+    for bucket in buckets:
         after: tuple[str, UploadId | None] | None = ("", None)
         while after is not None:
             idle, after = catalog.peek(partial(_find_idle, bucket, after, now_ms))

@@ -225,7 +225,11 @@ class IngestService:
 
 
 def _has_origin(bucket: BucketRecord, version: NewVersion, view: View) -> bool:
-    """Return whether a request that is now repeated has stored the version below newer ones."""
+    """Return whether the key already has a version with the origin of ``version``.
+
+    Older versions are searched too. A repeated request may have stored this version and then newer
+    ones in its first attempt.
+    """
     current = view.object(bucket.bucket_id, version.key)
     if current is None:
         return False

@@ -32,11 +32,11 @@ def identity_of(cluster_id: bytes, record: ObjectRecord, crc64: bytes) -> bytes:
 def cut(whole: list[Segment], start: int, stop: int) -> list[Segment]:
     """Return the segments for bytes ``[start, stop)`` of a stored body."""
     segments = []
-    for one in whole:
-        segments.append(one._replace(start=max(start, 0), stop=min(stop, one.size_bytes)))
-        start = start - one.size_bytes
-        stop = stop - one.size_bytes
-    return [one for one in segments if one.start < one.stop]
+    for segment in whole:
+        segments.append(segment._replace(start=max(start, 0), stop=min(stop, segment.size_bytes)))
+        start = start - segment.size_bytes
+        stop = stop - segment.size_bytes
+    return [segment for segment in segments if segment.start < segment.stop]
 
 
 async def range_digest(reader: ObjectReader, whole: list[Segment], start: int) -> RangeDigest:

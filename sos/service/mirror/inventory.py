@@ -29,7 +29,7 @@ def read_inventory(
     cursor = None
     if not key:
         page = view.list_keys(bucket.bucket_id, after=after, limit=_ROWS_MAX, switch=bucket.switch)
-        names = [one.key for one in page.objects]
+        names = [listed.key for listed in page.objects]
         cursor = page.last if page.truncated else None
     objects = []
     row_count = 0
@@ -45,7 +45,7 @@ def read_inventory(
 
 def stored_segments(view: View, record: ObjectRecord) -> list[Segment]:
     parts = [stored_segment(view, part) for part in parts_of(view, record)]
-    return [one for one in parts or [stored_segment(view, record)] if one.size_bytes]
+    return [segment for segment in parts or [stored_segment(view, record)] if segment.size_bytes]
 
 
 def digest(*values: object) -> bytes:
@@ -53,7 +53,11 @@ def digest(*values: object) -> bytes:
 
 
 def _headers_digest(record: ObjectRecord) -> bytes:
-    """Without a redirect, the digest equals that of a site whose release lacks the field."""
+    """Return a digest of the object's headers.
+
+    An unset redirect is left out, so that a site whose release lacks that field computes the same
+    digest.
+    """
     fields = asdict(record.headers)
     if record.headers.redirect_location is None:
         del fields["redirect_location"]

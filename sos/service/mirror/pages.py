@@ -65,7 +65,10 @@ class PageReader:
             yield key, None if record is None else self._entry(key, record)
 
     def _differences(self) -> Iterator[tuple[str, Entry | None]]:
-        """Unlike in a user's diff, a new time or lock is a difference."""
+        """Yield each changed key's cursor, with its entry or None if there is nothing to send.
+
+        Unlike in a user's diff, a new modification time or lock counts as a difference.
+        """
         view = self._view
         bucket_id = self._bucket_id
         query = self._query
@@ -93,7 +96,7 @@ class PageReader:
         return Entry(key=key, version=version, data=data, crc64=crc64 if record.encryption else b"")
 
     def _seems_held(self, key: str, record: ObjectRecord) -> bool:
-        """Guess whether the target has an inline body. If it does not, it asks for the body."""
+        """Guess whether the target already has an inline body. If not, the target asks for it."""
         view = self._view
         base = self._query.base
         blob = record.blob

@@ -97,7 +97,7 @@ def _revision_of(view: View, bucket: BucketRecord) -> str:
         b"".join(deleted.digests) if deleted else b"",
         repr((bucket.versioning, bucket.configured, bucket.access_epoch, bucket.quota, flags)),
         basis_of(bucket, mirror) if mirror else b"",
-        *(view.setting(bucket.bucket_id, one) or b"" for one in MIRRORED_SETTINGS),
+        *(view.setting(bucket.bucket_id, setting) or b"" for setting in MIRRORED_SETTINGS),
     ).hex()
 
 
@@ -272,8 +272,8 @@ class MirrorSource:
 
     def _readable(self, view: View, bucket: BucketRecord) -> set[int]:
         """Return the mirror's snapshots, including those that it took with an earlier key."""
-        leases = (one for one in leases_of(view, bucket).leases if one.mirror == self.mirror)
-        return {one.number for one in leased(view, bucket, leases)}
+        leases = (lease for lease in leases_of(view, bucket).leases if lease.mirror == self.mirror)
+        return {snapshot.number for snapshot in leased(view, bucket, leases)}
 
     def _has_changed(self, view: View) -> bool:
         """Return False only if the caller holds the base, and no object was written after it."""
@@ -281,7 +281,7 @@ class MirrorSource:
         lease = self._lease(view)
         if bucket is None or lease is None:
             return True
-        is_held = any(one.number == self.base for one in leased(view, bucket, [lease]))
+        is_held = any(snapshot.number == self.base for snapshot in leased(view, bucket, [lease]))
         return not is_held or any(spans_after(view, bucket.bucket_id, self.base))
 
     def _is_revised(self, view: View) -> bool:

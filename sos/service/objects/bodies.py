@@ -50,7 +50,8 @@ if TYPE_CHECKING:
     Buffer = bytes | memoryview
     Replicate = Callable[[AsyncIterator[Buffer]], Awaitable[WrittenBlob]]
 
-# After the first rejection the blob is needed for the retry. After the second, an object uses it.
+# The rejections after which the blob is not dropped. After HOLDERS_TOO_FEW, the retry copies its
+# bytes. After BLOB_ALREADY_NAMED, an object may reference it.
 _KEEP_BLOB: Final = frozenset({Rejection.HOLDERS_TOO_FEW, Rejection.BLOB_ALREADY_NAMED})
 _ATTEMPTS_MAX: Final = 4  # The members or the policy rarely change twice during one write.
 
@@ -305,7 +306,7 @@ class BodyStore:
 
 
 async def _chain(head: list[Buffer], rest: AsyncIterator[Buffer]) -> AsyncIterator[Buffer]:
-    """Empty ``head``, then read ``rest``. A chunk that was kept would count as upload memory."""
+    """Yield the chunks of ``head`` and then of ``rest``, keeping none of them in memory."""
     while head:
         yield head.pop(0)
     async for chunk in rest:

@@ -118,9 +118,7 @@ class CopyService:
     async def _reject_copy(
         self, session: CatalogSession, request: CopyRequest, rejection: Rejection
     ) -> Result:
-        """Reject a copy whose source is missing, unless an earlier attempt of the call
-        succeeded.
-        """
+        """Reject a copy whose source is missing, unless an earlier attempt has succeeded."""
         if request.invocation is None:
             return rejection
         # No version has commit index 0, so apply returns the saved result or a rejection.
@@ -137,7 +135,7 @@ class CopyService:
             bucket = session.lookups.bucket(view, source.bucket)
             record = None if bucket is None else find_record(view, bucket, source)
             if record is None or isinstance(record, Rejection) or record.inline:
-                return None  # apply rejects the copy, or the bytes are in the catalog
+                return None  # Apply rejects the copy, or the bytes are in the catalog.
             return self._reader.record_if_no_replicas(view, record.blob)
 
         blob = session.peek(without_replicas) and await session.read(without_replicas)
@@ -196,7 +194,7 @@ class CopyService:
     ) -> Rejection | None:
         """Check the target's quota before the source is read."""
         if request.invocation is not None:
-            return None  # an earlier attempt may have succeeded, and apply returns its result
+            return None  # An earlier attempt may have succeeded, and apply returns its result.
 
         def query(view: View) -> Rejection | None:
             bucket = session.lookups.bucket(view, request.target.bucket)
@@ -254,7 +252,10 @@ class CopyService:
 
 
 def _can_share(source: ObjectRecord, wanted: EncryptionRequest | None) -> bool:
-    """Whether a copy can use the source's body. SSE-C never does, so a new key replaces the old."""
+    """Return whether a copy can reference the source's body instead of writing a new one.
+
+    An SSE-C body is never shared, so that the old customer key cannot decrypt the copy.
+    """
     if source.manifest is not None:
         return False
     if source.encryption is None:

@@ -108,18 +108,26 @@ class LongReads:
         return _WatchedSegments(watch.manifest, start, stop, find_part, partial(self._leave, watch))
 
     def _is_all_readable(self, sets_max: int, view: View) -> bool:
-        """Return whether at most ``sets_max`` holder sets show that no blob lacks its holders."""
+        """Return whether every blob of the store has enough reachable holders to be read.
+
+        The result is False if finding out would take more than ``sets_max`` holder sets.
+        """
         if not view.has_holder_index():
             return False
         up = {member.node for member in self._members.all() if self._blobs.blocks.is_up([member])}
         sets = view.holder_sets()
-        for blobs in islice(sets, sets_max):
-            if len(up.intersection(blobs.holders)) < (blobs.scheme.data if blobs.scheme else 1):
+        for holder_set in islice(sets, sets_max):
+            if len(up.intersection(holder_set.holders)) < (
+                holder_set.scheme.data if holder_set.scheme else 1
+            ):
                 return False
         return next(sets, None) is None
 
     async def _find_part(self, watch: _Watch, number: int) -> Segment:
-        """Raises: Unavailable, Corruption."""
+        """Look a part up in the catalog, or among the parts saved when its object was deleted.
+
+        Raises: Unavailable, Corruption.
+        """
         if number in watch.loaded:
             return watch.loaded[number]
         query = partial(part_segment, upload=watch.upload, number=number)

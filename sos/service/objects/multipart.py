@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from sos.service.objects.server_side_copy import Copier
 
 T = TypeVar("T")
-_PARTS_PER_BATCH: Final = 256  # parts looked up between two yields to the event loop
+_PARTS_PER_BATCH: Final = 256  # Parts looked up between two yields to the event loop.
 
 
 class ListedParts(NamedTuple):
@@ -132,8 +132,9 @@ class UploadService:
         is_checksum_sent: bool,
         customer_key: CustomerKey | None = None,
     ) -> Result:
-        """Store ``body`` as a part. ``is_checksum_sent`` says that the client supplied its
-        checksum.
+        """Store ``body`` as a part.
+
+        ``is_checksum_sent`` is true if the client supplied the part's checksum.
 
         Raises: Unavailable, OutcomeUnknown, NotAllowed, CustomerKeyError, and the errors of
         ``body``.
@@ -271,9 +272,7 @@ class UploadService:
         )
 
     async def _find_lost(self, session: CatalogSession, request: CompleteRequest) -> int | None:
-        """Return the first listed part without any replica, so that the client can upload it
-        again.
-        """
+        """Return the first listed part that has no replica, so the client can upload it again."""
         for start in range(0, len(request.parts), _PARTS_PER_BATCH):
             if start:
                 await asyncio.sleep(0)
@@ -289,7 +288,7 @@ class UploadService:
         self, view: View, *, upload: UploadId, numbers: Sequence[int]
     ) -> dict[int, BlobRecord]:
         if view.upload(upload) is None:
-            return {}  # apply rejects the command, or repeats its earlier result
+            return {}  # Apply rejects the command, or repeats its earlier result.
         found = {}
         for number in numbers:
             part = view.part(upload, number)

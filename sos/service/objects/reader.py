@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from sos.service.objects.parts import Segment, Segments
     from sos.service.replicas.peers import MemberAddresses
 
-_NEVER_VERSIONED: Final = Versioning.NEVER  # looking up an enum member is slow
+_NEVER_VERSIONED: Final = Versioning.NEVER  # Looking up an enum member is slow.
 _PINNED_PARTS_MAX: Final = 32  # A longer range is not looked up in advance.
 _PARTS_DELETED: Final = "the parts of the object were deleted"
 
@@ -232,8 +232,15 @@ class ObjectReader:
     async def open_segments(
         self, segments: list[Segment], key: DataKey | None = None
     ) -> PartsStream:
-        """Without ``key``, the stream has the bytes as they are stored. Raises: as ``open``."""
-        locations = {one.blob.blob: self._members.locate(one.blob) for one in segments if one.blob}
+        """Pin and open ``segments``. Raises: as ``open``.
+
+        Without ``key``, the stream has the bytes as they are stored.
+        """
+        locations = {
+            segment.blob.blob: self._members.locate(segment.blob)
+            for segment in segments
+            if segment.blob
+        }
         files = [file for blob, location in locations.items() for file in location.files(blob)]
         doubtful = [
             segment
@@ -259,7 +266,7 @@ class ObjectReader:
         return stream
 
     async def _open_segment(self, key: DataKey | None, segment: Segment) -> SourceStream:
-        """Raises: as ``open``."""
+        """Open one segment, and decrypt it if there is a ``key``. Raises: as ``open``."""
         start = segment.start
         stop = segment.stop
         data = segment.data

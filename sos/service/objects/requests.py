@@ -37,9 +37,7 @@ if TYPE_CHECKING:
 
 
 class ObjectRef(NamedTuple):
-    """The caller's access key and the object that it addresses. No ``version`` means the
-    current.
-    """
+    """The caller's access key and an object. A ``version`` of None means the current version."""
 
     access_key: AccessKeyId
     bucket: str
@@ -51,7 +49,7 @@ class Invocation(NamedTuple):
     """One call of an SDK. All of its attempts carry the same ``id``."""
 
     id: str
-    is_first_attempt: bool = False  # False also if the client does not number its attempts
+    is_first_attempt: bool = False  # Also False if the client does not number its attempts.
 
 
 class PutRequest(NamedTuple):
@@ -80,14 +78,14 @@ class CopyRequest:
     headers: StoredHeaders | None
     source_condition: CopySourceCondition = SOURCE_ALWAYS
     condition: WriteCondition = ALWAYS
-    changes_something: bool = False  # whether a copy onto itself is legal
+    changes_something: bool = False  # Whether a copy onto itself is legal.
     algorithm: ChecksumAlgorithm | None = None
-    tags: tuple[tuple[str, str], ...] | None = None  # None keeps the source's tags
-    lock: ObjectLock | None = None  # never taken from the source
-    redirect_location: str | None = None  # never taken from the source
-    storage_class: str = STANDARD_CLASS  # never taken from the source
+    tags: tuple[tuple[str, str], ...] | None = None  # None keeps the source's tags.
+    lock: ObjectLock | None = None  # Never taken from the source.
+    redirect_location: str | None = None  # Never taken from the source.
+    storage_class: str = STANDARD_CLASS  # Never taken from the source.
     invocation: Invocation | None = None
-    encryption: EncryptionRequest | None = None  # never taken from the source
+    encryption: EncryptionRequest | None = None  # Never taken from the source.
     source_customer_key: CustomerKey | None = None
 
 

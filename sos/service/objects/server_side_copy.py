@@ -77,7 +77,7 @@ class CopiedBody:
         self._chunks = chunks
         self._algorithm = algorithm
         self._running = running
-        self._md5 = hashlib.md5(usedforsecurity=False)  # only for the ETag
+        self._md5 = hashlib.md5(usedforsecurity=False)  # Only for the ETag.
         self._executor = executor
 
     async def __aiter__(self) -> AsyncGenerator[bytes, None]:

@@ -66,8 +66,10 @@ class ObjectService:
         self._tag_history = TagHistory(clock)
         # The access key and bucket of recent writes that succeeded.
         self._recent_writers: set[tuple[AccessKeyId, str]] = set()
-        self._timed_buckets: set[str] = set()  # known to need the time of a delete
-        self._recording_buckets: set[str] = set()  # known to need the time of a change of tags
+        # Buckets whose deletes are known to need a timestamp.
+        self._timed_buckets: set[str] = set()
+        # Buckets whose tag changes are known to need one.
+        self._recording_buckets: set[str] = set()
 
     async def check_write(
         self,
@@ -108,7 +110,7 @@ class ObjectService:
             return await session.check(query)
         except NotAllowed:
             if prefix is not None and await session.read_unauthorized(is_retry):
-                return None  # the proposal returns the saved result or the denial
+                return None  # The proposal returns the saved result or the denial.
             raise
 
     async def check_bucket(

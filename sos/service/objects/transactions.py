@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from sos.service.objects.transaction_requests import Step, TransactionRequest
 
 _DIGEST_BYTES: Final = 16
-_WRAPPER_BYTES: Final = KIB  # for the fencing token and ``Idempotent``
+_WRAPPER_BYTES: Final = KIB  # The space for the fencing token and ``Idempotent``.
 _CRC64: Final = ChecksumAlgorithm.CRC64NVME
 
 
@@ -63,7 +63,7 @@ class Commit(NamedTuple):
     request: TransactionRequest
     call: Call | None
     encryption: EncryptionRequest | None
-    may_be_large: bool  # whether the command could exceed the size of a log entry
+    may_be_large: bool  # Whether the command could exceed the size of a log entry.
 
 
 class TransactionService:
@@ -108,7 +108,8 @@ class TransactionService:
         if not (request.token or invocation_id):
             return None
         conditions = [
-            (each.key, source_condition_fields(each.condition)) for each in request.conditions
+            (required.key, source_condition_fields(required.condition))
+            for required in request.conditions
         ]
         digest = _hash(([_step_fields(step) for step in request.steps], conditions), _DIGEST_BYTES)
         name: tuple[object, ...] = ("invocation", invocation_id, digest)

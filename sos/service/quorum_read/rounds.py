@@ -172,7 +172,9 @@ class QuorumReads:
             for address in addresses
             if address.node not in known
         ]
-        self._leader = next((p for p in self._peers if p.address.node == state.leader), None)
+        self._leader = next(
+            (peer for peer in self._peers if peer.address.node == state.leader), None
+        )
 
     def _begin(self) -> None:
         """Start a round for the reads that have arrived. Later reads must not join it."""
@@ -255,7 +257,11 @@ class QuorumReads:
             self._finish(Fallback.WRITES)
 
     def _may_catch_up(self, leader: Reply) -> bool:
-        """A storage node may not, because only a read index makes the leader send its entries."""
+        """Return whether the round may wait for the local core to apply the leader's index.
+
+        The index must be committed, and a round waits only once. A storage node never waits,
+        because only a read index makes the leader send it the entries.
+        """
         is_committed = leader.standing == Standing.COMMITTING_LEADER
         return is_committed and self._is_voter and not self._is_catching_up
 

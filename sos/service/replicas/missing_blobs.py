@@ -60,7 +60,7 @@ class MissingBlobs:
         An encoded blob is checked at each fragment without a file, so several pages can name it.
         """
         end = await self._catalog.read(View.last_blob)
-        inventories = {one.node: self._inventory(one) for one in self._reachable()}
+        inventories = {member.node: self._inventory(member) for member in self._reachable()}
         while after < end:
             page = self._catalog.peek(partial(View.blobs, after=after, limit=_PAGE_ROWS))
             if not page:
@@ -70,10 +70,11 @@ class MissingBlobs:
                 for record in page
                 if record.scheme is None and not await _has_file(record, inventories)
             }
-            # A blob that was written or moved after the inventories began is in none of them.
+            # Try to open each candidate, because the inventories lack a blob that was written or
+            # moved after they began.
             missing = [record for blob in sorted(unseen) if (record := await self.find(blob))]
             after = page[-1].blob
-            yield SurveyPage(missing, sum(one.parent is None for one in page), page[-1].blob)
+            yield SurveyPage(missing, sum(record.parent is None for record in page), page[-1].blob)
 
     async def find(self, blob: BlobId) -> BlobRecord | None:
         """Return a blob's record if it is referenced, but cannot be opened. Raises: Unavailable.
@@ -83,15 +84,15 @@ class MissingBlobs:
         record = self._catalog.peek(lambda view: view.blob_file(blob))
         if record is None:
             return None
-        needed = 1 if record.scheme is None else record.scheme.data
+        files_needed = 1 if record.scheme is None else record.scheme.data
         for file in record.fragment_records() or [record]:
-            needed -= await self._can_open(file)
-            if not needed:
+            files_needed -= await self._can_open(file)
+            if not files_needed:
                 return None
         return record
 
     async def _can_open(self, record: BlobRecord) -> bool:
-        holders = [one for one in self._reachable() if one.node in record.holders]
+        holders = [member for member in self._reachable() if member.node in record.holders]
         if not holders:
             return False
         try:
@@ -107,8 +108,10 @@ class MissingBlobs:
         return True
 
     def _reachable(self) -> list[PeerAddress]:
-        down = {one.node for one in self._catalog.link.state.members if not one.is_reachable}
-        return [one for one in self._members.all() if one.node not in down]
+        down = {
+            member.node for member in self._catalog.link.state.members if not member.is_reachable
+        }
+        return [member for member in self._members.all() if member.node not in down]
 
     def _inventory(self, member: PeerAddress) -> InventoryCursor:
         token = secrets.token_hex(8)
@@ -139,7 +142,7 @@ _Blobs = frozenset[BlobId] | SortedIds
 
 @dataclass(frozen=True, slots=True)
 class _Sought:
-    """The union of some blobs and the uploads that have one as a part."""
+    """The blobs to search for, and the uploads that have one of them as a part."""
 
     blobs: _Blobs
     uploads: set[UploadId]
@@ -157,7 +160,7 @@ async def affected_objects(catalog: CatalogClient, blobs: _Blobs) -> AsyncIterat
         return
     uploads = await _uploads_with(catalog, blobs)
     sought = _Sought(blobs, uploads)
-    buckets = {one.bucket_id: one for one in catalog.peek(lambda view: view.buckets())}
+    buckets = {bucket.bucket_id: bucket for bucket in catalog.peek(lambda view: view.buckets())}
     for bucket_id, bucket in buckets.items():
         after: tuple[str, int] | None = ("", 0)
         while after is not None:

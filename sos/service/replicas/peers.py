@@ -39,7 +39,7 @@ class MemberAddresses:
         self._by_node: dict[NodeId | None, tuple[PeerAddress, ...]] = {}
         self._placement: Placement | None = None
         self._redundancy: tuple[PlacementPolicy, Redundancy] | None = None
-        self._turn = 0.0
+        self._rotation = 0.0
 
     def all(self) -> tuple[PeerAddress, ...]:
         """Return every member of the current configuration, including this node."""
@@ -49,9 +49,11 @@ class MemberAddresses:
             self._placement = None
             self._redundancy = None
             self._addresses = self._of_states(state.members)
-            self._staying = self._of_states(one for one in state.members if not one.leaving)
+            self._staying = self._of_states(
+                member for member in state.members if not member.leaving
+            )
             self._others = self._of_states(state.others)
-            self._by_node = {one.node: (one,) for one in (*self._addresses, *self._others)}
+            self._by_node = {peer.node: (peer,) for peer in (*self._addresses, *self._others)}
         return self._addresses
 
     def staying(self) -> tuple[PeerAddress, ...]:
@@ -77,9 +79,9 @@ class MemberAddresses:
             redundancy = Redundancy(
                 policy,
                 state.members,
-                reachable=[one.node for one in state.members if one.is_reachable],
+                reachable=[member.node for member in state.members if member.is_reachable],
                 full=state.without_room,
-                learners=[one.node for one in state.others],
+                learners=[member.node for member in state.others],
             )
             self._redundancy = policy, redundancy
         return self._redundancy[1]
@@ -104,16 +106,16 @@ class MemberAddresses:
     def of(self, nodes: frozenset[NodeId]) -> tuple[PeerAddress, ...]:
         """Return the addresses of the ``nodes`` that can serve reads, in the order to ask them.
 
-        Under partial replication most reads are remote. Holders then take turns, with reachable
-        ones first, and among those the ones in this node's zone.
+        Under partial replication most reads are remote, so the first holder rotates to spread the
+        load. Reachable holders come first, and among those the ones in this node's zone.
         """
         found = self._serving(nodes)
         state = self._link.state
         if (state.policy.replicas is None and not state.stalled) or len(found) < 2:
             return found
         # The golden ratio keeps a periodic pattern of reads from always meeting the same holder.
-        self._turn = (self._turn + _GOLDEN_RATIO) % 1
-        first = int(self._turn * len(found))
+        self._rotation = (self._rotation + _GOLDEN_RATIO) % 1
+        first = int(self._rotation * len(found))
         down = self.unreachable()
         zone = state.policy.node(name_of(state.node)).zone
 
@@ -129,8 +131,13 @@ class MemberAddresses:
             return Location(self.of(frozenset(record.holders)))
         self.all()
         fragments = tuple(
-            Fragment(one.blob, one.size_bytes, one.crc64, self._by_node.get(one.holder, ()))
-            for one in record.fragments
+            Fragment(
+                fragment.blob,
+                fragment.size_bytes,
+                fragment.crc64,
+                self._by_node.get(fragment.holder, ()),
+            )
+            for fragment in record.fragments
         )
         return Location(stripe=Stripe(record.scheme.data, fragments))
 

@@ -74,9 +74,9 @@ class PlacedWriter:
 
     async def drop_fragments(self, written: WrittenBlob) -> None:
         """Like ``drop``, for a blob that was encoded on arrival."""
-        for one in written.fragments:
-            assert one.holder is not None
-            await self._writer.drop(one.blob, self._members.of(frozenset((one.holder,))))
+        for fragment in written.fragments:
+            assert fragment.holder is not None
+            await self._writer.drop(fragment.blob, self._members.of(frozenset((fragment.holder,))))
 
     async def open(self, source: WrittenBlob) -> BlobStream:
         """Open a blob that no command references yet. Raises: Unavailable, Corruption."""
@@ -90,7 +90,10 @@ class PlacedWriter:
         )
 
     def _avoided(self) -> set[NodeId]:
-        slow = {one.node for one in self._members.staying() if self._writer.is_impaired(one)}
+        """Return the members that are slow, unreachable or full."""
+        slow = {
+            member.node for member in self._members.staying() if self._writer.is_impaired(member)
+        }
         return slow | self._members.down_or_full()
 
     async def _substitute(
@@ -102,14 +105,14 @@ class PlacedWriter:
     ) -> WrittenBlob:
         """Copy the blob to the next members of its ranking, one for each that failed."""
         quorum = placement.write_quorum
-        wanted = len(written.holders) + len(written.failed)
-        wanted = max(wanted, quorum) if written.size_bytes <= COPY_BYTES_MAX else quorum
+        wanted_count = len(written.holders) + len(written.failed)
+        wanted_count = max(wanted_count, quorum) if written.size_bytes <= COPY_BYTES_MAX else quorum
         error: Unavailable = NoMajority(f"no write quorum of {quorum}: too few members answer")
         try:
-            while (missing := wanted - len(written.holders)) > 0:
+            while (missing_count := wanted_count - len(written.holders)) > 0:
                 skipped = tried | self._avoided()
                 ranked = placement.rank(written.blob_id, avoid=skipped, holders=written.holders)
-                spares = [node for node in ranked if node not in skipped][:missing]
+                spares = [node for node in ranked if node not in skipped][:missing_count]
                 if not spares:
                     break
                 tried.update(spares)

@@ -3,8 +3,9 @@
 Members with the same catalog and conditions reach the same decisions, so each can find its own
 share of a range. A disagreement costs at most a surplus replica, because apply checks every drop.
 
-Of more than R reachable holders, the R best-ranked ones keep their replicas. The others have those
-verified, and then drop their own. A replica on an unreachable member never justifies a drop.
+If a blob has more than R reachable holders, the R best-ranked ones keep their replicas. Each other
+holder has those R replicas verified, and then drops its own. A replica on an unreachable member
+never justifies a drop.
 """
 
 from __future__ import annotations
@@ -28,10 +29,13 @@ class Conditions(Struct, frozen=True):
     """What a plan depends on besides the catalog, as the leader sees it. Sent to peers."""
 
     reachable: tuple[NodeId, ...] = ()
-    full: tuple[NodeId, ...] = ()  # The next member in a blob's ranking stands in for these.
+    # The members without room for new blobs. The next member in a blob's ranking substitutes for
+    # each.
+    full: tuple[NodeId, ...] = ()
     learners: tuple[NodeId, ...] = ()
-    is_space_short: bool = False  # Blobs are then encoded whatever their age.
-    # Those of ``full`` whose reserve still has room for a repair, and for an exchange of files.
+    is_space_short: bool = False  # If true, blobs are encoded whatever their age.
+    # The ``full`` members whose disk reserve still has room for a repair, and those whose reserve
+    # has room for a file that replaces a larger one (``Purpose.EXCHANGE``).
     may_repair: tuple[NodeId, ...] = ()
     may_exchange: tuple[NodeId, ...] = ()
 
@@ -55,7 +59,8 @@ class Replace(NamedTuple):
 
     targets: Sequence[NodeId]
     numbers: Sequence[int]
-    copied: Sequence[int]  # Those of the numbers whose holders can be read.
+    # The ``numbers`` that can be copied from their holders. The others are decoded.
+    copied: Sequence[int]
 
 
 class Replicate(NamedTuple):
@@ -73,7 +78,10 @@ def freed_by(record: BlobRecord, scheme: Scheme) -> Sequence[NodeId]:
 
 
 def _rotated(blob: BlobId, targets: list[NodeId]) -> list[NodeId]:
-    """Healthy reads use only data fragments, so each target gets an equal part of those."""
+    """Rotate ``targets`` by the blob's id, to spread the data fragments evenly.
+
+    Healthy reads use only data fragments, so this also spreads the read load.
+    """
     first = crc32(blob) % len(targets)
     return targets[first:] + targets[:first]
 
@@ -81,7 +89,8 @@ def _rotated(blob: BlobId, targets: list[NodeId]) -> list[NodeId]:
 class Planner:
     """The decisions for one policy and one state of the members.
 
-    Ask ``for_scheme`` about the holders of fragments. Methods that take a record do so themselves.
+    A method that takes the holders of fragments must be called on ``for_scheme(scheme)``. A method
+    that takes a record selects that planner itself.
     """
 
     def __init__(
@@ -106,7 +115,7 @@ class Planner:
         self._refusing = redundancy.members - redundancy.accepting
         self._may_repair = redundancy.usable.intersection(conditions.may_repair)
         self._may_exchange = redundancy.usable.intersection(conditions.may_exchange)
-        # Unreachable, but not out yet.
+        # The members that are unreachable but not out yet. Rebalancing waits for them.
         self.awaited = redundancy.of(policy.erasure).counted - redundancy.reachable
 
     @classmethod
@@ -124,7 +133,11 @@ class Planner:
         return self.redundancy.is_lost(holders) and self._learners.isdisjoint(holders)
 
     def shortfall(self, holders: Holders) -> int:
-        """Return how many replicas to add. One for a missing zone makes another one surplus."""
+        """Return how many replicas to add.
+
+        A blob with enough replicas in too few zones has a shortfall too. The added replica then
+        makes one of the others surplus.
+        """
         redundancy = self.redundancy
         return max(redundancy.missing_replicas(holders), redundancy.missing_zones(holders))
 
@@ -132,18 +145,18 @@ class Planner:
         """Return why no replica can be added for these holders, or None if it can be tried."""
         redundancy = self.redundancy
         if self._scheme and self.is_lost(holders):
-            return None  # It is restored as whole replicas, which need no further member.
+            return None  # The blob is rebuilt as whole replicas, which need no further member.
         files, few = ("fragments", "too few holders") if self._scheme else ("replicas", "no holder")
         if not redundancy.is_readable(holders) and not redundancy.is_lost(holders):
             return f"{few} of some blobs can be reached"
         if redundancy.usable.issubset(holders):
             return f"fewer than {redundancy.wanted} members can take {files}"
-        if self._takers(holders).issubset(holders):
+        if self._repair_destinations(holders).issubset(holders):
             return f"no member has room for the missing {files}"
         return None
 
-    def _takers(self, holders: Holders) -> frozenset[NodeId]:
-        """Return the members with room for a repair. Reserves count if the others are too few."""
+    def _repair_destinations(self, holders: Holders) -> frozenset[NodeId]:
+        """Return the members with room for a repair. Reserves count only if those are too few."""
         accepting = self.redundancy.accepting
         if len(accepting.difference(holders)) >= self.redundancy.missing_replicas(holders):
             return accepting
@@ -153,13 +166,16 @@ class Planner:
         """Return the nodes that may have to gain or lose some of the blobs with these holders."""
         redundancy = self.redundancy
         if redundancy.is_full_replication:
-            # Nobody can stand in, so even a full member tries. It may have an unlisted file.
+            # Full replication has no substitutes, so even a full member tries to pull the blob.
+            # That member may already have an unlisted file.
             return (redundancy.staying | self._learners).difference(holders)
         if self._scheme and self.is_lost(holders):
             return redundancy.accepting
         if self.shortfall(holders) and not self.obstacle(holders):
-            return self._takers(holders).difference(holders)
-        return redundancy.usable.intersection(holders if redundancy.has_surplus(holders) else ())
+            return self._repair_destinations(holders).difference(holders)
+        if redundancy.has_surplus(holders):
+            return redundancy.usable.intersection(holders)
+        return frozenset()
 
     def repair_targets(self, blob: BlobId, holders: Holders) -> Holders:
         """Return the nodes that should pull ``blob`` to make up its shortfall."""
@@ -168,14 +184,15 @@ class Planner:
         # Every member would rebuild a lost blob from the same files, so one try is enough.
         count = 1 if self.is_lost(holders) else self.shortfall(holders)
         counted = self.redundancy.counted.intersection(holders)
-        refusing = self.redundancy.members - self._takers(holders)
+        refusing = self.redundancy.members - self._repair_destinations(holders)
         ranked = self.rank(blob, avoid=refusing, holders=counted)
         return [node for node in ranked[:count] if node not in refusing]
 
     def lacking(self, blob: BlobId, holders: Holders) -> list[NodeId]:
-        """Return the members that should hold those files of a blob that no member has.
+        """Return the members that should hold the replicas or fragments that a blob is missing.
 
-        They lack the files also while the sources are down, but not if the blob is lost.
+        Unlike ``repair_targets``, this ignores whether the sources are reachable and the targets
+        have room. The result is empty for a lost blob.
         """
         redundancy = self.redundancy
         held = redundancy.members.intersection(holders)
@@ -196,7 +213,7 @@ class Planner:
         return [node for node in ranked if node not in avoid]
 
     def is_misplaced(self, record: BlobRecord) -> bool:
-        """Return whether a blob lacks nothing, but is not on all of its targets."""
+        """Return whether a blob has enough replicas or fragments, but not all on its targets."""
         if self.redundancy.of(record.scheme).missing_replicas(record.nodes):
             return False
         if record.scheme:
@@ -204,7 +221,7 @@ class Planner:
         return bool(self.move_targets(record.blob, record.holders))
 
     def trim(self, blob: BlobId, holders: Holders) -> Trim:
-        """Keep the best-ranked usable replicas, so that the full count stays reachable."""
+        """Split the usable holders into the best-ranked R, which are kept, and the surplus."""
         redundancy = self.redundancy
         usable = redundancy.usable.intersection(holders)
         if not redundancy.has_surplus(holders):
@@ -221,13 +238,18 @@ class Planner:
         if coded.is_lost(nodes):
             targets = self.for_scheme(None).targets(blob)
             return Replicate(targets) if targets else None
-        # The end of this ranking is in the most crowded zone.
+        # Rank the present holders. If a fragment has to move to another zone, it is taken from the
+        # end of this ranking, which is in the zone with the most fragments.
         counted = coded.redundancy.counted.intersection(nodes)
         kept = coded.rank(blob, avoid=coded.redundancy.members - counted)[: len(counted)]
         return self._replacement(record, [*coded.repair_targets(blob, nodes)], kept)
 
     def may_rebuild(self, node: NodeId, blob: BlobId, holders: tuple[NodeId, ...]) -> bool:
-        """Return whether ``node`` can be the first target of the blob's ``fragment_repair``."""
+        """Return whether ``node`` can be the first target of the blob's ``fragment_repair``.
+
+        This is a quick filter that needs no row. It returns True for every node if the first target
+        cannot be determined from the holders alone.
+        """
         key = holders, placement_group(blob)
         if key not in self._rebuilders:
             targets = () if self.is_lost(holders) else self.repair_targets(blob, holders)
@@ -252,26 +274,32 @@ class Planner:
     def _replacement(
         self, record: BlobRecord, targets: list[NodeId], kept: list[NodeId]
     ) -> Replace | None:
-        """Replace the fragments that are not on ``kept``, unreadable ones first, then its last."""
-        holders = [one.holder for one in record.fragments]
+        """Choose one fragment to replace for each of ``targets``.
+
+        Fragments whose holders are not in ``kept`` go first: those on former members, then those on
+        unreachable members, then the others. Fragments on ``kept`` follow, from its end.
+        """
+        holders = [fragment.holder for fragment in record.fragments]
         reachable = self.redundancy.reachable
 
-        def worth(number: int) -> tuple[int, bool, bool]:
+        def replacement_order(number: int) -> tuple[int, bool, bool]:
             node = holders[number]
             rank = kept.index(node) if node in kept else len(kept)
             return -rank, node in reachable, node in self.redundancy.members
 
-        numbers = sorted(range(len(holders)), key=worth)[: len(targets)]
+        numbers = sorted(range(len(holders)), key=replacement_order)[: len(targets)]
         copied = [number for number in numbers if holders[number] in reachable]
         return Replace(targets, numbers, copied) if targets else None
 
     def conversion_obstacle(self) -> str | None:
         """Return why no blob can be given the cluster's scheme now, or None."""
-        scheme, blob = self._policy.erasure, BlobId(b"")  # Every blob gives the same answer.
+        scheme = self._policy.erasure
+        blob = BlobId(b"")  # Every blob gives the same answer.
         targets = self.for_scheme(scheme).targets(blob, self._may_exchange if scheme else ())
         return self._obstacle_of(targets)
 
     def _obstacle_of(self, targets: Sequence[NodeId]) -> str | None:
+        """Return why ``targets`` are not enough for a conversion, or None."""
         scheme = self._policy.erasure
         blob = BlobId(b"")
         planner = self.for_scheme(scheme)
@@ -290,7 +318,9 @@ class Planner:
     def conversion(self, record: BlobRecord) -> Change | None:
         """Return the change that gives a blob the cluster's scheme, if needed and possible."""
         scheme = self._policy.erasure
-        is_due = record.scheme != scheme and (record.scheme is not None or not record.is_exempt)
+        # An exemption only prevents the first encoding. An encoded blob follows the scheme.
+        stays_replicated = record.scheme is None and record.is_exempt
+        is_due = record.scheme != scheme and not stays_replicated
         if not is_due or not (targets := self._conversion_targets(record)):
             return None
         targets = _rotated(record.blob, targets)
@@ -307,9 +337,12 @@ class Planner:
         return self.conversion_obstacle() is None
 
     def _conversion_targets(self, record: BlobRecord) -> list[NodeId]:
-        """Use as few reserves as possible, and prefer those of the members that gain space.
+        """Return the targets for a conversion, or an empty list if there are too few.
 
-        A needless fragment in a reserve can take the only place for a fragment of another blob.
+        If too few members have room, full members take fragments into their disk reserves. As few
+        reserves as possible are used, because a needless fragment there can take the only space for
+        a fragment of another blob. Members that then unlink a larger file of this blob are
+        preferred, because they gain space.
         """
         scheme = self._policy.erasure
         choose = partial(self.for_scheme(scheme).targets, record.blob)
@@ -329,7 +362,10 @@ class Planner:
         return choose(reserves)
 
     def converter(self, record: BlobRecord, *, attempt: int) -> NodeId | None:
-        """Return the holder that converts a blob, if it is readable. Each attempt has another."""
+        """Return the holder that converts a blob, or None if the blob cannot be read.
+
+        Each ``attempt`` chooses the next holder, so that one failing member cannot block the blob.
+        """
         if not self.redundancy.of(record.scheme).is_readable(record.nodes):
             return None
         holders = sorted(self.redundancy.reachable.intersection(record.nodes))

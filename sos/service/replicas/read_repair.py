@@ -74,7 +74,7 @@ def serve_rows(server: PeerServer, catalog: CatalogClient) -> None:
 
 
 async def _stored_row(catalog: CatalogClient, row_key: bytes) -> bytes | None:
-    """An absent row may only be waiting for apply, so its absence needs a read barrier."""
+    """Return the raw row. An absence is confirmed after a read barrier, because apply may lag."""
 
     def stored(view: View) -> bytes | None:
         return view.stored(row_key)

@@ -33,14 +33,15 @@ _REVIEW_S: Final = 1.0
 
 
 class WriteWindow:
-    """Admits the upload that began first, so that a long upload is the last to be refused."""
+    """Admits waiting uploads oldest first, so that a long upload is the last to be refused."""
 
     def __init__(self, are_disks_slow: Callable[[], bool]) -> None:
         self._are_disks_slow = are_disks_slow
         self._tickets = count()
         self._admitted: set[int] = set()
         self._waiting: dict[int, asyncio.Event] = {}
-        self._finished = 0.0  # A count that decays, as of ``_finished_at``.
+        # The number of finished writes as of ``_finished_at``. It decays exponentially.
+        self._finished = 0.0
         self._finished_at = 0.0
         self._review_timer: asyncio.TimerHandle | None = None
 
@@ -70,7 +71,7 @@ class WriteWindow:
     ) -> AsyncGenerator[_Chunk, None]:
         async for chunk in chunks:
             yield chunk
-            del chunk  # It counts as upload memory.
+            del chunk  # The chunk would count as upload memory during the next wait.
         if self._free_slots() > 0:
             self._admitted.add(ticket)
             return
@@ -101,7 +102,11 @@ class WriteWindow:
             self._review_timer = asyncio.get_running_loop().call_later(_REVIEW_S, self._review)
 
     def _review(self) -> None:
-        """Double the admitted writes if they wait for something else, such as a failed member."""
+        """Double the admitted writes if uploads are waiting although the disks are not slow.
+
+        The admitted writes are then stuck on something else, such as a failed member, and holding
+        the others back would not help.
+        """
         self._review_timer = None
         if self._waiting and not self._are_disks_slow():
             self._admit(len(self._admitted))
