@@ -251,7 +251,7 @@ def test_a_pass_ends_however_fast_clients_write_small_objects(
     bed: Bed, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The rows of inline objects also keep appearing ahead of the scan."""
-    for module in ("scrub_scan", "scrub_repair"):
+    for module in ("scrub.scan", "scrub.repair"):
         monkeypatch.setattr(f"sos.workers.{module}.PAGE_ROWS", 4)
     log, numbers, ends = Log(), iter(range(1, 2000)), list[Any]()
     with closing(CatalogStore.create(tmp_path_factory.mktemp("catalog"), formation())) as store:
