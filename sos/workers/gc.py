@@ -246,7 +246,7 @@ class GarbageCollector:
         if now < self._partials_at_s:
             return
         self._partials_at_s = now + _PARTIALS_S
-        downloads = await self._files.begun()
+        downloads = await self._files.partial_downloads()
         # The read barrier fails on a node without a leader, which therefore deletes nothing. That
         # node may be the only one that ``sos recover`` has to work with.
         lost = await self._access.read(partial(self._lost_among, downloads)) if downloads else set()

@@ -150,7 +150,7 @@ class BatchReader:
             if holder.node != self._self_id and not self._peers.is_suspect(holder.node)
         )
 
-    async def nowhere(
+    async def absent_on_all(
         self, members: Sequence[PeerAddress], blob_ids: Sequence[BlobId]
     ) -> frozenset[BlobId]:
         """Return the blobs that have no file at all on this node or on any reachable member.

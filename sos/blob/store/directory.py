@@ -96,7 +96,7 @@ class BlobDirectory:
             threads=self._threads,
             new_name=self._new_name,
             check_space=self._check_space,
-            begun=self._partials,
+            partials=self._partials,
         )
         self.groups = GroupCommit(self.spool, clock or SystemClock(), threads=threads)
         # For each directory, a hash of the ids that a scan has made durable.
@@ -340,7 +340,7 @@ class BlobDirectory:
         """List all quarantined files."""
         return await self._slow_threads.submit(self._quarantine_directory.list_files)
 
-    async def renumber_bad(self) -> None:
+    async def renumber_quarantined(self) -> None:
         """Renumber the files that an older release quarantined. Runs when the node starts."""
         await self._slow_threads.submit(self._quarantine_directory.renumber)
 
@@ -544,7 +544,7 @@ class BlobDirectory:
         with suppress(FileExistsError):
             self._disk.mkdir(self.spool.temporary_directory)
 
-    async def begun(self) -> list[BlobId]:
+    async def partial_downloads(self) -> list[BlobId]:
         """List the blobs that have a partial download."""
         return await self._slow_threads.submit(self._partials.blob_ids)
 

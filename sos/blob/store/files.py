@@ -352,8 +352,8 @@ class BlobFiles:
         found = await self._on_every_disk(BlobDirectory.quarantined)
         return [file._replace(disk=path) for path, files in found.items() for file in files]
 
-    async def renumber_bad(self) -> None:
-        await self.home.renumber_bad()
+    async def renumber_quarantined(self) -> None:
+        await self.home.renumber_quarantined()
 
     async def remove_quarantined(self, files: Sequence[QuarantinedFile]) -> None:
         for disk in self.disks():
@@ -400,12 +400,9 @@ class BlobFiles:
     async def retry_unlinks(self) -> None:
         await self._on_every_disk(BlobDirectory.retry_unlinks)
 
-    async def begun(self) -> list[BlobId]:
-        return [
-            blob
-            for found in (await self._on_every_disk(BlobDirectory.begun)).values()
-            for blob in found
-        ]
+    async def partial_downloads(self) -> list[BlobId]:
+        by_disk = await self._on_every_disk(BlobDirectory.partial_downloads)
+        return [blob_id for blob_ids in by_disk.values() for blob_id in blob_ids]
 
     async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:
         removed = await self._on_every_disk(partial(BlobDirectory.remove_stale_partials, but=but))

@@ -76,7 +76,7 @@ class Spool:
     new_name: Callable[[], str]
     # Takes a file's id and claim, and its size before and after the next write. Raises DiskFull.
     check_space: Callable[[BlobId | None, Claim, int, int], None]
-    begun: PartialDownloads
+    partials: PartialDownloads
     undiscarded: deque[str] = field(default_factory=deque)
 
     def discard(self, path: str) -> None:
@@ -308,7 +308,7 @@ class BlobSink:
     def _take_partial(self) -> None:
         spool = self._spool
         temporary = self._new_temporary()
-        if not spool.begun.take(self._blob_id, temporary):
+        if not spool.partials.take(self._blob_id, temporary):
             return
         self._temporary = temporary
         try:
@@ -412,7 +412,7 @@ class BlobSink:
     def _remove(self, *, keeps: bool) -> None:
         self._close_files()
         with suppress(OSError):  # A partial download that cannot be kept is discarded.
-            if keeps and self._temporary and self._spool.begun.keep(self._temporary):
+            if keeps and self._temporary and self._spool.partials.keep(self._temporary):
                 return
         if self._temporary:
             self._spool.discard(self._temporary)

@@ -530,5 +530,5 @@ async def _open_files(
     await files.remove_leftovers()
     await attached.refresh()
     if inheritance.gateway == 0:
-        await files.renumber_bad()
+        await files.renumber_quarantined()
     return files

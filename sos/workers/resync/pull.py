@@ -222,7 +222,7 @@ class Puller:
         unheld = [record.blob for record, holders in wanted if not self._members.has_any(holders)]
         if len(unheld) <= RESYNC_PARALLEL:
             return frozenset()
-        unrecoverable = await self._bundles.nowhere(self._members.all(), unheld)
+        unrecoverable = await self._bundles.absent_on_all(self._members.all(), unheld)
         if unrecoverable:
             log.warning("resync.blobs.nowhere", blobs=len(unrecoverable))
         return unrecoverable

@@ -1366,7 +1366,7 @@ def test_abandoned_partial_download_is_removed(tmp_path: Path) -> None:
         begun = made[0].path / BEGUN / blob(1).hex()
         begun.write_bytes(bytes(MIB))
         assert await made[0].files.remove_stale_partials() == 0
-        assert await made[0].files.begun() == [blob(1)]
+        assert await made[0].files.partial_downloads() == [blob(1)]
         assert await made[0].files.remove_stale_partials(but={blob(1)}) == 0
         assert begun.exists()
         assert await made[0].files.remove_stale_partials() == 1
@@ -1539,12 +1539,12 @@ def test_blob_is_unrecoverable_only_if_every_member_lacks_it(tmp_path: Path) -> 
         assert await source.files.quarantine(blob(3), size_bytes=20_000, crc64=bad.crc64)
         bundles = BatchReader(target.files, target.peers, self_id=target.id)
         members, asked = [source.address, target.address], [blob(n) for n in (1, 2, 3, 4)]
-        assert await bundles.nowhere(members, asked) == frozenset()
+        assert await bundles.absent_on_all(members, asked) == frozenset()
 
         BatchServer(source.files).serve(source.server)
 
-        assert await bundles.nowhere(members, asked) == {blob(4)}
-        assert await bundles.nowhere(members, asked[:3]) == frozenset()
+        assert await bundles.absent_on_all(members, asked) == {blob(4)}
+        assert await bundles.absent_on_all(members, asked[:3]) == frozenset()
 
     run(tmp_path, 2, test)
 
@@ -1565,7 +1565,7 @@ def test_lacking_query_times_out_on_a_stalled_member(
         bundles = BatchReader(target.files, target.peers, self_id=target.id)
 
         async with asyncio.timeout(10):
-            assert await bundles.nowhere([stalled.address], [blob(1)]) == frozenset()
+            assert await bundles.absent_on_all([stalled.address], [blob(1)]) == frozenset()
 
     run(tmp_path, 2, test)
 

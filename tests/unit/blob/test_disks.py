@@ -137,11 +137,11 @@ def test_cleanup_skips_an_unmounted_disk_that_is_still_in_service(tmp_path, is_u
         if not is_unmounted:
             (tmp_path / "disk" / "begun").rmdir()
             with pytest.raises(FileNotFoundError):
-                await files.begun()
+                await files.partial_downloads()
             return
         (tmp_path / "disk").rename(tmp_path / "away")
         (tmp_path / "disk").mkdir()
-        assert await files.begun() == [blob_id]
+        assert await files.partial_downloads() == [blob_id]
         assert [await files.remove_stale_partials() for _ in range(2)] == [0, 1]
         assert await files.quarantined() == []
         await files.remove_expired_pins()

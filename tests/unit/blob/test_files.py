@@ -530,7 +530,7 @@ def test_files_quarantined_by_an_older_release_are_found(tmp_path: Path) -> None
         async with await bed.files.open_any(one.blob_id, crc64=one.crc64, index=0) as file:
             return bytes(await file.read_block(0))
 
-    bed.run(bed.files.renumber_bad())
+    bed.run(bed.files.renumber_quarantined())
 
     assert [bed.run(first_block(one)) for one in stored] == [body(100, 1), body(100, 2)]
 

@@ -67,7 +67,7 @@ class FakeFiles:
         self.here.discard(name)
         return True
 
-    async def begun(self) -> list[BlobId]:
+    async def partial_downloads(self) -> list[BlobId]:
         return sorted(self.unnamed)
 
     async def remove_stale_partials(self, *, but: Collection[BlobId] = ()) -> int:

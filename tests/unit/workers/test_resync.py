@@ -64,7 +64,7 @@ class FakeBundles:
     def sources(self, holders: Sequence[PeerAddress]) -> tuple[PeerAddress, ...]:
         return tuple(holder for holder in holders if holder.node != N2)
 
-    async def nowhere(self, *_: object) -> frozenset[BlobId]:
+    async def absent_on_all(self, *_: object) -> frozenset[BlobId]:
         return frozenset()
 
     async def pull(
@@ -489,7 +489,7 @@ def test_retry_of_blobs_without_any_file_adds_nothing_to_the_log(bed):
     numbers = range(1, 2 * RESYNC_PARALLEL)
     bed.add(*numbers, holders=())
 
-    with patch.object(FakeBundles, "nowhere", return_value=frozenset(map(blob, numbers))):
+    with patch.object(FakeBundles, "absent_on_all", return_value=frozenset(map(blob, numbers))):
         assert bed.run(compares=False, retries_lost=True).failed == len(numbers)
 
     assert bed.reports == []
