@@ -104,7 +104,7 @@ def _is_protected(reader: IdentityReader, record: AnyRecord, actor: SignedCaller
     if _administers(reader, record):
         return True
     policies = _policies(reader, record)
-    has_deny = any(each.covering(action) for each in policies for action in ADMIN_ACTIONS)
+    has_deny = any(policy.covering(action) for policy in policies for action in ADMIN_ACTIONS)
     # A draft would list every member that it reads in its command.
     stored = IdentityReader(reader.view)
     return has_deny and (_is_held_by_administrator(stored, record) or _is_claimable(stored, record))
@@ -123,7 +123,9 @@ def _is_claimable(reader: IdentityReader, record: AnyRecord) -> bool:
     """The token of an administrator who signs in through an issuer can name any policy."""
     if not isinstance(record, PolicyRecord):
         return False
-    mapped = (each for provider in reader.providers() for each in provider.mapped_policy_ids)
+    mapped = (
+        policy_id for provider in reader.providers() for policy_id in provider.mapped_policy_ids
+    )
     return any(policy.administers for policy in managed_policies(reader, mapped))
 
 

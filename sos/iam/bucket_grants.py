@@ -64,11 +64,14 @@ def write_grants(grants: Iterable[BucketGrant]) -> str:
     blocks = defaultdict(list)
     for (access, bucket, _), prefixes in prefixes_by_place.items():
         blocks[access, tuple(filter(None, prefixes)), bucket == ALL_BUCKETS].append(bucket)
-    statements = [
-        statement | {"Sid": f"{statement['Sid']}{number if number > 1 else ''}"}
-        for number, ((access, limits, is_global), buckets) in enumerate(blocks.items(), start=1)
-        for statement in _block(access, () if is_global else tuple(buckets), limits)
-    ]
+    statements = []
+    for number, ((access, limits, is_global), buckets) in enumerate(blocks.items(), start=1):
+        named_buckets = () if is_global else tuple(buckets)
+        sid_suffix = str(number) if number > 1 else ""
+        statements += [
+            statement | {"Sid": f"{statement['Sid']}{sid_suffix}"}
+            for statement in _block(access, named_buckets, limits)
+        ]
     return json.dumps({"Version": _VERSION, "Statement": statements})
 
 

@@ -24,7 +24,7 @@ _URL_BYTES_MAX: Final = 255
 def withdraw_others(scope: Scope, wanted: Sequence[DeclaredIssuer]) -> None:
     """Refuse the tokens of issuers that are no longer declared."""
     declared = _declared(scope)
-    for address in declared.keys() - {issuer_url(each.config_url) for each in wanted}:
+    for address in declared.keys() - {issuer_url(issuer.config_url) for issuer in wanted}:
         scope.draft.put(replace(declared[address], sign_in=None, audiences=()))
 
 
@@ -37,13 +37,16 @@ def declare(scope: Scope, wanted: DeclaredIssuer, public_url: str = "") -> Provi
             minio.put_policy(scope, policy_name=name, policy_document=document)
     grants = {group: ids for group, ids in record.grants if group != EVERYONE}
     found = [minio.find_policy(scope, name) for name in wanted.role_policies]
-    ids = tuple(each.unique_id for each in found if each and each.path == "/")
+    ids = tuple(policy.unique_id for policy in found if policy and policy.path == "/")
     if ids and len(ids) == len(found):  # The missing policy could be the one that denies.
         grants[EVERYONE] = ids
     former_client = record.sign_in.client_id if record.sign_in else None
     record = replace(
         record,
-        audiences=(wanted.client_id, *(one for one in record.audiences if one != former_client)),
+        audiences=(
+            wanted.client_id,
+            *(audience for audience in record.audiences if audience != former_client),
+        ),
         sign_in=_sign_in(scope, wanted, record.sign_in),
         tags=tuple((dict(record.tags) | {ISSUER_TAG: address}).items()),
         internal_url="" if address == record.url else address,

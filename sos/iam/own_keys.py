@@ -95,7 +95,7 @@ def _no_keys(_scope: Scope, *, paging: Paging, **_arguments: object) -> Page[str
 
 
 def _own_action(action: Action, actor: SignedCaller, minio_compat: bool) -> Action:
-    declared = {each.name: getattr(action, each.name) for each in fields(Action)}
+    declared = {field.name: getattr(action, field.name) for field in fields(Action)}
     session = actor.caller.session
     if session is not None and session.kind is SessionKind.SIGN_IN:
         declared["function"] = issue_credentials if action.name == "IssueAccessKey" else _no_keys

@@ -148,7 +148,9 @@ class Scope:
             return self.find_policy_named(arn) or _BUILTIN_BY_NAME.get(arn.lower())
         name = arn.rpartition("/")[2]
         named = filter(None, (self.find_policy_named(name), _BUILTIN_BY_NAME.get(name.lower())))
-        return next((each for each in named if self.arn_of(each).lower() == arn.lower()), None)
+        return next(
+            (record for record in named if self.arn_of(record).lower() == arn.lower()), None
+        )
 
     def policy(self, arn: str) -> PolicyRecord:
         if (record := self.find_policy(arn)) is None:

@@ -220,9 +220,9 @@ class _Resolver:
         source = operation.source
         caller = exchange.caller
         permitted = [
-            replace(operation, source=each)
-            for each in (source, *source.alternatives)
-            if allows_key(caller.key, each.key)
+            replace(operation, source=reading)
+            for reading in (source, *source.alternatives)
+            if allows_key(caller.key, reading.key)
         ]
 
         def choose(view: View) -> ops.CopyObject | ops.UploadPartCopy:

@@ -277,7 +277,9 @@ def _stored_settings(view: View, name: str) -> tuple[AccountId, dict[BucketSetti
     if (bucket := view.bucket(name)) is None:
         return None
     found = {setting: view.setting(bucket.bucket_id, setting) for setting in BucketSetting}
-    return bucket.owner, {each: stored for each, stored in found.items() if stored is not None}
+    return bucket.owner, {
+        setting: stored for setting, stored in found.items() if stored is not None
+    }
 
 
 def _info(view: View, bucket: BucketRecord) -> BucketInfo:

@@ -61,9 +61,13 @@ def _end_sessions(scope: Scope, owner_id: str, subject: str) -> None:
     if not scope.draft.seals():  # A console login with a key has needed no seal.
         rotate_seal(scope)
     seal = scope.draft.seals()[-1]
-    ended_ms = max([scope.now_ms, *(each.ended_ms + 1 for each in seal.endings)])
-    others = [each for each in seal.endings if (each.owner_id, each.subject) != (owner_id, subject)]
-    kept = [each for each in others if each.ended_ms + _KEPT_MS >= scope.now_ms]
+    ended_ms = max([scope.now_ms, *(ending.ended_ms + 1 for ending in seal.endings)])
+    others = [
+        ending
+        for ending in seal.endings
+        if (ending.owner_id, ending.subject) != (owner_id, subject)
+    ]
+    kept = [ending for ending in others if ending.ended_ms + _KEPT_MS >= scope.now_ms]
     if len(kept) >= ENDINGS_MAX:
         raise LimitExceeded(
             message=f"The sessions of {ENDINGS_MAX} people were ended in the last 8 days. End"

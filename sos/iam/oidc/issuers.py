@@ -278,7 +278,7 @@ async def fetch_keys(issuer: Issuer, discovery: Discovery) -> list[Jwk]:
 
 def _is_allowed_url(url: str, allows_http: bool) -> bool:
     """Whether ``url`` is well formed. Plain HTTP must be allowed, or stay on this machine."""
-    if not (url.isascii() and url.isprintable()) or any(each in url for each in " \\#"):
+    if not (url.isascii() and url.isprintable()) or any(character in url for character in " \\#"):
         return False
     try:
         parts = urlsplit(url)

@@ -110,7 +110,8 @@ class SessionRules:
             outcomes.append((*_decide_token(trust, provider, known, tag_keys), audience))
         # A Deny for any of the token's audiences wins. Otherwise one Allow is enough.
         decision, can_grant, audience = max(
-            outcomes, key=lambda each: (each[0].is_explicit_deny, each[0].is_allowed, each[1])
+            outcomes,
+            key=lambda outcome: (outcome[0].is_explicit_deny, outcome[0].is_allowed, outcome[1]),
         )
         if not decision.is_allowed:
             hint = " Without sts:TagSession, tags can only deny." if tags and not can_grant else ""
@@ -152,7 +153,9 @@ class SessionRules:
         session = as_role(account, self._reader, role, claims.name)
         session = session.with_context(dict(claims.context))
         statements = merge_policies(session.policies or ()).statements
-        limits = tuple(each for each in statements if DURATION in each.condition_keys)
+        limits = tuple(
+            statement for statement in statements if DURATION in statement.condition_keys
+        )
         limited = account.with_context(session.context).narrowed(Policy(name="", statements=limits))
         decision = decide(limited, WEB_IDENTITY_ACTION, session.arn, context)
         if decision.is_explicit_deny:
@@ -213,7 +216,7 @@ class SessionRules:
         With the number of a real account, the ARN means a role, even a misspelt or deleted one.
         """
         numbers = _ACCOUNT_NUMBER.findall(arn)
-        has_real_account = any(find_account(self._view, each) is not None for each in numbers)
+        has_real_account = any(find_account(self._view, number) is not None for number in numbers)
         return not has_real_account and self._role_named(arn) is None
 
     def _role_named(self, arn: str) -> IdentityRecord | None:
@@ -248,7 +251,7 @@ class SessionRules:
                 raise PackedPolicyTooLarge(message=error.message) from error
             except MalformedPolicy as error:
                 raise MalformedPolicyDocument(message=error.message) from error
-        ids = {self._policy_id(claims.account, each.arn) for each in request.policy_arns}
+        ids = {self._policy_id(claims.account, policy.arn) for policy in request.policy_arns}
         return replace(claims, policy=policy or "", policy_ids=tuple(sorted(ids)))
 
     def _policy_id(self, account: AccountId, arn: str) -> str:

@@ -106,7 +106,8 @@ class AccountAuthorization:
 
         The second result has the reason for each other bucket whose name the caller may know.
         """
-        caller, context = self._caller, self._context()
+        caller = self._caller
+        context = self._context()
 
         def allows(action: str, resource: str) -> bool:
             return decide(caller.principal, action, resource, context).is_allowed
@@ -130,7 +131,8 @@ class AccountAuthorization:
                     if caller.is_root:
                         skipped[bucket.name] = _OTHER_ACCOUNT
                 elif allows(ops.MIRROR_BUCKET, _ARN_PREFIX + bucket.name):
-                    skipped[bucket.name], is_mirror_key = _DENIED, True
+                    skipped[bucket.name] = _DENIED
+                    is_mirror_key = True
                 elif may_list or allows(ops.MIRROR_BUCKET, "*"):
                     skipped[bucket.name] = _NOT_ALLOWED
         if not (names or is_mirror_key):

@@ -113,7 +113,7 @@ def grants_of(acl: str) -> tuple[AclGrant, ...]:
     canned = CANNED.get(acl or PRIVATE)
     if canned is not None:
         return canned
-    pairs = [each.partition("=") for each in acl.split(",") if each]
+    pairs = [grant.partition("=") for grant in acl.split(",") if grant]
     return tuple([AclGrant(grantee, AclPermission(permission)) for permission, _, grantee in pairs])
 
 

@@ -64,9 +64,9 @@ _UNUSED: Final = {
 ACTIONS: Final[dict[str, str]] = {
     **{f"s3:{name}": kind for kind, names in _UNUSED.items() for name in names},
     **{
-        action: OBJECT if issubclass(each.operation, ops.ObjectOperation) else BUCKET
-        for each in DECLARATIONS
-        for action in (*each.actions, *each.version_actions)
+        action: OBJECT if issubclass(declaration.operation, ops.ObjectOperation) else BUCKET
+        for declaration in DECLARATIONS
+        for action in (*declaration.actions, *declaration.version_actions)
         if action not in (*ops.SOS_ACTIONS, DEPLOY_WEBSITE)
     },
     BYPASS: OBJECT,

@@ -401,7 +401,8 @@ class RequestAuthorization:
         accounts = {upload.initiator for upload in uploads if upload.initiator}
         canonical_id = self._shared.cluster.canonical_id
         return {
-            each: canonical_id(AccountId("") if each == ROOT_ACCOUNT else each) for each in accounts
+            account: canonical_id(AccountId("") if account == ROOT_ACCOUNT else account)
+            for account in accounts
         }
 
 

@@ -130,9 +130,9 @@ def decide_web_identity(
         return decision_of(statement)
     unmet = {
         condition.key
-        for each in trust.covering(action)
-        if each.effect is Effect.ALLOW and provider_id in (each.principals or ())
-        for condition in each.conditions
+        for statement in trust.covering(action)
+        if statement.effect is Effect.ALLOW and provider_id in (statement.principals or ())
+        for condition in statement.conditions
         if not (condition.holds(context) and condition.holds({**context, **(restricting or {})}))
     }
     if not unmet:

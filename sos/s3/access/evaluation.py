@@ -208,9 +208,9 @@ class Evaluator:
     def _implies_tagging(self, rules: BucketRules) -> bool:
         """In MinIO mode, a copy keeps its tags without a grant, unless tags decide on access."""
         return self._shared.minio_compat and not any(
-            each.uses_object_tags or each.uses_document_keys
-            for each in (self.principal, rules.policy)
-            if each is not None
+            source.uses_object_tags or source.uses_document_keys
+            for source in (self.principal, rules.policy)
+            if source is not None
         )
 
     def check_snapshot(self, view: View, lookups: Lookups, alias: str) -> None:
@@ -436,7 +436,7 @@ class Evaluator:
             return with_encryption(context, None if encryption is None else encryption.mode)
         self.depends_on_object = True  # an older view may not have the upload yet
         choices = (with_encryption(context, mode) for mode in (None, *EncryptionMode))
-        allowed = (each for each in choices if may(self.principal, rules, permission, each))
+        allowed = (choice for choice in choices if may(self.principal, rules, permission, choice))
         return next(allowed, context)
 
     def _is_own_upload(self, view: View, bucket: BucketRecord) -> bool:

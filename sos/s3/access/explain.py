@@ -51,7 +51,11 @@ _OTHER_ACTION: Final = re.compile(r"(?:iam|sts|admin):[a-z]{1,100}")
 _NAMES_MAX: Final = 20
 _BUCKET_NAME: Final = re.compile(r"[\w.-]{1,255}", re.ASCII)
 _SNAPSHOT_ACTIONS: Final = {READ_SNAPSHOT}.union(
-    *(each.actions for each in DECLARATIONS if each.operation in SNAPSHOT_READS)
+    *(
+        declaration.actions
+        for declaration in DECLARATIONS
+        if declaration.operation in SNAPSHOT_READS
+    )
 )
 
 
@@ -182,7 +186,7 @@ class _Question:
         decisions += [self._decide(rules, key, record) for record in later]
         old = self._find(past, key)
         decisions.append(self._decide(rules, key, old and without_old_acl(principal, rules, old)))
-        return next((each for each in decisions if not each.is_allowed), decisions[-1])
+        return next((decision for decision in decisions if not decision.is_allowed), decisions[-1])
 
     def _rules_of(self, bucket: BucketRecord) -> BucketRules:
         rules = RulesCache().of(self._view, bucket)
@@ -218,9 +222,11 @@ class _Question:
         return decide_trust(self._principal, trust, action, arn, {})
 
     def notes(self) -> tuple[str, ...]:
-        statements = (one for each in self._policies for one in each.statements)
-        covering = (one for one in statements if any(map(one.covers, self._actions)))
-        used = {key for one in covering for key in one.condition_keys}
+        statements = (statement for policy in self._policies for statement in policy.statements)
+        covering = (
+            statement for statement in statements if any(map(statement.covers, self._actions))
+        )
+        used = {key for statement in covering for key in statement.condition_keys}
         absent = [
             f"a policy uses {key}, which was not given and counts as absent"
             for key in sorted(used - self._principal.context.keys() - RESOURCE_ACCOUNT_KEYS)

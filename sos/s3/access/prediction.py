@@ -81,17 +81,20 @@ class _Operation(NamedTuple):
 
 
 def _named_operations() -> Iterator[tuple[str, _Operation]]:
-    for each in DECLARATIONS:
-        name = each.operation.__name__
+    for declaration in DECLARATIONS:
+        name = declaration.operation.__name__
         if name.endswith(("BucketSetting", "ObjectLock")):
-            name = each.method.title() + _NOUNS[each.selector]
+            name = declaration.method.title() + _NOUNS[declaration.selector]
         if name == "DeleteBucketLifecycleConfiguration":
             name = "DeleteBucketLifecycle"
-        actions = _UNDECLARED_ACTIONS.get(name, each.actions)
+        actions = _UNDECLARED_ACTIONS.get(name, declaration.actions)
         if actions and not name.endswith("Subresource"):
-            yield name, _Operation(each, actions)
-        if each.version_actions:
-            yield name.replace("Object", "ObjectVersion"), _Operation(each, each.version_actions)
+            yield name, _Operation(declaration, actions)
+        if declaration.version_actions:
+            yield (
+                name.replace("Object", "ObjectVersion"),
+                _Operation(declaration, declaration.version_actions),
+            )
 
 
 OPERATIONS: Final = dict(_named_operations())
@@ -209,7 +212,9 @@ def resolved_principal(
 def _resolved_policy(
     action: str, known: Mapping[str, str], below: str | None, is_best_case: bool, policy: Policy
 ) -> Policy:
-    found = (_resolved(each, known, below, is_best_case) for each in policy.covering(action))
+    found = (
+        _resolved(statement, known, below, is_best_case) for statement in policy.covering(action)
+    )
     return Policy(name=policy.name, statements=tuple(filter(None, found)))
 
 
@@ -217,7 +222,7 @@ def exceeded_limit(key: AccessKeyRecord, declaration: Declaration[Any], target: 
     """Return a sentence on the limit of ``key`` that excludes all of ``target``, or else ""."""
     name = target.key or target.prefix
     if not target.key and declaration.key_scope in _OBJECT_SCOPES:
-        name = next((each for each in key.prefixes if each.startswith(name)), name)
+        name = next((prefix for prefix in key.prefixes if prefix.startswith(name)), name)
     if declaration.key_scope is KeyScope.EACH_KEY:
         declaration = OPERATIONS["DeleteObject"].declaration
     try:

@@ -90,7 +90,7 @@ class Principal:
 
     @cached_property
     def condition_keys(self) -> frozenset[str]:
-        return frozenset().union(*(each.condition_keys for each in self._all_policies))
+        return frozenset().union(*(policy.condition_keys for policy in self._all_policies))
 
     @cached_property
     def needs_request_context(self) -> bool:
@@ -99,11 +99,11 @@ class Principal:
 
     @cached_property
     def uses_object_tags(self) -> bool:
-        return any(each.uses_object_tags for each in self._all_policies)
+        return any(policy.uses_object_tags for policy in self._all_policies)
 
     @cached_property
     def uses_document_keys(self) -> bool:
-        return any(each.uses_document_keys for each in self._all_policies)
+        return any(policy.uses_document_keys for policy in self._all_policies)
 
     @cached_property
     def slashless(self) -> Principal | None:

@@ -80,8 +80,10 @@ def with_public_read(
     if policy is not None and prefix in prefixes:
         return policy
     document = {"Version": WITH_VARIABLES} if policy is None else json.loads(policy)
-    others = [each for each in statements_of(document) if not _prefixes_of(each, bucket)]
-    patterns = [escape_pattern(each) for each in (*prefixes, prefix)]
+    others = [
+        statement for statement in statements_of(document) if not _prefixes_of(statement, bucket)
+    ]
+    patterns = [escape_pattern(public_prefix) for public_prefix in (*prefixes, prefix)]
     if patterns != [*prefixes, prefix] and document.get("Version") != WITH_VARIABLES:
         if "${" in json.dumps(others):
             raise ValueError(
@@ -106,7 +108,11 @@ def without_public_read(policy: bytes | None) -> bytes | None:
         return None
     document = json.loads(policy)
     statements = statements_of(document)
-    others = [each for each in statements if (each.get("Sid"), each["Effect"]) != (SID, "Allow")]
+    others = [
+        statement
+        for statement in statements
+        if (statement.get("Sid"), statement["Effect"]) != (SID, "Allow")
+    ]
     if others == statements:
         return policy
     return serialize_policy({**document, "Statement": others}) if others else None
@@ -115,7 +121,7 @@ def without_public_read(policy: bytes | None) -> bytes | None:
 def public_prefixes(policy: bytes | None, bucket: str) -> list[str]:
     """Return the prefixes that ``with_public_read`` has added. "" is the whole bucket."""
     statements = [] if policy is None else statements_of(json.loads(policy))
-    return [prefix for each in statements for prefix in _prefixes_of(each, bucket)]
+    return [prefix for statement in statements for prefix in _prefixes_of(statement, bucket)]
 
 
 def public_statements(policy: bytes | None, bucket: str) -> list[str]:
@@ -156,6 +162,6 @@ def _prefixes_of(statement: _Json, bucket: str) -> list[str]:
     if statement != {**_GRANT, "Resource": resources} or not isinstance(resources, list):
         return []
     start = f"{ARN_PREFIX}{bucket}/"
-    prefixes = [unescape_pattern(each.removeprefix(start)[:-1]) for each in resources]
+    prefixes = [unescape_pattern(resource.removeprefix(start)[:-1]) for resource in resources]
     is_intact = resources == [f"{start}{escape_pattern(prefix)}*" for prefix in prefixes]
     return prefixes if is_intact else []

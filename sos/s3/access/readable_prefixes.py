@@ -6,6 +6,7 @@ outside these prefixes gets the full evaluation.
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.security.condition_keys import context_of_client
@@ -59,7 +60,9 @@ def _of_principal(principal: Principal, known: Mapping[str, str]) -> _Prefixes:
     for layer in layers:
         allowed, denied = _of_layer(layer, known)
         both = {*common, *allowed}
-        common = tuple([one for one in both if one.startswith(common) and one.startswith(allowed)])
+        common = tuple(
+            [prefix for prefix in both if prefix.startswith(common) and prefix.startswith(allowed)]
+        )
         excluded += denied
     return _Prefixes(common, excluded)
 
@@ -67,8 +70,12 @@ def _of_principal(principal: Principal, known: Mapping[str, str]) -> _Prefixes:
 def _of_layer(policies: Iterable[Policy], known: Mapping[str, str]) -> _Prefixes:
     allowed: list[str] = []
     excluded: list[str] = []
-    for statement in (each for policy in policies for each in policy.covering(GET)):
-        decided = [one for one in statement.conditions if one.key in known and not one.templates]
+    for statement in chain.from_iterable(policy.covering(GET) for policy in policies):
+        decided = [
+            condition
+            for condition in statement.conditions
+            if condition.key in known and not condition.templates
+        ]
         if not all(condition.holds(known) for condition in decided):
             continue
         prefixes = _of_statement(statement, known)
@@ -85,5 +92,5 @@ def _of_statement(statement: Statement, known: Mapping[str, str]) -> list[str | 
     """Return the prefix of each S3 resource, or None where no prefix describes it."""
     if statement.is_not_resources:
         return [None]
-    resources = [each for each in statement.resources if each.scope.matches(S3_SCOPE)]
+    resources = [resource for resource in statement.resources if resource.scope.matches(S3_SCOPE)]
     return [resource.path.open_prefix(known) for resource in resources]

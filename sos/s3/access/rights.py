@@ -134,12 +134,13 @@ class RightsSummary:
     ) -> Iterator[None]:
         """Find the rights in one bucket, which has the objects ``with_acls``, for ``words_in``."""
         abilities = yield from self._all_abilities(rules.name, rules)
-        for record in with_acls if abilities.get("read") != _WHOLE_BUCKET else ():
-            yield
-            if self._acl_allows_reading(rules, record):
-                abilities = {name: abilities[name] for name in abilities if name not in _OTHERS}
-                abilities["read"] = None
-                break
+        if abilities.get("read") != _WHOLE_BUCKET:
+            for record in with_acls:
+                yield
+                if self._acl_allows_reading(rules, record):
+                    abilities = {name: abilities[name] for name in abilities if name not in _OTHERS}
+                    abilities["read"] = None
+                    break
         self._found[rules.name] = abilities
 
     def _acl_allows_reading(self, rules: BucketRules, record: ObjectRecord) -> bool:
@@ -170,10 +171,10 @@ class RightsSummary:
         The right to manage an account's identities counts if the bucket ``is_open_to_account``.
         """
         abilities = self._found[bucket]
-        parts = [
-            ", ".join(words) + (f" in {prefix}*" if prefix else "")
-            for prefix, words in sorted(_words_by_prefix(abilities).items() if abilities else ())
-        ]
+        parts = []
+        if abilities:
+            for prefix, words in sorted(_words_by_prefix(abilities).items()):
+                parts.append(", ".join(words) + (f" in {prefix}*" if prefix else ""))
         policies = self._principal.policies or ()
         is_administrator = any(policy.administers for policy in policies)
         can_gain = is_administrator or (is_open_to_account and any(map(can_grant_rights, policies)))
@@ -205,17 +206,22 @@ class RightsSummary:
 
     def _may_differ(self, rules: BucketRules) -> bool:
         """Whether a bucket may have other rights than ``*``, which is already evaluated."""
-        if rules.name in self.named or any(each.matches(rules.name) for each in self._patterns):
+        if rules.name in self.named or any(
+            pattern.matches(rules.name) for pattern in self._patterns
+        ):
             return True
         if self._key.buckets:
             return False
         if self._voids(rules):
             return True
         names = self._principal.names | {self._principal.identity_id}
+        statements = rules.policy.statements if rules.policy else ()
         effects = {
-            each.effect
-            for each in (rules.policy.statements if rules.policy else ())
-            if each.principals is None or each.is_not_principals or each.principals & names
+            statement.effect
+            for statement in statements
+            if statement.principals is None
+            or statement.is_not_principals
+            or statement.principals & names
         }
         can_lose = Effect.DENY in effects and "*" in self._found
         return can_lose or Effect.ALLOW in effects or rules.acl != ""
@@ -241,19 +247,19 @@ class RightsSummary:
 
     def _add(self, bucket: str, rules: BucketRules | None, abilities: dict[str, _Extent]) -> None:
         """Keep the result for ``bucket``, unless the result for a pattern implies it."""
-        covering = [each.text for each in self._patterns if each.matches(bucket)]
+        covering = [pattern.text for pattern in self._patterns if pattern.matches(bucket)]
         implied = [self._found[name] for name in covering if name in self._found]
         if rules is not None and rules.owner != self._principal.account:
             implied = [{}]  # A pattern stands for the account's own buckets.
-        if any(abilities != each for each in implied or [self._found.get("*", {})]):
+        if any(abilities != expected for expected in implied or [self._found.get("*", {})]):
             self._found[bucket] = abilities
 
     @property
     def can_destroy_history(self) -> bool:
         if not self._is_evaluated:
             return True
-        in_buckets = any(_DESTRUCTIVE.intersection(each) for each in self._found.values())
-        return in_buckets or any(each != "cluster" for each in self._administered())
+        in_buckets = any(_DESTRUCTIVE.intersection(abilities) for abilities in self._found.values())
+        return in_buckets or any(area != "cluster" for area in self._administered())
 
     def lines(self, hides_buckets: bool, account_name: str = "") -> tuple[str, ...]:
         """Return lines such as "list, read in photos, logs/2026/*"."""
@@ -301,9 +307,15 @@ class RightsSummary:
         """Whether one of ``GRANTING_ACTIONS`` is allowed on an identity that a policy names."""
         principal = self._principal
         scope = f"arn:aws:iam::{principal.number}"
-        statements = (one for each in principal.policies or () for one in each.covering(action))
-        resources = (one for each in statements for one in each.resources)
-        paths = {self._text(each.path) for each in resources if each.scope.matches(scope)}
+        statements = (
+            statement
+            for policy in principal.policies or ()
+            for statement in policy.covering(action)
+        )
+        resources = (resource for statement in statements for resource in statement.resources)
+        paths = {
+            self._text(resource.path) for resource in resources if resource.scope.matches(scope)
+        }
         if action == CREATE_KEY:
             paths -= own_paths(principal)
         arns = {f"{scope}:{path}" for path in (*paths, "*")}
@@ -323,7 +335,7 @@ class RightsSummary:
         folders = self._folders(bucket, rules)
         if len(folders) > _FOLDERS_MAX or allows(_OTHER_FOLDER, always=False):
             return None
-        possible = [each for each in folders if allows(each, always=False)]
+        possible = [folder for folder in folders if allows(folder, always=False)]
         is_exact = possible and all(allows(folder, always=True) for folder in possible)
         is_listing = OPERATIONS[operation].declaration.key_scope is KeyScope.LISTING
         if is_exact and not is_listing:
@@ -419,8 +431,10 @@ class RightsSummary:
         return sorted(folders - {""})
 
     def _paths_in(self, policies: Iterable[Policy]) -> Iterator[str]:
-        statements = (each for policy in policies for each in policy.statements)
-        for scope, path in (each for statement in statements for each in statement.resources):
+        statements = (statement for policy in policies for statement in policy.statements)
+        for scope, path in (
+            resource for statement in statements for resource in statement.resources
+        ):
             if scope.matches(S3_SCOPE):
                 yield self._text(path)
 

@@ -71,8 +71,10 @@ def people_with_policy(reader: IdentityReader, policy: PolicyRecord) -> list[str
 
 def policy_names(reader: IdentityReader, policy_ids: Sequence[str]) -> dict[str, str]:
     """Return the name for each id whose policy still exists."""
-    names = {each: each for each in policy_ids if each in BUILTIN_POLICIES}
-    return names | {each.unique_id: each.name for each in map(reader.policy, policy_ids) if each}
+    names = {policy_id: policy_id for policy_id in policy_ids if policy_id in BUILTIN_POLICIES}
+    return names | {
+        policy.unique_id: policy.name for policy in map(reader.policy, policy_ids) if policy
+    }
 
 
 def named_by_claim(reader: IdentityReader, name: str) -> str | None:

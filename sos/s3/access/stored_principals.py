@@ -85,7 +85,10 @@ def as_person(
 def administrator_context(reader: IdentityReader, mapped_ids: Iterable[str]) -> dict[str, str]:
     """Record for a sign-in which administrative policies come from the issuer's group mapping."""
     ids = [
-        one for one in mapped_ids for each in managed_policies(reader, [one]) if each.administers
+        policy_id
+        for policy_id in mapped_ids
+        for policy in managed_policies(reader, [policy_id])
+        if policy.administers
     ]
     return {_ADMIN_POLICIES: " ".join(ids)} if ids else {}
 
@@ -95,10 +98,15 @@ def _without_administration(policy: Policy) -> Policy:
     if not policy.administers:
         return policy
     statements = [
-        replace(each, actions=tuple(one for one in each.actions if one.text not in ADMIN_ACTIONS))
-        if each.effect is Effect.ALLOW
-        else each
-        for each in policy.statements
+        replace(
+            statement,
+            actions=tuple(
+                action for action in statement.actions if action.text not in ADMIN_ACTIONS
+            ),
+        )
+        if statement.effect is Effect.ALLOW
+        else statement
+        for statement in policy.statements
     ]
     return Policy(name=policy.name, statements=tuple(statements))
 

@@ -67,8 +67,8 @@ class TransactionAuthorizer:
         self._bucket = whole.bucket
         self._acl = acl
         self._conditions: dict[str, list[CopySourceCondition]] = {}
-        for each in conditions:
-            self._conditions.setdefault(each.key, []).append(each.condition)
+        for key_condition in conditions:
+            self._conditions.setdefault(key_condition.key, []).append(key_condition.condition)
         # The conditions whose outcome an authorized write would reveal anyway.
         self._covered: set[tuple[str, CopySourceCondition]] = set()
 
@@ -146,13 +146,13 @@ class TransactionAuthorizer:
         self, key: str, *, is_delete: bool
     ) -> tuple[CopySourceCondition | None, WriteCondition]:
         """Return the first condition on ``key`` that a single write could carry, in both forms."""
-        for each in self._conditions.get(key, ()):
-            if each == _IF_ABSENT and not is_delete:
-                return each, WriteCondition(if_none_match_any=True)
-            etags = each.if_match or ()
-            is_one_etag = len(etags) == 1 and each == CopySourceCondition(if_match=etags)
+        for key_condition in self._conditions.get(key, ()):
+            if key_condition == _IF_ABSENT and not is_delete:
+                return key_condition, WriteCondition(if_none_match_any=True)
+            etags = key_condition.if_match or ()
+            is_one_etag = len(etags) == 1 and key_condition == CopySourceCondition(if_match=etags)
             if is_one_etag and (is_delete or etags[0] != ANY):
-                return each, WriteCondition(if_match=etags[0])
+                return key_condition, WriteCondition(if_match=etags[0])
         return None, ALWAYS
 
     def _seen(self, token: FencingToken, record: ObjectRecord | None) -> SeenVersion | None:

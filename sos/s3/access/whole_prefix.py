@@ -40,7 +40,8 @@ def decide_on_prefix(
 
     def resolve(policy: Policy) -> Policy:
         found = (
-            _resolved(each, start, principal.fixed_context) for each in policy.covering(action)
+            _resolved(statement, start, principal.fixed_context)
+            for statement in policy.covering(action)
         )
         return Policy(name=policy.name, statements=tuple(filter(None, found)))
 
@@ -55,10 +56,10 @@ def decide_on_prefix(
 
 def _resolved(statement: Statement, start: str, known: Mapping[str, str]) -> Statement | None:
     """Keep an Allow that holds for all objects under ``start``, or a Deny that may hold for one."""
-    resources = [each for each in statement.resources if each.scope.matches(S3_SCOPE)]
-    prefixes = [each.path.open_prefix(known) for each in resources]
-    matches_all = any(each is not None and start.startswith(each) for each in prefixes)
-    matches_some = any(_may_match(each, start, known) for each in resources)
+    resources = [resource for resource in statement.resources if resource.scope.matches(S3_SCOPE)]
+    prefixes = [resource.path.open_prefix(known) for resource in resources]
+    matches_all = any(prefix is not None and start.startswith(prefix) for prefix in prefixes)
+    matches_some = any(_may_match(resource, start, known) for resource in resources)
     if statement.is_not_resources:
         matches_all, matches_some = not matches_some, not matches_all
     widened = replace(statement, resources=(), is_not_resources=True)

@@ -160,7 +160,7 @@ class Callers:
             principal = principals.narrowed_by_key(principal, parent)
         context = context_of_session(claims.issued_ms, _issuer_url(reader, claims), claims.subject)
         principal = principal.with_context(dict(claims.context) | context)
-        lasting = tuple(sorted(each for each in claims.context if each[0] != LAST_ENDING))
+        lasting = tuple(sorted(pair for pair in claims.context if pair[0] != LAST_ENDING))
         renewable = msgspec.structs.replace(
             claims, issued_ms=0, expires_ms=0, name="", context=lasting
         )

@@ -56,9 +56,10 @@ def last_ended_ms(
     """Return when the sessions of a user, or of an issuer's subject, were last ended, or 0."""
     names = ending_names(context)
     times_ms = (
-        each.ended_ms
+        ending.ended_ms
         for seal in reader.seals()
-        for each in seal.endings
-        if each.owner_id == owner_id and (each.subject == subject or each.subject.lower() in names)
+        for ending in seal.endings
+        if ending.owner_id == owner_id
+        and (ending.subject == subject or ending.subject.lower() in names)
     )
     return max(times_ms, default=0)

@@ -82,7 +82,7 @@ def seal_token(claims: SessionClaims, seal: bytes, entropy: bytes) -> Credential
     sealed = form + _cipher(seal).encrypt(packed, [form, access_key.encode()])
     token = _encode(sealed)
     if len(token) > TOKEN_CHARS_MAX:
-        without_groups = tuple(each for each in claims.context if each[0] != GROUPS)
+        without_groups = tuple(pair for pair in claims.context if pair[0] != GROUPS)
         if without_groups != claims.context:  # Unknown groups cannot add a right.
             smaller = msgspec.structs.replace(claims, context=without_groups)
             return seal_token(smaller, seal, entropy)

@@ -69,12 +69,12 @@ def page_json(page: SnapshotPage) -> Json:
     window = page.bucket.window
     since_ms = window and window_start_ms(window, page.now_ms)
     return {
-        "snapshots": [snapshot_json(each) for each in page.snapshots],
+        "snapshots": [snapshot_json(snapshot) for snapshot in page.snapshots],
         "next": page.last and _list_cursor(page.last),
         "retained_bytes": 0 if history is None else history.retained_bytes,
         "history": window and {"keep_s": window.keep_s, "since_ms": since_ms},
         "schedule": page.schedule and _fields(page.schedule, "every_s", "keep"),
-        "tasks": [task_json(each) for each in page.tasks],
+        "tasks": [task_json(task) for task in page.tasks],
         **({"website_pin": page.served.name} if page.served else {}),
     }
 
@@ -94,10 +94,10 @@ def diff_json(page: DiffPage, lost_objects: Mapping[str, LostObject]) -> Json:
 def past_json(page: PastPage) -> Json:
     found, cursor = page
     objects = [
-        _fields(each, "key", "alias", "snapshot", "replaced_ms", "expires_ms")
-        | _fields(each.record, "modified_ms")
-        | {"size": each.record.size_bytes, "etag": f'"{each.record.etag}"'}
-        for each in found
+        _fields(past, "key", "alias", "snapshot", "replaced_ms", "expires_ms")
+        | _fields(past.record, "modified_ms")
+        | {"size": past.record.size_bytes, "etag": f'"{past.record.etag}"'}
+        for past in found
     ]
     return {"objects": objects, "next": cursor and f"{cursor[0]:016x}{cursor[1]}"}
 
@@ -143,7 +143,7 @@ def task_json(
         **_fields(task, "total", "restored", "deleted", "lost_count"),
         "lost_objects": [_fields(lost, "key", "is_kept") for lost in lost_objects],
         "error": error,
-        "protection_differences": [each.as_json() for each in differences],
+        "protection_differences": [difference.as_json() for difference in differences],
     }
 
 
@@ -154,9 +154,9 @@ def _fields(record: object, *names: str) -> Json:
 def render_tigris_list(page: SnapshotPage, owner_id: str) -> bytes:
     """Render snapshots as Tigris does: as buckets named ``VERSION; name=NAME``."""
     parts = [render_owner(owner_id), "<Buckets>"]
-    for each in page.snapshots:
-        name = element("Name", f"{each.name}; name={each.name}")
-        created = element("CreationDate", format_iso(each.time_ms // 1000))
+    for snapshot in page.snapshots:
+        name = element("Name", f"{snapshot.name}; name={snapshot.name}")
+        created = element("CreationDate", format_iso(snapshot.time_ms // 1000))
         parts.append(f"<Bucket>{name}{created}</Bucket>")
     parts.append("</Buckets>")
     if page.last is not None:

@@ -54,7 +54,7 @@ def _check_default(fields: dict[str, str]) -> None:
 def _blocks_customer_keys(blocked: XmlNode | None) -> bool:
     if blocked is None:
         return False
-    types = {each.text for each in blocked}
+    types = {type_node.text for type_node in blocked}
     if len(types) > 1:
         raise malformed(blocked, "has both NONE and SSE-C")
     return "SSE-C" in types

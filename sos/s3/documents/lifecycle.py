@@ -190,7 +190,7 @@ def _with_expiration(rule: LifecycleRule, node: XmlNode | None) -> LifecycleRule
     marker = fields.get("ExpiredObjectDeleteMarker")
     date = fields.get("Date")
     days = _positive(node, "Days")
-    if sum(one is not None for one in (marker, date, days)) != 1:
+    if sum(field is not None for field in (marker, date, days)) != 1:
         raise malformed(node, "needs exactly one of <Days>, <Date> and <ExpiredObjectDeleteMarker>")
     if marker is not None:
         return replace(rule, removes_markers=marker == "true")

@@ -35,10 +35,10 @@ MINIO_TYPES: Final = re.compile(
 def parse_event_types(event_types: Iterable[str]) -> frozenset[str]:
     """Validate the values of the ``events`` parameter. Raises: InvalidArgument."""
     requested = frozenset(event_types)
-    for each in sorted(requested):
-        if not names_of_type(each) and not MINIO_TYPES.fullmatch(each):
+    for event_type in sorted(requested):
+        if not names_of_type(event_type) and not MINIO_TYPES.fullmatch(event_type):
             message = "The event type is not supported. An example is s3:ObjectCreated:*."
-            raise InvalidArgument("events", each, message=message)
+            raise InvalidArgument("events", event_type, message=message)
     return requested
 
 

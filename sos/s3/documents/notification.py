@@ -55,7 +55,7 @@ _ELEMENTS: Final = {
     Destination.TOPIC: _Elements("TopicConfiguration", "Topic"),
     Destination.CLOUD_FUNCTION: _Elements("CloudFunctionConfiguration", "CloudFunction"),
 }
-_DESTINATIONS: Final = {elements.rule: each for each, elements in _ELEMENTS.items()}
+_DESTINATIONS: Final = {elements.rule: destination for destination, elements in _ELEMENTS.items()}
 
 
 def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[NotificationRule, ...]:
@@ -71,8 +71,8 @@ def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[Notification
         raise InvalidArgument(_ROOT, message=message)
     rules = tuple(_parse_rule(node, minio_compat) for node in top)
     names = {rule: _selected_names(rule.event_types) for rule in rules}
-    for one, other in combinations(rules, 2):
-        if one.minio_arn and one == other:
+    for first, second in combinations(rules, 2):
+        if first.minio_arn and first == second:
             # `mc event add --ignore-existing` recognizes this text.
             raise InvalidArgument(
                 "Filter",
@@ -80,18 +80,18 @@ def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[Notification
                 " overlapping suffixes, or overlapping combinations of prefixes and suffixes for"
                 " the same event types.",
             )
-        if one.minio_arn or other.minio_arn:
+        if first.minio_arn or second.minio_arn:
             continue
-        may_overlap = minio_compat and one.webhook != other.webhook
-        if not may_overlap and names[one] & names[other] and _filters_overlap(one, other):
+        may_overlap = minio_compat and first.webhook != second.webhook
+        if not may_overlap and names[first] & names[second] and _filters_overlap(first, second):
             raise InvalidArgument(
                 "Filter",
                 message="Configuration is ambiguously defined. Cannot have overlapping suffixes in"
                 " two rules if the prefixes are overlapping for the same event type.",
             )
-        if one.rule_id == other.rule_id:
+        if first.rule_id == second.rule_id:
             message = "Same ID used for multiple configurations. IDs must be unique."
-            raise InvalidArgument("Id", one.rule_id, message=message)
+            raise InvalidArgument("Id", first.rule_id, message=message)
     return rules
 
 
@@ -105,10 +105,10 @@ def _parse_rule(node: XmlNode, minio_compat: bool) -> NotificationRule:
     rule_id = fields.get("Id", "")
     if len(rule_id) > _ID_CHARS_MAX:
         raise InvalidArgument("Id", message=f"An ID can have at most {_ID_CHARS_MAX} characters.")
-    given = [each.text or "" for each in children_named(node, "Event")]
+    given = [event.text or "" for event in children_named(node, "Event")]
     is_minio = arn.startswith("arn:minio:")
     if minio_compat and not is_minio:
-        given = [_MINIO_ALIASES.get(each, each) for each in given]
+        given = [_MINIO_ALIASES.get(event_type, event_type) for event_type in given]
     event_types = tuple(dict.fromkeys(given))
     _check_event_types(event_types, is_minio=is_minio)
     filters = _parse_filters(node)
@@ -141,29 +141,30 @@ def unknown_destination(arn: str) -> InvalidArgument:
 
 
 def _selected_names(event_types: tuple[str, ...]) -> set[EventName]:
-    return {name for each in event_types for name in names_of_type(each)}
+    return {name for event_type in event_types for name in names_of_type(event_type)}
 
 
 def _check_event_types(event_types: tuple[str, ...], *, is_minio: bool) -> None:
-    for each in event_types:
-        if each == _POST:
+    for event_type in event_types:
+        if event_type == _POST:
             if EventName.PUT not in _selected_names(event_types):
                 message = f"SOS reports a form upload as s3:{EventName.PUT}. Add that event type."
-                raise InvalidArgument("Event", each, message=message)
-        elif not names_of_type(each) and not (is_minio and MINIO_TYPES.fullmatch(each)):
+                raise InvalidArgument("Event", event_type, message=message)
+        elif not names_of_type(event_type) and not (is_minio and MINIO_TYPES.fullmatch(event_type)):
             groups = dict.fromkeys(f"s3:{name.partition(':')[0]}:*" for name in EventName)
             raise InvalidArgument(
                 "Event",
-                each,
-                message=f"The event {each[:_EXCERPT_CHARS_MAX]} is not supported for notifications."
-                f" SOS supports {', '.join(groups)}. With mc, give --event put,delete.",
+                event_type,
+                message=f"The event {event_type[:_EXCERPT_CHARS_MAX]} is not supported for"
+                f" notifications. SOS supports {', '.join(groups)}."
+                " With mc, give --event put,delete.",
             )
 
 
 def _parse_filters(node: XmlNode) -> dict[str, str]:
     filters: dict[str, str] = {}
-    for each in node.iterdescendants("{*}FilterRule"):
-        fields = child_texts(each)
+    for filter_rule in node.iterdescendants("{*}FilterRule"):
+        fields = child_texts(filter_rule)
         name = fields["Name"].lower()
         text = fields.get("Value", "")
         if name not in ("prefix", "suffix"):
@@ -179,9 +180,11 @@ def _parse_filters(node: XmlNode) -> dict[str, str]:
     return filters
 
 
-def _filters_overlap(one: NotificationRule, other: NotificationRule) -> bool:
-    share_prefix = one.prefix.startswith(other.prefix) or other.prefix.startswith(one.prefix)
-    return share_prefix and (one.suffix.endswith(other.suffix) or other.suffix.endswith(one.suffix))
+def _filters_overlap(first: NotificationRule, second: NotificationRule) -> bool:
+    share_prefix = first.prefix.startswith(second.prefix) or second.prefix.startswith(first.prefix)
+    return share_prefix and (
+        first.suffix.endswith(second.suffix) or second.suffix.endswith(first.suffix)
+    )
 
 
 def render_notification(rules: tuple[NotificationRule, ...]) -> bytes:
@@ -192,7 +195,7 @@ def render_notification(rules: tuple[NotificationRule, ...]) -> bytes:
 def _render_rule(rule: NotificationRule) -> str:
     elements = _ELEMENTS[rule.destination]
     parts = [element("Id", rule.rule_id), element(elements.arn, rule.arn)]
-    parts += [element("Event", each) for each in rule.event_types]
+    parts += [element("Event", event_type) for event_type in rule.event_types]
     filters = "".join(
         f"<FilterRule>{element('Name', name)}{element('Value', text)}</FilterRule>"
         for name, text in (("prefix", rule.prefix), ("suffix", rule.suffix))

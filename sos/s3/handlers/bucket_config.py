@@ -129,7 +129,9 @@ _MINIO_CORS_HINT: Final = (
 )
 _NO_NOTIFICATIONS: Final = pack_notifications(())
 # A command for these settings raises the feature level, so none is sent to remove an absent one.
-_NEWER_SETTINGS: Final = [one for one in SETTINGS if SETTINGS[one].level > LEVEL_ACCESS_CONTROL]
+_NEWER_SETTINGS: Final = [
+    setting for setting in SETTINGS if SETTINGS[setting].level > LEVEL_ACCESS_CONTROL
+]
 
 
 @value()

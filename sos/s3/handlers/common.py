@@ -53,7 +53,9 @@ def bind_handlers(*owners: object) -> dict[type, Handler]:
         for operation, method in _METHODS.items()
         if method.__qualname__.startswith(f"{type(owner).__name__}.")
     }
-    unmatched = handlers.keys() ^ {each.operation for each in DECLARATIONS if each.parse}
+    unmatched = handlers.keys() ^ {
+        declaration.operation for declaration in DECLARATIONS if declaration.parse
+    }
     assert not unmatched, f"these operations lack a handler or a declaration: {unmatched}"
     return handlers
 

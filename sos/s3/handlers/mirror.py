@@ -120,7 +120,7 @@ class MirrorHandlers:
         source = await self._source(exchange, operation)
         key = operation.object_key
         whole = await _accepted(source.body(operation.snapshot, key), exchange, key)
-        size_bytes = sum(one.size_bytes for one in whole)
+        size_bytes = sum(segment.size_bytes for segment in whole)
         if operation.start > size_bytes:
             raise InvalidArgument("start", message="start exceeds the size of the body.")
         return whole, size_bytes

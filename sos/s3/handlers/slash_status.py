@@ -52,9 +52,10 @@ async def slash_status(exchange: Exchange, name: str) -> Response:
 
 
 def _void_grants(view: View, rules: BucketRules, has_identities: bool) -> Iterator[str]:
-    for statement in rules.policy.statements if rules.policy else ():
-        title = "`sos bucket public`" if statement.sid == public_read.SID else str(statement)
-        yield from _described(title, allowed_targets(statement, KeyScope.OBJECT, {}), rules)
+    if rules.policy:
+        for statement in rules.policy.statements:
+            title = "`sos bucket public`" if statement.sid == public_read.SID else str(statement)
+            yield from _described(title, allowed_targets(statement, KeyScope.OBJECT, {}), rules)
     if not has_identities:
         return
     is_shared = rules.policy is not None or rules.has_acls

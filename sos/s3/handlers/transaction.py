@@ -115,7 +115,9 @@ class TransactionHandlers:
             is_move=True,
             source_condition=operation.source_condition,
         )
-        conditions = tuple([KeyCondition(operation.key, each) for _, each in operation.conditions])
+        conditions = tuple(
+            [KeyCondition(operation.key, condition) for _, condition in operation.conditions]
+        )
         request = TransactionRequest((move,), conditions, operation.token)
         # A retry is the same call, although its source may now resolve to another reading.
         literal = request._replace(steps=(replace(move, source=operation.readings[0]),))

@@ -73,10 +73,10 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
     else:
         problems.insert(0, _NO_LISTENER)
     status = {
-        "is_public": not any(each.blocks_front_page for each in problems),
+        "is_public": not any(problem.blocks_front_page for problem in problems),
         "url": url,
         "may_only_deploy": may_only_deploy(exchange),
-        "problems": [each._asdict() for each in problems],
+        "problems": [problem._asdict() for problem in problems],
     }
     return Response(
         headers=[("Content-Type", "application/json")], body=json.dumps(status).encode()

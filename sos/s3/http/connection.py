@@ -133,7 +133,8 @@ class Connection(asyncio.Protocol):
         if peer := transport.get_extra_info("peername"):
             self.address = str(peer[0]).removeprefix("::ffff:")
         if (tls := transport.get_extra_info("ssl_object")) is not None:
-            self.scheme, self.tls_version = "https", str(tls.version()).removeprefix("TLSv")
+            self.scheme = "https"
+            self.tls_version = str(tls.version()).removeprefix("TLSv")
         self._can_half_close = transport.can_write_eof()
         if hasattr(transport, "set_read_buffer_limits"):
             transport.set_read_buffer_limits(high=_TLS_AHEAD_BYTES, low=_TLS_AHEAD_BYTES // 2)

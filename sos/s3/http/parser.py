@@ -211,7 +211,7 @@ def _parse_length(text: str) -> int:
 def _lists(text: str, token: str) -> bool:
     """Whether a comma-separated header value has ``token``, in any case."""
     text = text.lower()
-    return token in text and token in [each.strip(_BLANKS) for each in text.split(",")]
+    return token in text and token in [listed.strip(_BLANKS) for listed in text.split(",")]
 
 
 class TransferDecoder:

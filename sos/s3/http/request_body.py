@@ -138,7 +138,8 @@ class RequestBody:
             self.complete = decoder.finished
         else:
             if len(data) > self._remaining:
-                data, rest = data[: self._remaining], data[self._remaining :]
+                rest = data[self._remaining :]
+                data = data[: self._remaining]
             self._queue.append(data)
             size_bytes = len(data)
             self._remaining -= size_bytes

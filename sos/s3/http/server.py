@@ -237,7 +237,7 @@ class HttpServer:
                 connection.abort()
         if self._sweep_handle is not None:
             self._sweep_handle.cancel()
-        tasks = [task for each in self._connections if (task := each.task) is not None]
+        tasks = [task for connection in self._connections if (task := connection.task) is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -399,7 +399,9 @@ class HttpServer:
         self._sweep_handle = loop.call_later(until_tick_s(_SWEEP_S), self._sweep)
         now = loop.time()
         late = [
-            one for one in self._connections if one.deadline is not None and one.deadline <= now
+            connection
+            for connection in self._connections
+            if connection.deadline is not None and connection.deadline <= now
         ]
         for connection in late[:_SWEPT_MAX]:
             connection.on_deadline(now)
@@ -410,7 +412,11 @@ class HttpServer:
         # Close idle connections under pressure. TLS keeps buffers sized for the largest body so
         # far, and a client's pool simply reconnects.
         is_short = lacks_memory or self._is_tls_full()
-        idle = [one for one in self._connections if one.is_idle(now)] if is_short else []
+        idle = (
+            [connection for connection in self._connections if connection.is_idle(now)]
+            if is_short
+            else []
+        )
         for connection in idle[:_SWEPT_MAX]:
             connection.abort()
         if max(len(late), len(idle)) > _SWEPT_MAX:

@@ -186,7 +186,7 @@ def parse_algorithm(text: str) -> ChecksumAlgorithm:
         raise InvalidRequest(
             message="Checksum algorithm provided is unsupported. Please try again with any of the"
             " valid types:"
-            f" [{', '.join(each.name for each in _HASHERS)}]"
+            f" [{', '.join(supported.name for supported in _HASHERS)}]"
         )
     return algorithm
 

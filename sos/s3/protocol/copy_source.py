@@ -50,9 +50,9 @@ def parse_copy_source(text: str) -> CopySource:
         readings.append(CopySource(bucket, key, version_id))
     # Without a plain ?versionId=, the key may end with an encoded one.
     if path == text and not is_alias(readings[0].bucket):
-        split = [CopySource(each.bucket, *_split_version(each.key)) for each in readings]
-        readings += [each for each in split if each.key and each not in readings]
-    possible = [each for each in readings if len(each.key.encode()) <= KEY_BYTES_MAX]
+        split = [CopySource(reading.bucket, *_split_version(reading.key)) for reading in readings]
+        readings += [reading for reading in split if reading.key and reading not in readings]
+    possible = [reading for reading in readings if len(reading.key.encode()) <= KEY_BYTES_MAX]
     if not possible:
         raise KeyTooLongError(str(len(readings[0].key.encode())), str(KEY_BYTES_MAX))
     return possible[0]._replace(alternatives=tuple(possible[1:]))
@@ -93,7 +93,7 @@ def _decodings(path: str) -> list[str]:
         return [path]  # the client does not encode at all
     spellings = [path, path.replace("+", " ")] if "+" in path else [path]
     try:
-        return [percent_decode(each) for each in spellings]
+        return [percent_decode(spelling) for spelling in spellings]
     except InvalidURI:
         return []
 

@@ -47,7 +47,7 @@ SSE_HEADER: Final = "x-amz-server-side-encryption"
 # The names of the algorithm, the key and the key's MD5.
 _SUFFIXES: Final = ("customer-algorithm", "customer-key", "customer-key-md5")
 _CUSTOMER: Final = tuple(f"{SSE_HEADER}-{suffix}" for suffix in _SUFFIXES)
-_SOURCE: Final = tuple(f"x-amz-copy-source-server-side-encryption-{each}" for each in _SUFFIXES)
+_SOURCE: Final = tuple(f"x-amz-copy-source-server-side-encryption-{suffix}" for suffix in _SUFFIXES)
 ALGORITHM_HEADER: Final = _CUSTOMER[0]
 _BUCKET_KEY_HEADER: Final = f"{SSE_HEADER}-bucket-key-enabled"
 

@@ -266,7 +266,7 @@ def _malformed_document(cause: str) -> MalformedXML:
 
 def _position(node: XmlNode) -> str:
     """Describe ``node`` as in ``<Days> at line 7 (/LifecycleConfiguration/Rule[2]/.../Days)``."""
-    path = "".join(reversed([f"/{_path_step(each)}" for each in (node, *node.iterancestors())]))
+    path = "".join(reversed([f"/{_path_step(step)}" for step in (node, *node.iterancestors())]))
     return f"<{_excerpt(local_name(node))}> at line {node.sourceline} ({path})"
 
 

@@ -12,18 +12,18 @@ DECLARATIONS: Final = tuple(DECLARED)
 
 def _index_routes(resource: Resource) -> dict[tuple[str, str], list[Declaration[Any]]]:
     routes: dict[tuple[str, str], list[Declaration[Any]]] = {}
-    for each in sorted(DECLARATIONS, key=lambda each: each.when is None):
-        if each.resource is resource and not each.is_copy:
-            candidates = routes.setdefault((each.method, each.selector), [])
-            assert all(other.when for other in candidates), f"{each.label} repeats a route"
-            candidates.append(each)
+    for declaration in sorted(DECLARATIONS, key=lambda declaration: declaration.when is None):
+        if declaration.resource is resource and not declaration.is_copy:
+            candidates = routes.setdefault((declaration.method, declaration.selector), [])
+            assert all(other.when for other in candidates), f"{declaration.label} repeats a route"
+            candidates.append(declaration)
     return routes
 
 
 def _index_types() -> dict[type, dict[str, Declaration[Any]]]:
     types: dict[type, dict[str, Declaration[Any]]] = {}
-    for each in DECLARATIONS:
-        types.setdefault(each.operation, {})[each.selector] = each
+    for declaration in DECLARATIONS:
+        types.setdefault(declaration.operation, {})[declaration.selector] = declaration
     return types
 
 
@@ -31,9 +31,9 @@ def _index_types() -> dict[type, dict[str, Declaration[Any]]]:
 ROUTES: Final = {resource: _index_routes(resource) for resource in Resource}
 # The copy that replaces an upload if the request has x-amz-copy-source.
 COPIES: Final = {
-    ROUTES[each.resource][each.method, each.selector][-1]: each
-    for each in DECLARATIONS
-    if each.is_copy
+    ROUTES[declaration.resource][declaration.method, declaration.selector][-1]: declaration
+    for declaration in DECLARATIONS
+    if declaration.is_copy
 }
 _BY_TYPE: Final = _index_types()
 

@@ -83,7 +83,7 @@ REFUSED_ON_OBJECTS: Final = frozenset(
 SELECTORS: Final = (
     REFUSED_ON_BUCKETS
     | REFUSED_ON_OBJECTS
-    | {each.selector for each in DECLARATIONS if each.selector}
+    | {declaration.selector for declaration in DECLARATIONS if declaration.selector}
 )
 
 _OBJECT: Final = Resource.OBJECT  # looking up an enum member is slow
@@ -93,7 +93,9 @@ _OBJECT_ROUTES: Final = ROUTES[_OBJECT]
 _OBJECT_SELECTORS: Final = (REFUSED_ON_OBJECTS | {name for _, name in _OBJECT_ROUTES}) - {"uploads"}
 # These get a 501 on an object's path, so that a rollback of /BUCKET/folder/ cannot hit the bucket.
 _SNAPSHOT_SELECTORS: Final = {
-    each.selector for each in DECLARATIONS if issubclass(each.operation, SnapshotOperation)
+    declaration.selector
+    for declaration in DECLARATIONS
+    if issubclass(declaration.operation, SnapshotOperation)
 }
 
 _SELECTOR_METHODS: Final = ("GET", "PUT", "POST", "DELETE")
@@ -156,9 +158,9 @@ def _route(head: RequestHead, resource: Resource, bucket: str, key: str, selecto
     """Look up the operation, disregarding unknown query parameters."""
     method = head.method
     routes = _OBJECT_ROUTES if key else ROUTES[resource]  # hashing an enum member is slow
-    for each in routes.get((method, selector), ()):
-        if each.when is None or each.when(head):
-            return Target(each.label, each, resource, bucket, key, selector)
+    for declaration in routes.get((method, selector), ()):
+        if declaration.when is None or declaration.when(head):
+            return Target(declaration.label, declaration, resource, bucket, key, selector)
     if not selector:
         if method == "POST" and resource is Resource.BUCKET:
             raise PreconditionFailed(
@@ -168,7 +170,9 @@ def _route(head: RequestHead, resource: Resource, bucket: str, key: str, selecto
     if method not in _SELECTOR_METHODS:
         raise _not_allowed(method, resource, ", ".join(_SELECTOR_METHODS))
     if method in _NOT_ALLOWED.get(selector, ()):
-        declared = {each.method for each in DECLARATIONS if each.selector == selector}
+        declared = {
+            declaration.method for declaration in DECLARATIONS if declaration.selector == selector
+        }
         allow = ", ".join(name for name in _SELECTOR_METHODS if name in declared)
         raise _not_allowed(method, resource, allow)
     return Target(UNSUPPORTED, None, resource, bucket, key, selector)

@@ -31,15 +31,17 @@ _SIGNATURE_V2: Final = frozenset(
 # The parameters of implemented operations. Clients send some of them with an empty value.
 # Those of snapshots count only on their own routes: ``DELETE /BUCKET?name=N`` must be refused.
 _SHARED: Final = [
-    each for each in DECLARATIONS if not issubclass(each.operation, SnapshotOperation)
+    declaration
+    for declaration in DECLARATIONS
+    if not issubclass(declaration.operation, SnapshotOperation)
 ]
-_PARAMETERS: Final = frozenset(name for each in _SHARED for name in each.parameters)
+_PARAMETERS: Final = frozenset(name for declaration in _SHARED for name in declaration.parameters)
 _DELETE_PARAMETERS: Final = {
     resource: {
         name
-        for each in _SHARED
-        if each.method == "DELETE" and each.resource is resource
-        for name in each.parameters
+        for declaration in _SHARED
+        if declaration.method == "DELETE" and declaration.resource is resource
+        for name in declaration.parameters
     }
     for resource in Resource
 }

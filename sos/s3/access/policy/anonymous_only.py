@@ -46,12 +46,12 @@ def for_anonymous(row: Row) -> Row:
 def denies_of_versions(stored: bytes, bucket: str) -> list[Row]:
     """In MinIO, a Deny also covers versions. Spell that out where an Allow would open them."""
     statements = parse_bucket_policy(stored, bucket).statements
-    public = [each for each in statements if each.principals is None]
-    allows = [each for each in public if each.effect is Effect.ALLOW]
+    public = [statement for statement in statements if statement.principals is None]
+    allows = [statement for statement in public if statement.effect is Effect.ALLOW]
     on_objects = [name for name, kind in ACTIONS.items() if kind is OBJECT]
-    allowed = sorted(name for name in on_objects if any(each.covers(name) for each in allows))
+    allowed = sorted(name for name in on_objects if any(allow.covers(name) for allow in allows))
     rows = []
-    for deny in (each for each in public if each.effect is Effect.DENY):
+    for deny in (statement for statement in public if statement.effect is Effect.DENY):
         uncovered = [name for name in allowed if not deny.covers(name)]
         if missed := [name for name in uncovered if covers_in_minio(deny, name)]:
             rows.append(for_anonymous(load_policy_json(deny.text.encode()) | {"Action": missed}))
@@ -93,7 +93,7 @@ def with_former_limit(data: bytes, shown: str, bucket: str) -> bytes:
 
 def _is_limited(rows: list[Row]) -> bool:
     equals = [(row.get("Condition") or {}).get("StringEquals", {}) for row in rows]
-    return bool(rows) and all(_MARK in values_of(each, CALLER_TYPE) for each in equals)
+    return bool(rows) and all(_MARK in values_of(condition, CALLER_TYPE) for condition in equals)
 
 
 def _is_among(row: Row, others: list[Row]) -> bool:

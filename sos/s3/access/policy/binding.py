@@ -74,13 +74,15 @@ def bind_principals(
 def _inherited(text: bytes, previous: bytes) -> tuple[dict[str, str], dict[str, str]]:
     """Return the notes that the policy ``text`` takes over, and its carried principals' ids."""
     bindings = split_bindings(previous)[0] or {}
-    old, new = (set(references(statements_of(json.loads(each)))) for each in (previous, text))
-    same = {each.text for each in old & new} - {"*"}
+    old, new = (
+        set(references(statements_of(json.loads(document)))) for document in (previous, text)
+    )
+    same = {reference.text for reference in old & new} - {"*"}
     kept = Notes.among(bindings) if same else Notes()
     kept.names = {reference: names for reference, names in kept.names.items() if reference in same}
     notes = kept.as_bindings()
     carried = {}
-    for name in same.difference(each.text for each in new - old if each.is_grant):
+    for name in same.difference(reference.text for reference in new - old if reference.is_grant):
         if "/" not in name:
             carried[name if CANONICAL_ID.fullmatch(name) else number_in(name)] = name
         elif name in bindings and (notes or bindings[name] == name):

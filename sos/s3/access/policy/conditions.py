@@ -82,7 +82,7 @@ class Condition:
             return self.when_absent
         if not self.is_multivalued:
             return self._meets(value, context)
-        results = (self._meets(each, context) for each in value.split(SEPARATOR))
+        results = (self._meets(member, context) for member in value.split(SEPARATOR))
         return all(results) if self.requires_all else any(results)
 
     def is_undecided(self, context: Mapping[str, str]) -> bool:
@@ -96,7 +96,7 @@ class Condition:
             self._last.clear()
             self._last[value] = matches
         if self.templates and not matches:
-            matches = any(self.compare(each, value, context) for each in self.templates)
+            matches = any(self.compare(template, value, context) for template in self.templates)
         return matches is not self.is_negated
 
 

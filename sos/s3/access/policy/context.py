@@ -43,7 +43,10 @@ if TYPE_CHECKING:
     from sos.s3.client import Client
     from sos.s3.documents.tagging import Tags
 
-SIGNED, PRESIGNED, FORM = "REST-HEADER", "REST-QUERY-STRING", "POST"  # s3:authType
+# The values of s3:authType.
+SIGNED = "REST-HEADER"
+PRESIGNED = "REST-QUERY-STRING"
+FORM = "POST"
 
 # For policies that use only these keys, ``context_of_connection`` is enough.
 CONNECTION_KEYS: Final = frozenset(

@@ -91,7 +91,7 @@ def refuse_mistakes(
     mistake = next(mistakes, None) or _ambiguous_time(policy)
     if needs_unique_sids:
         mistake = mistake or _repeated_sid(text)
-    if any(each.principals and not each.is_of_bucket for each in policy.statements):
+    if any(statement.principals and not statement.is_of_bucket for statement in policy.statements):
         mistake = mistake or open_to_other_customers(policy)
     if mistake and not (previous and is_same_policy(text, previous)):
         raise MalformedPolicy(message=mistake)
@@ -107,8 +107,15 @@ def _repeated_sid(text: str | bytes) -> str | None:
 
 
 def _ambiguous_time(policy: Policy) -> str | None:
-    conditions = (each for statement in policy.statements for each in statement.conditions)
-    for text in (text for each in conditions if "Date" in each.operator for text in each.values):
+    conditions = (
+        condition for statement in policy.statements for condition in statement.conditions
+    )
+    for text in (
+        text
+        for condition in conditions
+        if "Date" in condition.operator
+        for text in condition.values
+    ):
         if not _EPOCH_SECONDS.fullmatch(text) and (text.isdigit() or not is_iso_time(text)):
             return f"The time {text!r} is ambiguous. Use the form 2027-01-05T14:30:00Z."
     return None
@@ -158,7 +165,9 @@ def _fault_of_resource(resource: Resource) -> str | None:
     first_segment = path.partition("/")[0]
     if _may_be_iam(scope):
         is_literal = first_segment.replace("-", "").isalpha()
-        meant = [each for each in _IAM_TYPES if differs_by_one_keystroke(first_segment, each)]
+        meant = [
+            iam_type for iam_type in _IAM_TYPES if differs_by_one_keystroke(first_segment, iam_type)
+        ]
         if meant and is_literal and not scope.matches(S3_SCOPE):
             return f"the type of resource is spelt {meant[0]}"
     elif scope.matches(S3_SCOPE):
@@ -185,11 +194,14 @@ def _mismatches(row: Row, parsed: list[Statement], *, allows_extras: bool) -> It
     for field in ("NotAction", "NotResource"):
         if "*" in values_of(row, field):
             yield field, "* excludes everything"
-    typed = [(each, _resource_types(each)) for each in parsed]
+    typed = [(statement, _resource_types(statement)) for statement in parsed]
 
     @cache
     def has_resource(action: str) -> bool:
-        return any(RESOURCE_TYPES[action] in types and each.covers(action) for each, types in typed)
+        return any(
+            RESOURCE_TYPES[action] in types and statement.covers(action)
+            for statement, types in typed
+        )
 
     actions: set[str] = set()
     unmatched: dict[str, str] = {}
@@ -245,9 +257,11 @@ def _fault_of_condition(condition: Condition, actions: set[str]) -> str | None:
     values = _POSSIBLE_VALUES.get(key)
     if values and not any(condition.holds({key: value}) for value in values):
         return f"its value is {' or '.join(values)}"
-    if key == "s3:prefix" and {RESOURCE_TYPES[each] for each in actions} == {OBJECT}:
+    if key == "s3:prefix" and {RESOURCE_TYPES[action] for action in actions} == {OBJECT}:
         return "only listings have this key, so put the prefix into the resource"
-    sees_tags = any(has_existing_tag_keys(Permission(each, "bucket", "key")) for each in actions)
+    sees_tags = any(
+        has_existing_tag_keys(Permission(action, "bucket", "key")) for action in actions
+    )
     if key.startswith(EXISTING_TAG_PREFIX) and actions and not sees_tags:
         return "only reads, and changes of tags and ACLs, see an object's tags"
     return None

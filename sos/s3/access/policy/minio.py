@@ -85,7 +85,7 @@ def _for_other_services(statement: Statement) -> Iterator[Statement]:
     if not statement.is_not_resources:
         actions = statement.actions if is_deny else tuple(_without_implied_iam(statement.actions))
         yield replace(statement, actions=actions)
-    if admin := tuple([each for each in statement.actions if each.text.startswith("admin:")]):
+    if admin := tuple([action for action in statement.actions if action.text.startswith("admin:")]):
         yield replace(statement, actions=admin, resources=(), is_not_resources=True)
 
 
@@ -99,7 +99,9 @@ def _without_implied_iam(actions: Iterable[Pattern]) -> Iterator[Pattern]:
     for action in actions:
         service, _, name = action.text.partition(":")
         if service == "*":
-            yield from (Pattern(f"{each}:{name or '*'}") for each in ("admin", "sts"))
+            yield from (
+                Pattern(f"{other_service}:{name or '*'}") for other_service in ("admin", "sts")
+            )
         else:
             yield action
 

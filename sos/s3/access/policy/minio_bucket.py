@@ -45,11 +45,11 @@ def from_minio(data: bytes, account_number: str) -> tuple[bytes | None, list[str
 def translated_statement(row: Row, ignored: list[str]) -> Row | None:
     """Translate the actions and conditions. Actions without effect move to ``ignored``."""
     actions = values_of(row, "Action")
-    if unused := [each for each in actions if _has_no_effect(str(each).lower(), row)]:
+    if unused := [action for action in actions if _has_no_effect(str(action).lower(), row)]:
         ignored += unused
         if unused == actions:
             return None
-        row = row | {"Action": [each for each in actions if each not in unused]}
+        row = row | {"Action": [action for action in actions if action not in unused]}
     return with_aws_conditions(row)
 
 

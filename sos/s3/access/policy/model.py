@@ -107,15 +107,15 @@ class Statement:
     def covers(self, action: str) -> bool:
         if action.startswith(SOS_SERVICE):
             return self._covers_sos_action(action)
-        return any(each.matches(action) for each in self.actions) is not self.is_not_actions
+        return any(pattern.matches(action) for pattern in self.actions) is not self.is_not_actions
 
     def _covers_sos_action(self, action: str) -> bool:
         """A statement that was written for S3 can deny access to the past, but cannot grant it."""
-        matching = [each.text for each in self.actions if each.matches(action)]
+        matching = [pattern.text for pattern in self.actions if pattern.matches(action)]
         if self.is_not_actions:
             return self.effect is Effect.DENY and not matching
         if self.effect is Effect.DENY:
-            return bool(matching) or any(each.text == "s3:*" for each in self.actions)
+            return bool(matching) or any(pattern.text == "s3:*" for pattern in self.actions)
         # These reach or publish every object, so no wildcard grants them.
         if action == MIRROR_BUCKET or action in EXPLICIT_ACTIONS:
             return action in matching
@@ -172,9 +172,13 @@ class Statement:
     @property
     def condition_keys(self) -> set[str]:
         """The keys that the conditions and the variables use."""
-        templates = [each.path for each in self.resources if isinstance(each.path, Template)]
-        templates += [template for each in self.conditions for template in each.templates]
-        return {each.key for each in self.conditions}.union(*(each.keys for each in templates))
+        templates = [
+            resource.path for resource in self.resources if isinstance(resource.path, Template)
+        ]
+        templates += [template for condition in self.conditions for template in condition.templates]
+        return {condition.key for condition in self.conditions}.union(
+            *(template.keys for template in templates)
+        )
 
     @property
     def is_public(self) -> bool:
@@ -213,15 +217,15 @@ class Policy:
     def covering(self, action: str) -> list[Statement]:
         found = self._by_action.get(action)
         if found is None:
-            found = [each for each in self.statements if each.covers(action)]
-            found.sort(key=lambda each: each.effect is Effect.ALLOW)
+            found = [statement for statement in self.statements if statement.covers(action)]
+            found.sort(key=lambda statement: statement.effect is Effect.ALLOW)
             if len(self._by_action) < _INDEXED_ACTIONS_MAX:
                 self._by_action[action] = found
         return found
 
     @cached_property
     def condition_keys(self) -> frozenset[str]:
-        return frozenset().union(*(each.condition_keys for each in self.statements))
+        return frozenset().union(*(statement.condition_keys for statement in self.statements))
 
     @cached_property
     def has_slash_denies(self) -> bool:
@@ -250,8 +254,8 @@ class Policy:
     @cached_property
     def administers(self) -> bool:
         """Whether a statement allows an administrative action, under any condition."""
-        covering = (each for action in ADMIN_ACTIONS for each in self.covering(action))
-        return any(each.effect is Effect.ALLOW for each in covering)
+        covering = (statement for action in ADMIN_ACTIONS for statement in self.covering(action))
+        return any(statement.effect is Effect.ALLOW for statement in covering)
 
     @cached_property
     def is_public(self) -> bool:
@@ -272,11 +276,12 @@ class Policy:
     @property
     def principals(self) -> frozenset[str]:
         """The account ids, unique ids and unbound ARNs that the policy names."""
-        return frozenset().union(*(each.principals or () for each in self.statements))
+        return frozenset().union(*(statement.principals or () for statement in self.statements))
 
 
 def merge_policies(policies: Iterable[Policy], name: str = "the session policy") -> Policy:
     """Return one policy with the statements of all ``policies``."""
     return Policy(
-        name=name, statements=tuple([one for each in policies for one in each.statements])
+        name=name,
+        statements=tuple([statement for policy in policies for statement in policy.statements]),
     )

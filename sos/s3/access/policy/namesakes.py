@@ -68,17 +68,21 @@ def with_namesakes(statement: Statement, by_name: Mapping[str, str]) -> Statemen
     def extended(condition: Condition) -> Condition:
         is_grant = condition.is_negated is (statement.effect is Effect.DENY)
         namesakes = tuple(
-            (each.text, names) for each, names in noted.items() if each.key == condition.key
+            (reference.text, names)
+            for reference, names in noted.items()
+            if reference.key == condition.key
         )
         if is_grant or not namesakes or condition.operator == "Null":
             return condition
         return _ConditionByName(**_fields_of(condition), namesakes=namesakes)
 
     statement = replace(statement, conditions=tuple(map(extended, statement.conditions)))
-    if principals := frozenset().union(*(names for each, names in noted.items() if not each.key)):
+    if principals := frozenset().union(
+        *(names for reference, names in noted.items() if not reference.key)
+    ):
         return _StatementByName(**_fields_of(statement), namesakes=principals)
     return statement
 
 
 def _fields_of(parsed: Statement | Condition) -> dict[str, Any]:
-    return {each.name: getattr(parsed, each.name) for each in fields(parsed) if each.init}
+    return {field.name: getattr(parsed, field.name) for field in fields(parsed) if field.init}

@@ -145,10 +145,17 @@ def parse_policy(
     grammar = _Grammar(kind, name, bucket, bindings or {}, is_basic, has_escapes)
     parsed = [_parse_statement(row, position, grammar) for position, row in enumerate(rows, 1)]
     if is_minio:
-        parsed = [one for each in parsed if each for one in _from_minio(each, grammar)]
+        parsed = [
+            converted
+            for statement in parsed
+            if statement
+            for converted in _from_minio(statement, grammar)
+        ]
     if by_name := Notes.among(grammar.bindings).names:
-        parsed = [with_namesakes(each, by_name) for each in parsed if each]
-    return Policy(name=name, statements=tuple([each for each in parsed if each is not None]))
+        parsed = [with_namesakes(statement, by_name) for statement in parsed if statement]
+    return Policy(
+        name=name, statements=tuple([statement for statement in parsed if statement is not None])
+    )
 
 
 def _from_minio(statement: Statement, grammar: _Grammar) -> Iterator[Statement]:
@@ -170,7 +177,7 @@ def split_bindings(stored: bytes) -> tuple[dict[str, str] | None, bytes]:
     try:
         rest = stored.removeprefix(BOUND_POLICY_START).decode()
         bindings, end = json.JSONDecoder().raw_decode(rest)
-        return {arn: str(each) for arn, each in bindings.items()}, b"{" + rest[end + 1 :].encode()
+        return {arn: str(bound) for arn, bound in bindings.items()}, b"{" + rest[end + 1 :].encode()
     except (ValueError, AttributeError, RecursionError) as error:
         raise MalformedPolicy(message="This policy contains invalid Json") from error
 
@@ -266,7 +273,8 @@ def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement
         sid=row.get("Sid", ""),
         text=json.dumps(row, ensure_ascii=False),
         effect=effect,
-        principals=principals and frozenset([grammar.bindings.get(one, one) for one in principals]),
+        principals=principals
+        and frozenset([grammar.bindings.get(principal, principal) for principal in principals]),
         is_not_principals="NotPrincipal" in row,
         actions=tuple([Pattern(text.lower()) for text in actions]),
         is_not_actions="NotAction" in row,
@@ -320,7 +328,7 @@ def _concerns(row: dict[str, Any], actions: list[str], services: tuple[str, ...]
 
 def _one_of(row: dict[str, Any], name: str) -> object:
     """Return the value of ``name`` or of its ``Not`` form."""
-    given = [each for each in (name, f"Not{name}") if each in row]
+    given = [spelling for spelling in (name, f"Not{name}") if spelling in row]
     if len(given) != 1:
         raise MalformedPolicy(
             message=f"Missing required field {name}"
@@ -445,7 +453,7 @@ def _check_actions(
     on_objects = any("/" in path or path.endswith("*") for path in paths)
     on_bucket = any(Pattern(path).matches(bucket) for path in paths)
     for text in dict.fromkeys(actions):
-        kinds = (known[each] for each in _actions_of(text, known))
+        kinds = (known[action] for action in _actions_of(text, known))
         if any(on_objects if kind is OBJECT else on_bucket for kind in kinds):
             continue
         _check_action_exists(text, known)

@@ -85,7 +85,7 @@ class _Segment:
     __slots__ = ("_compiled", "_literals", "chars")
 
     def __init__(self, text: str) -> None:
-        self._literals = [_reveal(each) for each in text.split("?")]
+        self._literals = [_reveal(literal) for literal in text.split("?")]
         self.chars = len(text)
         self._compiled: re.Pattern[str] | None = None
 
@@ -127,7 +127,9 @@ class Template:
         self.keys: list[str] = []
         self._defaults: list[str | None] = []
         pieces = VARIABLE.split(text)
-        self._literals = [ESCAPE.sub(lambda found: _HIDDEN[found[1]], one) for one in pieces[::3]]
+        self._literals = [
+            ESCAPE.sub(lambda found: _HIDDEN[found[1]], literal) for literal in pieces[::3]
+        ]
         for name, default in zip(pieces[1::3], pieces[2::3], strict=True):
             key = normalize_key(name.strip())
             if key_types(key) not in (Kind.TEXT, Kind.FLAG, Kind.ADDRESS) or is_multivalued(key):

@@ -35,15 +35,15 @@ def values_of(row: Row, field: str) -> list[Any]:
 
 
 def references(rows: Iterable[Row]) -> list[Reference]:
-    return [each for row in rows for _, _, found in _lists(row) for each in found]
+    return [reference for row in rows for _, _, found in _lists(row) for reference in found]
 
 
 def rewritten(row: Row, change: Callable[[Reference], Iterable[str]]) -> Row:
     """Return a copy of ``row`` in which ``change`` gives the values for each reference."""
     row = deepcopy(row)
     for parent, field, found in _lists(row):
-        texts = [text for each in found for text in change(each)]
-        if texts != [each.text for each in found]:
+        texts = [text for reference in found for text in change(reference)]
+        if texts != [reference.text for reference in found]:
             texts = list(dict.fromkeys(texts))
             parent[field] = texts if isinstance(parent[field], list) or texts[1:] else texts[0]
     return row

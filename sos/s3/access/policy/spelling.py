@@ -68,7 +68,9 @@ def intended_action(action: str) -> str | None:
         return f"sts:{name}"
     if "*" in name or "?" in name:
         return None
-    return next((each for each in RESOURCE_TYPES if differs_by_one_keystroke(action, each)), None)
+    return next(
+        (known for known in RESOURCE_TYPES if differs_by_one_keystroke(action, known)), None
+    )
 
 
 def misnames_s3(action: str) -> bool:

@@ -75,22 +75,25 @@ def check_trust_statement(statement: Statement, principals: Iterable[str]) -> No
 def with_aws_audience(statement: Statement) -> Statement:
     """Beside a required ``:oaud``, make ``:aud`` mean the token's ``azp``, as at AWS."""
     starts = [
-        each.key.removesuffix("oaud")
-        for each in statement.conditions
-        if each.key.endswith(":oaud") and _restricts(each)
+        condition.key.removesuffix("oaud")
+        for condition in statement.conditions
+        if condition.key.endswith(":oaud") and _restricts(condition)
     ]
     keys = {f"{start}aud": start + CLIENT_CLAIM for start in starts}
-    conditions = [replace(each, key=keys.get(each.key, each.key)) for each in statement.conditions]
+    conditions = [
+        replace(condition, key=keys.get(condition.key, condition.key))
+        for condition in statement.conditions
+    ]
     return replace(statement, conditions=tuple(conditions))
 
 
 def without_oaud(statement: Statement) -> Statement:
     """Below level 16 no token had ``:oaud``, and an upgrade must not open a role."""
     conditions = [
-        replace(each, key=f"{each.key} (store the trust policy again to enable this key)")
-        if each.key.endswith(":oaud")
-        else each
-        for each in statement.conditions
+        replace(condition, key=f"{condition.key} (store the trust policy again to enable this key)")
+        if condition.key.endswith(":oaud")
+        else condition
+        for condition in statement.conditions
     ]
     return replace(statement, conditions=tuple(conditions))
 
@@ -100,7 +103,9 @@ def open_to_other_customers(policy: Policy) -> str | None:
     for statement, issuer in _web_grants(policy):
         found = _restrictions(statement, issuer, (*_SUBJECT_CLAIMS, *_OWNER_CLAIMS))
         subjects = [e for e in found if e.key.endswith(":sub") and e.operator.endswith("Like")]
-        too_wide = [each for each in subjects if any(map(_ANY_CUSTOMER.match, each.values))]
+        too_wide = [
+            condition for condition in subjects if any(map(_ANY_CUSTOMER.match, condition.values))
+        ]
         if too_wide and too_wide == found:
             return (
                 f"The subject in {statement} also matches other customers of {issuer}. Write your"
@@ -111,9 +116,13 @@ def open_to_other_customers(policy: Policy) -> str | None:
 
 def needs_level_16(policy: Policy) -> bool:
     """Whether older nodes would refuse or misread a trust policy."""
-    conditions = (each for statement in policy.statements for each in statement.conditions)
-    on_claims = [each for each in conditions if is_claim(each.key)]
-    if any("Bool" in each.operator or each.key.endswith(":oaud") for each in on_claims):
+    conditions = (
+        condition for statement in policy.statements for condition in statement.conditions
+    )
+    on_claims = [condition for condition in conditions if is_claim(condition.key)]
+    if any(
+        "Bool" in condition.operator or condition.key.endswith(":oaud") for condition in on_claims
+    ):
         return True
     return not all(_restrictions(*grant, _SUBJECT_CLAIMS) for grant in _web_grants(policy))
 
@@ -121,14 +130,20 @@ def needs_level_16(policy: Policy) -> bool:
 def _web_grants(policy: Policy) -> Iterable[tuple[Statement, str]]:
     """Yield each Allow with each issuer whose audience it names."""
     for statement in policy.covering(WEB_IDENTITY_ACTION):
-        for issuer, _, claim in (each.key.rpartition(":") for each in statement.conditions):
+        for issuer, _, claim in (
+            condition.key.rpartition(":") for condition in statement.conditions
+        ):
             if statement.effect is Effect.ALLOW and claim in ("aud", "oaud"):
                 yield statement, issuer
 
 
 def _restrictions(statement: Statement, issuer: str, claims: Iterable[str]) -> list[Condition]:
     keys = {claim_key(issuer, claim) for claim in claims}
-    return [each for each in statement.conditions if each.key in keys and _restricts(each)]
+    return [
+        condition
+        for condition in statement.conditions
+        if condition.key in keys and _restricts(condition)
+    ]
 
 
 def _restricts(condition: Condition) -> bool:
@@ -138,7 +153,7 @@ def _restricts(condition: Condition) -> bool:
     operator = condition.operator.removeprefix("ForAnyValue:")
     if operator == "StringLike":
         if condition.key.rpartition(":")[2] in _OWNER_CLAIMS:
-            return not any("*" in each or "?" in each for each in condition.values)
+            return not any("*" in pattern or "?" in pattern for pattern in condition.values)
         return all(map(_has_specific_start, condition.values))
     return operator in ("StringEquals", "StringEqualsIgnoreCase")
 

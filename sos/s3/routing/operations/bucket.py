@@ -14,7 +14,7 @@ from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request,
 from sos.s3.routing.operations.common import BucketOperation, plan_configuration
 from sos.s3.routing.unsupported_headers import FORCE_CREATE, FORCE_DELETE, TIGRIS_ENABLE
 
-_OWNERSHIPS: Final = frozenset(each.value for each in Ownership)
+_OWNERSHIPS: Final = frozenset(ownership.value for ownership in Ownership)
 
 
 @value()

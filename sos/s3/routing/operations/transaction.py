@@ -126,7 +126,10 @@ def _parse_rename(request: Request) -> RenameObject:
         expected_owner=request.expected_owner,
         key=request.key,
         source=source,
-        readings=(source, *(each for each in alternatives if each != request.key)),
+        readings=(
+            source,
+            *(alternative for alternative in alternatives if alternative != request.key),
+        ),
         source_condition=parse_strict_condition(headers, f"{RENAME_SOURCE_HEADER}-"),
         conditions=_split_by_header(parse_strict_condition(headers, "")),
         token=token or "",
