@@ -96,8 +96,8 @@ def parse_lock_configuration(data: bytes) -> DefaultRetention | None:
     return DefaultRetention(LockMode[fields["Mode"]], days, _period(fields, "Years", _YEARS_MAX))
 
 
-def _period(fields: Mapping[str, str], name: str, most: int) -> int:
-    """Return the days or years in the field ``name``, or 0. Raises: InvalidArgument."""
+def _period(fields: Mapping[str, str], name: str, maximum: int) -> int:
+    """Return the number in the field ``name``, or 0 if it is absent. Raises: InvalidArgument."""
     text = fields.get(name)
     if text is None:
         return 0
@@ -105,11 +105,11 @@ def _period(fields: Mapping[str, str], name: str, most: int) -> int:
         raise InvalidArgument(
             name, text, message="Default retention period must be a positive integer value."
         )
-    if len(text) > 9 or int(text) > most:
+    if len(text) > 9 or int(text) > maximum:
         raise InvalidArgument(
             name,
             text,
-            message=f"Default retention period too large: at most {most} {name.lower()}.",
+            message=f"Default retention period too large: at most {maximum} {name.lower()}.",
         )
     return int(text)
 
@@ -141,7 +141,7 @@ def parse_retention(data: bytes) -> tuple[LockMode | None, int]:
 
 def render_retention(lock: ObjectLock) -> bytes:
     """Render a ``Retention``."""
-    assert lock.mode is not None, "without a retention it is a 404"
+    assert lock.mode is not None, "the handler answers 404 for a version without a retention"
     until = element("RetainUntilDate", format_iso_ms(lock.until_ms))
     return document("Retention", element("Mode", lock.mode.name), until)
 

@@ -50,8 +50,9 @@ class LockHandlers:
 
     @handles(GetObjectLock)
     async def get(self, exchange: Exchange, operation: GetObjectLock) -> Response:
-        """Return the retention or legal hold. Raises: NoSuchObjectLockConfiguration,
-        InvalidRequest.
+        """Return the retention or legal hold of a version.
+
+        Raises: NoSuchObjectLockConfiguration, InvalidRequest.
         """
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         found = await self._versions.find(exchange, operation)
@@ -68,7 +69,10 @@ class LockHandlers:
 
     @handles(PutObjectLock)
     async def put(self, exchange: Exchange, operation: PutObjectLock) -> Response:
-        """Set the retention or legal hold. Apply checks it against the command's timestamp."""
+        """Set the retention or legal hold of a version.
+
+        The catalog decides whether the change is allowed, using the time in the command.
+        """
         await self._checker.check_access(exchange, operation)
         document = await read_document(exchange, operation.body)
         target = self._versions.target(exchange, operation)

@@ -1,8 +1,13 @@
 """Translates a bucket's protection for another cluster, name or owner.
 
-A reference that restricts maps to the same name in the target, whether or not that exists yet. A
-reference that grants keeps the source's number or id until an administrator confirms the namesake.
-It matches nobody meanwhile, and matches again when the policy returns to its own cluster.
+A policy refers to accounts by number and to users and roles by unique id, and each cluster has its
+own numbers and ids. A user of the same name in the target may be another person, so the translation
+errs on the side of less access:
+
+A restriction applies to the namesake in the target, even if that namesake is created later.
+
+A grant keeps the source's number or id, and therefore matches nobody, until an administrator
+confirms the namesake. The grant matches again if the policy returns to its original cluster.
 """
 
 from __future__ import annotations
@@ -56,10 +61,14 @@ def carry(
     allows_namesakes: bool = False,
     has_level: bool = True,
 ) -> BucketProtection:
-    """Return ``source`` as the cluster of ``rows`` would have it for ``bucket``.
+    """Return ``source`` translated for ``bucket`` and ``owner`` in the cluster of ``rows``.
 
-    Without ``has_level`` the policy gets no notes, so it restricts only the users that exist.
-    If a restriction cannot be mapped, the result has no Allow and no ACL.
+    ``allows_namesakes`` says that an administrator has confirmed the grants to namesakes.
+    ``has_level`` says that every member supports feature level 15. Below that level, a policy
+    cannot store notes, so its restrictions apply only to the users that already exist.
+
+    If a restriction cannot be translated, the result has no Allow and no ACL, because either could
+    grant what the lost restriction denied.
     """
     documents = source.documents
     mapper = _Mapper(rows, source, owner, allows_namesakes=allows_namesakes)
@@ -77,6 +86,7 @@ def carry(
 
 
 def without_allows(stored: bytes) -> bytes | None:
+    """Return a stored policy with only its Deny statements, or None if no statement remains."""
     document = json.loads(stored)
     denies = [row for row in statements_of(document) if row["Effect"] == "Deny"]
     if denies == statements_of(document):
@@ -85,20 +95,30 @@ def without_allows(stored: bytes) -> bytes | None:
 
 
 def unmapped(source: BucketProtection, target: BucketProtection) -> BucketProtection:
-    """Only rename ``source``, for a node of release 0.6.0. Unknown accounts count as foreign."""
+    """Return ``source`` under the target's bucket name, without translating its references.
+
+    This is the fallback for a target of release 0.6.0, which cannot run ``carry``. Users, roles
+    and conditions are marked as inactive unless they belong to the target's root account or owner.
+    """
     documents = {
-        each: data
-        for each, data in source.documents.items()
-        if SETTINGS[each].level <= LEVEL_MIRRORS
+        setting: data
+        for setting, data in source.documents.items()
+        if SETTINGS[setting].level <= LEVEL_MIRRORS
     }
     policy = NamedPolicy(source)
     if policy.rows:
         rows = [renamed(row, source.bucket, target.bucket) for row in policy.rows]
         documents[BucketSetting.POLICY] = with_statements(documents[BucketSetting.POLICY], rows)
     local = {"", number_in(target.root_id), number_in(target.owner_id)}
-    # That release checks the accounts in a Principal, but neither bound users nor conditions.
-    unchecked = [each for each in references(policy.rows) if each.key or "/" in each.text]
-    foreign = [(each.text, each.is_grant) for each in unchecked if policy.number(each) not in local]
+    # Release 0.6.0 validates the accounts in a Principal, but not its users, roles or conditions.
+    unchecked = [
+        reference for reference in references(policy.rows) if reference.key or "/" in reference.text
+    ]
+    foreign = [
+        (reference.text, reference.is_grant)
+        for reference in unchecked
+        if policy.number(reference) not in local
+    ]
     return replace(
         source.with_documents(documents),
         bucket=target.bucket,
@@ -108,14 +128,20 @@ def unmapped(source: BucketProtection, target: BucketProtection) -> BucketProtec
 
 
 def closed_policy(bucket: str) -> bytes:
-    """Return the stand-in for a policy that cannot be evaluated. The owner can replace it."""
+    """Return a policy that denies everything, to replace one that cannot be carried.
+
+    The bucket's owner can still replace this policy.
+    """
     arns = [f"{ARN_PREFIX}{bucket}", f"{ARN_PREFIX}{bucket}/*"]
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": arns}
     return serialize_policy({"Statement": [{"Sid": "PolicyNotCarried", **deny}]})
 
 
 def stored_or_closed(text: bytes, bindings: dict[str, str], bucket: str) -> bytes:
-    """Return the stored form of a rewritten policy, or ``closed_policy`` if it exceeds a limit."""
+    """Return the stored form of a rewritten policy, or ``closed_policy`` if it is not valid.
+
+    A rewrite can make a valid policy invalid, for example by exceeding the size limit.
+    """
     try:
         if not bindings:
             return normalize_policy(text, bucket, minio_compat=False)
@@ -126,7 +152,11 @@ def stored_or_closed(text: bytes, bindings: dict[str, str], bucket: str) -> byte
 
 
 class _Mapper:
-    """Maps the references of one bucket, and collects the bindings and notes that they need."""
+    """Translates the references of one bucket, and collects the bindings and notes that they need.
+
+    "Local" means the target cluster. A binding ties the ARN in a Principal to a unique id. The
+    ``Notes`` record the names behind foreign ids, so that the policy can be carried again.
+    """
 
     def __init__(
         self, rows: RowReader, source: BucketProtection, owner: AccountId, *, allows_namesakes: bool
@@ -136,19 +166,26 @@ class _Mapper:
         self._source = source
         self._old = NamedPolicy(source)
         self._owner_id = owner or self._formation.owner_id
+        # A bucket that is carried several times remembers its first owner in a note.
         self._first_owner = self._old.notes.first_owner or source.owner_id
-        self._owners = {number_in(source.owner_id), number_in(self._first_owner)} - {""}
+        self._former_owner_numbers = {number_in(source.owner_id), number_in(self._first_owner)} - {
+            ""
+        }
         self._allows_namesakes = allows_namesakes
         self._bindings: dict[str, str] = {}
         self._notes = Notes()
 
     def policy(self, stored: bytes, bucket: str, *, has_level: bool) -> bytes:
+        """Return the translated policy in its stored form."""
         old = self._old
         if old.error:
             return closed_policy(bucket)
         mapped = [rewritten(with_name_condition(row), self._map) for row in old.rows]
-        # A confirmed condition stays, because its note says where the grant is at home.
-        if f" {ANY_NAME}" not in self._notes.originals:
+        # The temporary name condition is removed, unless it has been confirmed. A note then records
+        # the cluster that the Allow came from, and a later translation finds that note through the
+        # condition.
+        is_name_condition_confirmed = _note_key("", ANY_NAME) in self._notes.originals
+        if not is_name_condition_confirmed:
             mapped = [without_name_condition(row) for row in mapped]
         rows = [renamed(row, self._source.bucket, bucket) for row in mapped]
         text = with_statements(split_bindings(stored)[1], rows)
@@ -157,52 +194,66 @@ class _Mapper:
 
     def acl(self, acl: str) -> str:
         return CANONICAL_ID.sub(
-            lambda found: self._grant(Reference(found[0], "", is_grant=True, is_in_deny=False)), acl
+            lambda found: self._map_grant(Reference(found[0], "", is_grant=True, is_in_deny=False)),
+            acl,
         )
 
     def _map(self, reference: Reference) -> list[str]:
-        first = number_in(self._first_owner)
-        if self._old.number(reference) and self._local_id(first) not in (None, self._owner_id):
+        """Return the values that replace ``reference`` in the translated policy."""
+        first_number = number_in(self._first_owner)
+        has_new_owner = self._local_id(first_number) not in (None, self._owner_id)
+        if self._old.number(reference) and has_new_owner:
             self._notes.first_owner = self._first_owner
-            self._note_account(first)
-        return [self._grant(reference)] if reference.is_grant else self._restrict(reference)
+            self._note_account(first_number)
+        return (
+            [self._map_grant(reference)] if reference.is_grant else self._map_restriction(reference)
+        )
 
     # --- accounts ---------------------------------------------------------------------------------
     def _local_id(self, number: str) -> str | None:
-        """Return the id that the account has or will have here, or None if its name is unknown."""
+        """Return the local canonical id for an account number, or None if the account is unknown.
+
+        An account's id is derived from its name, so the account does not have to exist yet.
+        """
         if number in self._old.accounts:
             return account_named(self._formation, self._old.accounts[number][1])
         found = find_account(self._rows, number) if number else None
         return None if found is None else found or self._formation.owner_id
 
-    def _local_forms(self, text: str) -> list[str]:
-        """Return ``text`` for the account of its name, and for the owner if that took its place."""
+    def _local_equivalents(self, text: str) -> list[str]:
+        """Return ``text`` rewritten for each local account that corresponds to its account.
+
+        The account of the same name always corresponds. The new owner also corresponds if it
+        replaces the account as the bucket's owner, or if ``text`` names a user or role of an
+        unknown account.
+        """
         number = number_in(text)
         local_id = self._local_id(number)
         forms = [] if local_id is None else [in_account(text, local_id)]
-        is_first_owner = self._local_id(number_in(self._first_owner)) == self._owner_id
-        is_replaced = number in self._owners and not is_first_owner
-        if is_replaced or (number and local_id is None and "/" in text):
+        is_with_first_owner = self._local_id(number_in(self._first_owner)) == self._owner_id
+        is_replaced_owner = number in self._former_owner_numbers and not is_with_first_owner
+        is_identity_of_unknown_account = bool(number) and local_id is None and "/" in text
+        if is_replaced_owner or is_identity_of_unknown_account:
             forms.append(in_account(text, self._owner_id))
         return forms
 
     def _note_account(self, number: str, canonical_id: str | None = None) -> None:
-        """Keep the name of an account that the cluster lacks, for its old id or the given one."""
+        """Note a missing account's name, under ``canonical_id`` or else under its old id."""
         if number in self._old.accounts:
             old_id, name = self._old.accounts[number]
             if find_account(self._rows, canonical_id or old_id) is None:
                 self._notes.accounts[canonical_id or old_id] = name
 
     def _is_local(self, text: str, unique_id: str) -> bool:
-        """Whether the very account, user or role of a reference is in this cluster."""
+        """Whether this cluster has the referenced account or identity, not just a namesake."""
         if unique_id:
             return IdentityReader(self._rows).identity(unique_id) is not None
         if disabled := UNCONFIRMED.match(text):
             return disabled[1] == number_in(self._formation.owner_id)
         return not number_in(text) or find_account(self._rows, number_in(text)) is not None
 
-    def _keep(self, reference: Reference) -> str:
-        """Leave ``reference`` as it is, with the names that a later mapping needs."""
+    def _keep_untranslated(self, reference: Reference) -> str:
+        """Return the text of ``reference``, and note the names that a later translation needs."""
         text = reference.text
         unique_id = self._old.unique_id(reference)
         self._note_account(self._old.number(reference))
@@ -212,74 +263,100 @@ class _Mapper:
         return self._bind(reference, text, unique_id)
 
     def _bind(self, reference: Reference, text: str, unique_id: str) -> str:
-        """Bind a principal. An ARN without an identity is bound to itself, which no caller is."""
-        # A restriction that shares its ARN with a grant matches by name, so the grant's id wins.
-        is_free = reference.is_grant or text not in self._bindings
-        if is_free and not reference.key and "/" in text:
+        """Bind the ARN of a user or role in a Principal to its unique id, and return ``text``.
+
+        If no such identity exists, the ARN is bound to itself. No caller has an ARN as its unique
+        id, so that binding matches nobody.
+        """
+        # An ARN has only one binding. If a grant and a restriction share the ARN, the grant's id
+        # takes precedence, because the restriction also matches by name.
+        may_bind = reference.is_grant or text not in self._bindings
+        is_identity_principal = not reference.key and "/" in text
+        if may_bind and is_identity_principal:
             self._bindings[text] = unique_id or unique_id_of(self._rows, text) or text
         return text
 
     # --- restrictions -----------------------------------------------------------------------------
-    def _restrict(self, reference: Reference) -> list[str]:
+    def _map_restriction(self, reference: Reference) -> list[str]:
+        """Return values that restrict the namesakes of ``reference``, now and in the future."""
         old = self._old
         number = old.number(reference)
         subject = old.subject(reference)
-        is_by_name = reference.text in old.notes.names
+        matches_by_name = reference.text in old.notes.names
         is_unmoved = self._source.owner_id == self._owner_id and self._is_local(
             reference.text, old.unique_id(reference)
         )
-        if not number or (not is_by_name and (is_unmoved or old.is_deleted(reference))):
-            return [self._keep(reference)]
+        if not number or (not matches_by_name and (is_unmoved or old.is_deleted(reference))):
+            return [self._keep_untranslated(reference)]
         local_id = self._local_id(number)
         self._note_account(number, local_id)
-        forms = self._local_forms(subject)
+        forms = self._local_equivalents(subject)
         if reference.key == USER_ID and names_of(subject):
-            return self._restrict_id(reference, forms)
-        if is_by_name:  # The restriction also covers the name that a renamed user had.
-            forms += self._local_forms(reference.text)
+            return self._map_restricted_user_id(reference, forms)
+        # The identity may have been renamed, so also restrict the name in the policy's text.
+        if matches_by_name:
+            forms += self._local_equivalents(reference.text)
         for text in forms:
             self._bind(reference, text, "")
             if names := names_of(text):
                 self._notes.names[text] = names[0]
-        if local_id is None and number not in self._owners:
-            forms.append(self._keep(reference))
-            if names := names_of(subject):  # The account is unknown, so every namesake is meant.
+        if local_id is None and number not in self._former_owner_numbers:
+            forms.append(self._keep_untranslated(reference))
+            # The account is unknown, so restrict this name in every account.
+            if names := names_of(subject):
                 self._notes.names[reference.text] = names[1]
         return forms
 
-    def _restrict_id(self, reference: Reference, arns: list[str]) -> list[str]:
-        """Map a value of aws:userid. A later namesake has no id yet, so the old value stays."""
+    def _map_restricted_user_id(self, reference: Reference, arns: list[str]) -> list[str]:
+        """Translate a restriction on aws:userid, given the local ``arns`` of its identity.
+
+        The result has the ids of the namesakes that exist. A namesake that is created later has no
+        id yet, so the old value stays, with a note that makes it match by name.
+        """
         self._notes.names[reference.text] = " ".join(names_of(arn)[0] for arn in arns)
         old_id = self._old.unique_id(reference)
         new_ids = filter(None, (unique_id_of(self._rows, arn) for arn in arns))
-        return [self._keep(reference), *(reference.text.replace(old_id, new) for new in new_ids)]
+        return [
+            self._keep_untranslated(reference),
+            *(reference.text.replace(old_id, new) for new in new_ids),
+        ]
 
     # --- grants -----------------------------------------------------------------------------------
-    def _grant(self, reference: Reference) -> str:
+    def _map_grant(self, reference: Reference) -> str:
+        """Return the value for a grant, which matches a namesake only after a confirmation."""
         text = reference.text
         unique_id = self._old.unique_id(reference)
-        is_owner = not unique_id and "/" not in text and self._old.number(reference) in self._owners
-        # A condition of an Allow would grant access to each user of the account.
+        is_owner = (
+            not unique_id
+            and "/" not in text
+            and self._old.number(reference) in self._former_owner_numbers
+        )
+        # A grant to the old owner's account passes to the new owner without a confirmation. A
+        # condition in an Allow is the exception: it would grant access to each user of the account.
         if is_owner and (reference.is_in_deny or not reference.key):
             return in_account(text, self._owner_id)
-        note = f"{unique_id} {text}"
+        note = _note_key(unique_id, text)
+        # If this grant was confirmed in an earlier move, and the policy has now returned to the
+        # cluster of the original grant, restore the original.
         if original := self._old.notes.originals.get(note):
             original_id, _, original_text = original.partition(" ")
             if self._is_local(original_text, original_id):
                 return self._bind(reference, UNCONFIRMED.sub("", original_text), original_id)
             self._notes.originals[note] = original
+        # A name without an account would match in every cluster. The prefix disables it, and
+        # identifies the cluster in which it is valid.
         if _is_bare_name(reference):
             text = f"unconfirmed:{number_in(self._source.root_id)}:{text}"
         if self._is_local(text, unique_id):
             return self._bind(reference, UNCONFIRMED.sub("", text), unique_id)
         if self._allows_namesakes and (namesake := self._namesake(reference)):
             new_text, new_id = namesake
-            self._notes.originals[f"{new_id} {new_text}"] = f"{unique_id} {text}"
+            self._notes.originals[_note_key(new_id, new_text)] = _note_key(unique_id, text)
             return self._bind(reference, new_text, new_id)
-        return self._keep(reference._replace(text=text))
+        return self._keep_untranslated(reference._replace(text=text))
 
     def _namesake(self, reference: Reference) -> tuple[str, str] | None:
-        """Return the text and the unique id for the namesake, if that exists."""
+        """Return the policy value and the unique id of the local namesake, or None without one."""
         subject = self._old.subject(reference)
         old_id = self._old.unique_id(reference)
         if self._old.is_deleted(reference):
@@ -287,7 +364,7 @@ class _Mapper:
         if not old_id and not self._old.number(reference):
             return subject, ""
         needs_id = old_id or (not reference.key and names_of(subject))
-        for text in self._local_forms(subject):
+        for text in self._local_equivalents(subject):
             if not needs_id and self._is_local(text, ""):
                 return text, ""
             if needs_id and (new_id := unique_id_of(self._rows, text)):
@@ -295,8 +372,13 @@ class _Mapper:
         return None
 
 
+def _note_key(unique_id: str, text: str) -> str:
+    """Return the form in which ``Notes.originals`` stores a grant."""
+    return f"{unique_id} {text}"
+
+
 def _is_bare_name(reference: Reference) -> bool:
-    """Whether a condition selects users or roles by a name that every cluster can have."""
+    """Whether a reference selects users or roles by name alone, without an account number."""
     text = reference.text
     if UNCONFIRMED.match(text) or "${" in text or text.endswith((":user/*", ":role/*")):
         return False

@@ -1,4 +1,4 @@
-"""Says how the protection of a copy differs from that of its original. Pure."""
+"""Reports how the protection of a copied bucket differs from that of the original. Pure."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def compare(
 
 
 def has_same_statements(original: BucketProtection, copy: BucketProtection) -> bool:
-    """Whether the policies say the same about the same names, confirmed or not."""
+    """Whether the policies have the same statements for the same names, confirmed or not."""
     old, new = _sides(original, copy)
     return old.statements.keys() == new.statements.keys()
 
@@ -79,11 +79,11 @@ def lacks_a_deny(original: BucketProtection, copy: BucketProtection) -> bool:
     """Whether a restriction of the original's policy is missing in the copy, or matches nobody."""
     old, new = _sides(original, copy)
     is_missing = any(row["Effect"] == "Deny" for row in missing_statements(original, copy))
-    return is_missing or bool(_disabled(old, new, is_grant=False))
+    return is_missing or bool(_deactivated_names(old, new, is_grant=False))
 
 
 def lacking_restriction(original: BucketProtection, copy: BucketProtection) -> str:
-    """Return why ACLs could grant more in ``copy`` than they do in ``original``, or ""."""
+    """Return why an ACL could grant more in ``copy`` than in ``original``, or "" if none can."""
     old, new = _sides(original, copy)
     if lacks_a_deny(original, copy):
         return f"{copy.bucket} lacks a Deny statement of the original's policy"
@@ -97,7 +97,11 @@ def lacking_restriction(original: BucketProtection, copy: BucketProtection) -> s
 
 
 def missing_statements(original: BucketProtection, copy: BucketProtection) -> list[Row]:
-    """Return the statements of the original that the copy does not make about the same names."""
+    """Return the original's statements that have no equivalent in the copy.
+
+    Statements are equivalent if they differ only in Sid, order, bucket name and cluster-specific
+    ids.
+    """
     old, new = _sides(original, copy)
     return [row for key, (_, row) in old.statements.items() if key not in new.statements]
 
@@ -107,11 +111,15 @@ def _sides(original: BucketProtection, copy: BucketProtection) -> tuple[_Side, _
 
 
 class _Side:
-    """One of the two buckets, in terms that depend neither on its cluster nor on its name."""
+    """One of the two compared buckets, described independently of its cluster and its name.
+
+    Account numbers and unique ids are replaced by names, which either bucket's description may
+    supply. Resources are renamed to ``bucket``.
+    """
 
     def __init__(self, own: BucketProtection, other: BucketProtection, bucket: str) -> None:
         self.protection = own
-        self.is_mirror = False  # This only changes the advice.
+        self.is_mirror = False  # Selects the advice in messages, and nothing else.
         self.documents = own.documents
         self.block = block_of(self.documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
         self.ownership = ownership_of(self.documents.get(BucketSetting.OWNERSHIP))
@@ -119,68 +127,76 @@ class _Side:
         others = NamedPolicy(other)
         self.policy.accounts |= others.accounts
         for unique_id, arn in others.identities.items():
-            # Both sides choose the same ARN for an identity that was renamed or deleted in one.
+            # An identity may have been renamed or deleted ("") on one side only. max() makes both
+            # sides choose the same ARN.
             self.policy.identities[unique_id] = max(self.policy.identities.get(unique_id, ""), arn)
-        self._owners = {each.owner_name or number_in(each.owner_id) for each in (own, other)}
+        self._owner_names = {
+            protection.owner_name or number_in(protection.owner_id) for protection in (own, other)
+        }
         first_owners = (policy.notes.first_owner or "" for policy in (self.policy, others))
-        self._owners.update(self._account_name(number_in(each)) for each in first_owners)
-        self.statements: dict[str, tuple[str, Row]] = {}  # The label and the row, by meaning.
+        self._owner_names.update(
+            self._account_name(number_in(owner_id)) for owner_id in first_owners
+        )
+        # Each statement's label and JSON, keyed by its normalized text.
+        self.statements: dict[str, tuple[str, Row]] = {}
         for position, row in enumerate(self.policy.rows, 1):
             moved = renamed(with_name_condition(row), own.bucket, bucket)
-            named = rewritten(moved, lambda each: [self._name(each)])
+            named = rewritten(moved, lambda reference: [self._portable_name(reference)])
             label = f"statement {row.get('Sid') or position!r}"
-            self.statements[json.dumps(_ordered(named | {"Sid": ""}))] = (label, row)
+            self.statements[json.dumps(_normalized(named | {"Sid": ""}))] = (label, row)
 
     def _account_name(self, number: str) -> str:
         return self.policy.accounts.get(number, ("", number))[1]
 
-    def _account(self, number: str) -> str:
+    def _account_label(self, number: str) -> str:
         name = self._account_name(number)
-        return _OWNER if name in self._owners else f"account {name}"
+        return _OWNER if name in self._owner_names else f"account {name}"
 
-    def _name(self, reference: Reference) -> str:
+    def _portable_name(self, reference: Reference) -> str:
+        """Return a readable name for ``reference`` that is the same in every cluster."""
         subject = self.policy.subject(reference)
         number = self.policy.number(reference)
         if not number:
             return "users by ${aws:username}" if subject == ANY_NAME else subject
         resource = subject.partition(number)[2].removeprefix(":")
         if resource in ("", "root"):
-            return self._account(number)
+            return self._account_label(number)
         if reference.key and (unique_id := self.policy.unique_id(reference)):
             resource += reference.text.removeprefix(unique_id)  # The pattern for a role's sessions.
-        is_owners = number not in self.policy.accounts or self._account(number) == _OWNER
-        return resource if is_owners else f"{resource} of {self._account(number)}"
+        is_owners = number not in self.policy.accounts or self._account_label(number) == _OWNER
+        return resource if is_owners else f"{resource} of {self._account_label(number)}"
 
     def names(self, *, is_grant: bool) -> dict[str, bool]:
-        """Return the names in the grants or the restrictions, and whether each can match."""
+        """Map each name in the grants, or in the restrictions, to whether it can match a caller."""
         found: dict[str, bool] = {}
         for row in self.policy.rows:
-            # A list can have several values for one name. One of them must match in each list.
+            # A translation can put several values for one name into a list, such as the old and the
+            # new id. The name is active if every list that has it has at least one active value.
             in_lists: dict[tuple[str, str], bool] = {}
-            for each in references([with_name_condition(row)]):
-                if each.is_grant is is_grant:
-                    is_active = (each.text, is_grant) not in self.protection.inactive
-                    place = (self._name(each), each.key)
+            for reference in references([with_name_condition(row)]):
+                if reference.is_grant is is_grant:
+                    is_active = (reference.text, is_grant) not in self.protection.inactive
+                    place = (self._portable_name(reference), reference.key)
                     in_lists[place] = in_lists.get(place) or is_active
             for (name, _), is_active in in_lists.items():
                 found[name] = found.get(name, True) and is_active
         return found
 
-    def nameless(self, *, is_grant: bool) -> set[str]:
-        """Return the active accounts and unique ids whose names neither side knows."""
+    def unresolved_names(self, *, is_grant: bool) -> set[str]:
+        """Return the active account numbers and unique ids for which neither side has a name."""
         policy = self.policy
         found = set()
-        for each in references(policy.rows):
-            name = self._name(each)
-            is_bare_id = policy.unique_id(each) and not policy.number(each)
-            is_active = (each.text, is_grant) not in self.protection.inactive
-            is_bare_number = name == f"account {policy.number(each)}"
-            if each.is_grant is is_grant and is_active and (is_bare_id or is_bare_number):
+        for reference in references(policy.rows):
+            name = self._portable_name(reference)
+            is_bare_id = policy.unique_id(reference) and not policy.number(reference)
+            is_active = (reference.text, is_grant) not in self.protection.inactive
+            is_bare_number = name == f"account {policy.number(reference)}"
+            if reference.is_grant is is_grant and is_active and (is_bare_id or is_bare_number):
                 found.add(name)
         return found
 
     def grants(self) -> Iterator[str]:
-        """Describe the grants of the bucket's ACL that give access to others than the owner."""
+        """Describe the grants of the bucket's ACL to anyone but the owner."""
         own = self.protection
         for grantee, permission in grants_of(self.documents.get(BucketSetting.ACL, b"").decode()):
             if grantee in (own.owner_id, BUCKET_OWNER):
@@ -188,7 +204,7 @@ class _Side:
             if not CANONICAL_ID.fullmatch(grantee):
                 yield f"{permission.value} to {grantee.rpartition('/')[2]}"
             elif grantee in dict(own.accounts) or "identities" in own.unknown:
-                yield f"{permission.value} to {self._account(number_in(grantee))}"
+                yield f"{permission.value} to {self._account_label(number_in(grantee))}"
 
     def value(self, name: str) -> object:
         """Return the value of an aspect that is compared as a whole, or None if it is absent."""
@@ -200,18 +216,23 @@ class _Side:
         return values.get(name) or None
 
 
-def _ordered(value: object) -> object:
-    """Return JSON in which the order, repetitions and lists of one value make no difference."""
+def _normalized(value: object) -> object:
+    """Sort and deduplicate a JSON value, and treat a single value as a list of one."""
     if isinstance(value, dict):
-        return {name: _ordered(value[name]) for name in sorted(value)}
+        return {name: _normalized(value[name]) for name in sorted(value)}
     return sorted(set(map(str, value if isinstance(value, list) else [value])))
 
 
 def _findings(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
-    return _COMPARISONS[name](old, new) if name in _COMPARISONS else _as_whole(name, old, new)
+    return (
+        _COMPARISONS[name](old, new)
+        if name in _COMPARISONS
+        else _compare_whole_value(name, old, new)
+    )
 
 
-def _as_whole(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
+def _compare_whole_value(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
+    """Compare an aspect that has no entry in ``_COMPARISONS``, by equality."""
     aspect = ASPECTS[name]
     before = old.value(name)
     after = new.value(name)
@@ -228,6 +249,7 @@ def _as_whole(name: str, old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _is_stricter(setting: BucketSetting | None, old: _Side, new: _Side) -> bool:
+    """Whether a changed setting is certainly stricter, because the original restricted nothing."""
     if setting is BucketSetting.OBJECT_LOCK:
         return unpack_retention(old.documents[setting]) is None
     if setting is BucketSetting.ENCRYPTION:
@@ -240,18 +262,18 @@ def _policy(old: _Side, new: _Side) -> Iterator[_Finding]:
     remedy = ASPECTS["policy"].remedy
     if old.policy.error:
         yield _OPEN, f"SOS cannot evaluate the original's policy: {old.policy.error}. {remedy}"
-    for one, other, opening, sentence in (
-        (old, new, "Deny", "The {} in {} of the original's policy is missing. {}"),
-        (new, old, "Allow", "The {} in {} is not in the original's policy. {}"),
-    ):
-        for key, (label, row) in one.statements.items():
-            if key not in other.statements:
-                consequence = _OPEN if row["Effect"] == opening else _STRICTER
-                yield consequence, sentence.format(row["Effect"], label, remedy)
+    for key, (label, row) in old.statements.items():
+        if key not in new.statements:
+            message = f"The {row['Effect']} in {label} of the original's policy is missing."
+            yield _OPEN if row["Effect"] == "Deny" else _STRICTER, f"{message} {remedy}"
+    for key, (label, row) in new.statements.items():
+        if key not in old.statements:
+            message = f"The {row['Effect']} in {label} is not in the original's policy."
+            yield _OPEN if row["Effect"] == "Allow" else _STRICTER, f"{message} {remedy}"
     yield from _unmapped_restrictions(old, new)
     yield from _unconfirmed_grants(old, new)
-    yield from _untranslated(old, new)
-    if names := ", ".join(_disabled(new, old, is_grant=True)):
+    yield from _caller_dependent_statements(old, new)
+    if names := ", ".join(_deactivated_names(new, old, is_grant=True)):
         yield _OPEN, f"The policy's Allows and exemptions for {names} apply only here."
     if stored := new.documents.get(BucketSetting.POLICY):
         for sentence in ineffective_denies(stored, PolicyKind.BUCKET, bucket=bucket):
@@ -268,14 +290,15 @@ def _mapping_advice(old: _Side, new: _Side) -> str:
 
 def _unmapped_restrictions(old: _Side, new: _Side) -> Iterator[_Finding]:
     advice = _mapping_advice(old, new)
-    if names := ", ".join(_disabled(old, new, is_grant=False)):
+    if names := ", ".join(_deactivated_names(old, new, is_grant=False)):
         yield _OPEN, f"The policy's restrictions of {names} match nobody here. {advice}"
     is_foreign = old.protection.root_id != new.protection.root_id
-    is_unmapped = names or (is_foreign and old.nameless(is_grant=False))
+    is_unmapped = names or (is_foreign and old.unresolved_names(is_grant=False))
     before, after = (
-        [row for row in one.policy.rows if row["Effect"] == "Allow"] for one in (old, new)
+        [row for row in side.policy.rows if row["Effect"] == "Allow"] for side in (old, new)
     )
-    if is_unmapped and before and not after:  # The original may be gone, so quote it.
+    # Quote the Allows, because the original may no longer exist.
+    if is_unmapped and before and not after:
         cause = "A restriction cannot be mapped, so these Allows are left out"
         yield _STRICTER, f"{cause}: {json.dumps(before)}. {advice}"
 
@@ -283,16 +306,16 @@ def _unmapped_restrictions(old: _Side, new: _Side) -> Iterator[_Finding]:
 def _unconfirmed_grants(old: _Side, new: _Side) -> Iterator[_Finding]:
     bucket = new.protection.bucket
     sentence = "The policy's Allows and exemptions for {} do not apply. {}"
-    disabled = _disabled(old, new, is_grant=True)
-    nameless = old.nameless(is_grant=True)
-    if names := ", ".join(each for each in disabled if each not in nameless):
+    disabled = _deactivated_names(old, new, is_grant=True)
+    unresolved_names = old.unresolved_names(is_grant=True)
+    if names := ", ".join(name for name in disabled if name not in unresolved_names):
         command = f"sos bucket allow-namesakes {bucket}"
         if new.is_mirror:
             promotion = f"sos mirror promote {bucket} --allow-namesakes"
             command = f"`{promotion}`, or once the mirror has ended, `{command}`"
         advice = f"If the same names here may have that access: {command}"
         yield _STRICTER, sentence.format(names, advice)
-    if names := ", ".join(each for each in disabled if each in nameless):
+    if names := ", ".join(name for name in disabled if name in unresolved_names):
         advice = f"Their names are unknown. {_mapping_advice(old, new)}"
         if new.is_mirror:
             command = f"sos mirror set {bucket} --access own"
@@ -300,8 +323,11 @@ def _unconfirmed_grants(old: _Side, new: _Side) -> Iterator[_Finding]:
         yield _STRICTER, sentence.format(names, advice)
 
 
-def _untranslated(old: _Side, new: _Side) -> Iterator[_Finding]:
-    """Report the statements that select other callers in another cluster, unconfirmed."""
+def _caller_dependent_statements(old: _Side, new: _Side) -> Iterator[_Finding]:
+    """Report the statements that may select other callers in the copy's cluster.
+
+    Their policy variables and principal tags cannot be translated.
+    """
     if old.protection.root_id == new.protection.root_id:
         return
     for key, (label, row) in old.statements.items():
@@ -310,20 +336,21 @@ def _untranslated(old: _Side, new: _Side) -> Iterator[_Finding]:
         if row["Effect"] == "Deny":
             exempts_by_name = NAME_VARIABLE.search(key) and _NEGATION.search(key)
             has_variable = bool(exempts_by_name or _ID_VARIABLE.search(key))
-        else:  # Release 0.6.0 does not add the condition.
+        else:  # An Allow is safe once it has the name condition, which release 0.6.0 does not add.
             has_variable = all(
-                with_name_condition(one) != one for one in (row, new.statements[key][1])
+                with_name_condition(statement) != statement
+                for statement in (row, new.statements[key][1])
             )
         if has_variable or _CALLER_TAG.search(key):
             cause = f"The {row['Effect']} in {label} depends on the caller's name, id or tags"
             yield _OPEN, f"{cause}, which are not translated. Check this cluster's users and roles."
 
 
-def _disabled(one: _Side, other: _Side, *, is_grant: bool) -> list[str]:
-    """List the names that both policies have, and that can match only in ``one``."""
-    ours = one.names(is_grant=is_grant)
-    theirs = other.names(is_grant=is_grant)
-    return [name for name in ours if ours[name] and theirs.get(name) is False]
+def _deactivated_names(active_side: _Side, inactive_side: _Side, *, is_grant: bool) -> list[str]:
+    """Return the names in both policies that can match a caller only on ``active_side``."""
+    before = active_side.names(is_grant=is_grant)
+    after = inactive_side.names(is_grant=is_grant)
+    return [name for name, is_active in before.items() if is_active and after.get(name) is False]
 
 
 def _acl(old: _Side, new: _Side) -> Iterator[_Finding]:
@@ -336,7 +363,7 @@ def _acl(old: _Side, new: _Side) -> Iterator[_Finding]:
         yield _STRICTER, f"Unlike the original's, the ACL does not grant {lost}. {remedy}"
 
 
-def _block(old: _Side, new: _Side) -> Iterator[_Finding]:
+def _public_access_block(old: _Side, new: _Side) -> Iterator[_Finding]:
     remedy = ASPECTS["public_access_block"].remedy
     if any(before and not after for before, after in zip(old.block, new.block, strict=True)):
         yield _OPEN, f"The original blocks public access that this bucket permits. {remedy}"
@@ -360,7 +387,7 @@ def _versioning(old: _Side, new: _Side) -> Iterator[_Finding]:
         yield consequence, f"Versioning is {change}. {ASPECTS['versioning'].remedy}"
 
 
-def _pause(old: _Side, new: _Side) -> Iterator[_Finding]:
+def _lifecycle_pause(old: _Side, new: _Side) -> Iterator[_Finding]:
     bucket = new.protection.bucket
     is_paused = new.protection.is_lifecycle_paused
     has_rules = BucketSetting.LIFECYCLE in new.documents
@@ -395,6 +422,7 @@ def _history(old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _identities(old: _Side, new: _Side) -> Iterator[_Finding]:
+    """Compare what the policies of users, roles and keys say about the two buckets."""
     kept = {digest for _, digest in new.protection.identity_denies}
     if lost := {holder for holder, digest in old.protection.identity_denies if digest not in kept}:
         deny = f"A Deny on {old.protection.bucket} in the policies of {', '.join(sorted(lost))}"
@@ -411,8 +439,9 @@ def _identities(old: _Side, new: _Side) -> Iterator[_Finding]:
 
 
 def _website(old: _Side, new: _Side) -> Iterator[_Finding]:
+    """Report a difference in the pinned snapshot, and then any other difference in the website."""
     stored = (side.documents.get(BucketSetting.WEBSITE) for side in (old, new))
-    before, after = (unpack_website(each) if each else None for each in stored)
+    before, after = (unpack_website(document) if document else None for document in stored)
     remedy = f"Pin a snapshot with `sos bucket website {new.protection.bucket} --snapshot NAME`."
     if after and after.pin and not (after.pin.number and new.protection.snapshots_of):
         cause = f"its snapshot {after.pin.name} is not copied"
@@ -426,17 +455,17 @@ def _website(old: _Side, new: _Side) -> Iterator[_Finding]:
             return
     elif before and before.pin and after and not after.pin:
         yield _OPEN, f"The website serves live objects, but the original's is pinned. {remedy}"
-    yield from _as_whole("website", old, new)
+    yield from _compare_whole_value("website", old, new)
 
 
-# The other aspects, and so every new setting, are compared as a whole.
+# Every other aspect, including any new setting, goes to ``_compare_whole_value``.
 _COMPARISONS: Final = {
     "policy": _policy,
     "acl": _acl,
-    "public_access_block": _block,
+    "public_access_block": _public_access_block,
     "ownership": _ownership,
     "versioning": _versioning,
-    "lifecycle_pause": _pause,
+    "lifecycle_pause": _lifecycle_pause,
     "owner": _owner,
     "history": _history,
     "website": _website,

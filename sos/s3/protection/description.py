@@ -41,14 +41,16 @@ from sos.s3.protection.named_policy import UNCONFIRMED, NamedPolicy
 if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
 
-_Rules = tuple[tuple[bool, str], ...]  # Whether each rule denies, and what it covers.
+# For each rule: whether it denies, and a text of what it covers.
+_Rules = tuple[tuple[bool, str], ...]
 
 
 def describe(rows: RowReader, bucket: BucketRecord) -> BucketProtection:
     """Return the protection of ``bucket``. This scans the cluster's identities and keys."""
     documents = {setting: rows.setting(bucket.bucket_id, setting) for setting in BucketSetting}
     feed = FeedSetting.unpack(documents[BucketSetting.CHANGES])
-    documents[BucketSetting.CHANGES] = feed._replace(lease=0).pack()  # Listeners come and go.
+    # The listeners' lease is temporary state, not a setting, so leave it out.
+    documents[BucketSetting.CHANGES] = feed._replace(lease=0).pack()
     schedule = rows.get(SCHEDULES, bucket.name)
     protection = BucketProtection(
         bucket=bucket.name,
@@ -64,37 +66,66 @@ def describe(rows: RowReader, bucket: BucketRecord) -> BucketProtection:
 
 
 def _has_snapshots(rows: RowReader, bucket: BucketRecord) -> bool:
+    """Whether the bucket has snapshots, apart from its history window and those of mirrors."""
     history = bucket.history._replace(window=None) if bucket.history else None
     return has_own_history(rows, replace(bucket, history=history))
 
 
 def for_policy_reader(protection: BucketProtection) -> BucketProtection:
-    """Leave out the names of identities, and the settings that have their own S3 permission.
+    """Return the part of a description that a caller who may read the bucket policy may see.
 
-    An empty document tells an older importer that a setting exists which it does not know.
+    This hides the names of identities, and empties each setting that has its own S3 permission. The
+    empty document still shows an older importer that the bucket has a setting that the importer
+    does not know.
     """
     settings = tuple(
-        (each.value, stored if each is BucketSetting.POLICY or not SETTINGS[each].selector else b"")
-        for each, stored in protection.documents.items()
+        (
+            setting.value,
+            stored if setting is BucketSetting.POLICY or not SETTINGS[setting].selector else b"",
+        )
+        for setting, stored in protection.documents.items()
     )
     denies = tuple(("users or keys", digest) for _, digest in protection.identity_denies)
     return replace(protection, settings=settings, identity_denies=denies)
 
 
 def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) -> BucketProtection:
-    """Fill in what the cluster of ``rows`` contributes to a bucket with these settings."""
+    """Return ``protection`` with the fields that depend on the cluster of ``rows``.
+
+    These are the owner, the default encryption, the names behind the policy's ids, the references
+    that match nobody, and the rules of identities and keys about the bucket.
+    """
     root_id = rows.formation().owner_id
     policy = NamedPolicy(replace(protection, accounts=(), identities=()))
     found = references(policy.rows)
-    identities = {each: _arn_of(rows, each) for each in map(policy.unique_id, found) if each}
+    identities = {
+        unique_id: _arn_of(rows, unique_id)
+        for unique_id in map(policy.unique_id, found)
+        if unique_id
+    }
     acl = protection.documents.get(BucketSetting.ACL, b"").decode()
-    mentioned = (owner, *accounts_in(acl), *identities.values(), *(each.text for each in found))
+    mentioned = (
+        owner,
+        *accounts_in(acl),
+        *identities.values(),
+        *(reference.text for reference in found),
+    )
     records = filter(None, map(rows.account, filter(None, map(number_in, mentioned))))
-    accounts = {(root_id, str(ROOT_ACCOUNT)), *((each.account, each.name) for each in records)}
-    inactive = {(each.text, each.is_grant) for each in found if not _can_match(rows, policy, each)}
-    # The id in a foreign ARN is missing here without having been deleted.
+    accounts = {
+        (root_id, str(ROOT_ACCOUNT)),
+        *((record.account, record.name) for record in records),
+    }
+    inactive = {
+        (reference.text, reference.is_grant)
+        for reference in found
+        if not _can_match(rows, policy, reference)
+    }
+    # An empty ARN in ``identities`` means that the identity was deleted. An identity of another
+    # cluster's account is also absent here, but was not deleted, so it is left out.
     foreign = {
-        policy.unique_id(each) for each in found if find_account(rows, number_in(each.text)) is None
+        policy.unique_id(reference)
+        for reference in found
+        if find_account(rows, number_in(reference.text)) is None
     }
     drops_slash = BucketSetting.LEADING_SLASH in protection.documents
     rules = sorted(set(_identity_rules(rows, protection.bucket, owner, drops_slash)))
@@ -104,7 +135,7 @@ def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) 
         owner_id=owner or root_id,
         has_cluster_encryption=has_cluster_default(rows),
         accounts=tuple(sorted(accounts)),
-        identities=tuple(sorted(each for each in identities.items() if each[0] not in foreign)),
+        identities=tuple(sorted(pair for pair in identities.items() if pair[0] not in foreign)),
         inactive=tuple(sorted(inactive)),
         identity_denies=tuple((holder, digest) for is_deny, holder, digest in rules if is_deny),
         identity_grants=tuple(digest for is_deny, _, digest in rules if not is_deny),
@@ -112,6 +143,7 @@ def in_cluster(rows: RowReader, protection: BucketProtection, owner: AccountId) 
 
 
 def _arn_of(rows: RowReader, unique_id: str) -> str:
+    """Return the ARN of a user or role, or "" if this cluster has no identity with this id."""
     record = IdentityReader(rows).identity(unique_id)
     if record is None:
         return ""
@@ -119,7 +151,7 @@ def _arn_of(rows: RowReader, unique_id: str) -> str:
 
 
 def _can_match(rows: RowReader, policy: NamedPolicy, reference: Reference) -> bool:
-    """Whether ``reference`` matches a caller of this cluster, now or once its name is created."""
+    """Whether ``reference`` can match a caller of this cluster, including one created later."""
     if not reference.is_grant and reference.text in policy.notes.names:
         return True
     if unique_id := policy.unique_id(reference):
@@ -137,20 +169,22 @@ def _can_match(rows: RowReader, policy: NamedPolicy, reference: Reference) -> bo
 def _identity_rules(
     rows: RowReader, bucket: str, owner: AccountId, drops_slash: bool
 ) -> Iterator[tuple[bool, str, bytes]]:
-    """Yield for each rule about ``bucket`` whether it denies, its holder and a digest."""
-    for account, holder, rules in _holders(rows, bucket, drops_slash):
-        # The bucket's owner can read a description, and must not learn others' names from it.
+    """Yield ``(is_deny, holder, digest)`` for each identity's or key's rule about ``bucket``."""
+    for account, holder, rules in _rules_by_holder(rows, bucket, drops_slash):
+        # The bucket's owner can read the description, and must not learn the names in other
+        # accounts.
         shown = holder if account == owner else "an identity of another account"
         for is_deny, rule in rules:
             digest = hashlib.blake2b(ascii((holder, rule)).encode(), digest_size=8).digest()
             yield is_deny, shown, digest
 
 
-def _holders(
+def _rules_by_holder(
     rows: RowReader, bucket: str, drops_slash: bool
 ) -> Iterator[tuple[AccountId, str, _Rules]]:
+    """Yield ``(account, holder, rules)`` for each policy or key limit that may affect a bucket."""
     policies = mentioning(rows, POLICIES, "Deny", bucket)
-    managed = {each.unique_id: each.document for each in policies}
+    managed = {policy.unique_id: policy.document for policy in policies}
     for record in mentioning(rows, IDENTITIES, "Deny", bucket, *managed):
         holder = f"{record.kind.name.lower()} {record.name}"
         attached = filter(None, map(managed.get, record.attached_policies))
@@ -165,12 +199,16 @@ def _holders(
 
 @lru_cache(maxsize=1024)
 def _rules_on(document: str, bucket: str, drops_slash: bool) -> _Rules:
-    """Describe the Denies on ``bucket`` and the Allows that name it, without the bucket's name."""
+    """Return a policy's Denies that cover ``bucket``, and its Allows that name ``bucket``.
+
+    The rules omit the bucket's name, so that they can be compared with those of a renamed copy.
+    """
     found = []
     policy = parse_policy(document, PolicyKind.IDENTITY)
     statements = policy.statements
     if drops_slash and policy.has_slash_denies:
-        # A copy that keeps leading slashes lacks the wider form of such a Deny.
+        # In a bucket that drops leading slashes, a Deny on "/key" also covers "key". Add that wider
+        # form, so that a comparison misses it in a copy that keeps leading slashes.
         statements += tuple(
             row for row in policy.slashless().statements if row.effect is Effect.DENY
         )
@@ -178,17 +216,23 @@ def _rules_on(document: str, bucket: str, drops_slash: bool) -> _Rules:
         is_deny = statement.effect is Effect.DENY
         if not is_deny and ARN_PREFIX + bucket not in statement.text:
             continue
-        paths = {path for each in statement.resources for path in paths_in(each, bucket)}
+        paths = {path for resource in statement.resources for path in paths_in(resource, bucket)}
         if statement.is_not_resources:
             paths = set() if paths >= {"", "/*"} else {f"not {sorted(paths)}"}
         if paths and (actions := sorted(filter(statement.covers, WITH_SOS_ACTIONS))):
-            conditions = sorted((one.operator, one.key, one.values) for one in statement.conditions)
+            conditions = sorted(
+                (condition.operator, condition.key, condition.values)
+                for condition in statement.conditions
+            )
             found += [(is_deny, f"{path} {actions} {conditions}") for path in paths]
     return tuple(found)
 
 
 def paths_in(resource: Resource, bucket: str) -> list[str]:
-    """Return the patterns that follow the name of ``bucket``, if ``resource`` may match it."""
+    """Return the parts of ``resource`` after the bucket's name, or [] if it is for other buckets.
+
+    "" stands for the bucket itself, and "/pattern" for its objects.
+    """
     name, slash, key = resource.path.text.partition("/")
     if not (resource.scope.matches(S3_SCOPE) and Pattern(name).matches(bucket)):
         return []

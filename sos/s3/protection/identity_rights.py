@@ -1,7 +1,8 @@
-"""Reduces the rights of holders in one bucket to rules that two sites can compare.
+"""Reduces the rights of users, roles and keys in one bucket to rules that two sites can compare.
 
-A rule has no id and no other bucket's name. Conditions on the caller are decided here. Any other
-condition becomes a digest, because its value can be a secret. Rules never authorize a request.
+A rule contains no cluster-specific id and no name of another bucket. Conditions on the caller are
+evaluated here. Every other condition is replaced by a digest, because its value can be a secret.
+The rules serve only for reports, and never authorize a request.
 """
 
 from __future__ import annotations
@@ -45,11 +46,12 @@ COMPARED_ACTIONS: Final = tuple(
     sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS, *GRANTING_ACTIONS})
 )
 _ALL_KEYS: Final = ("*",)
-_PERSONAL_KEYS: Final = ("aws:principalarn", "aws:userid")  # They vary within a sign-on group.
+# These condition keys differ between the members of a sign-on group.
+_PERSONAL_KEYS: Final = ("aws:principalarn", "aws:userid")
 
 
 class RuleReader:
-    """Builds the rules for one bucket. ``actions`` gives the bits of a rule their meaning."""
+    """Builds the rules for one bucket. Bit ``n`` of a rule's mask stands for ``actions[n]``."""
 
     def __init__(
         self,
@@ -70,15 +72,15 @@ class RuleReader:
         self._of_account = self._mask(_ON_OBJECTS | _LISTINGS | _ON_BUCKET)
         self._granting = self._mask(frozenset(GRANTING_ACTIONS))
         self._creating_keys = self._mask(frozenset({CREATE_KEY}))
-        self._by_limits: dict[tuple[bool, ...], int] = {}
+        self._mask_by_limits: dict[tuple[bool, ...], int] = {}
 
     def principal(self, holder: Holder) -> Principal:
-        """Return the principal as the authorizer reads its policies in this bucket."""
+        """Return the holder's principal, as the authorizer evaluates it in this bucket."""
         principal = holder.principal(self._rows)
         return (self._drops_leading_slash and principal.slashless) or principal
 
     def layers(self, holder: Holder, principal: Principal) -> Layers:
-        """Return the rules of the identity, and then those of the key's policy and limits."""
+        """Return one layer for the identity's policies, and more for a key's policy and limits."""
         if isinstance(holder, SignOnHolder):
             shared = {
                 key: text for key, text in principal.context.items() if key not in _PERSONAL_KEYS
@@ -96,9 +98,11 @@ class RuleReader:
     def of_bucket(self, policy: Policy | None, principal: Principal) -> tuple[Rule, ...]:
         """Return the Denies of a bucket policy for ``principal``, and its direct grants."""
         request = principal.request("", "", {})
+        if policy is None:
+            return ()
         statements = (
             statement
-            for statement in (policy.statements if policy else ())
+            for statement in policy.statements
             if statement.is_for(request)
             if statement.effect is Effect.DENY or not statement.is_delegated(principal.identity_id)
         )
@@ -108,28 +112,29 @@ class RuleReader:
         return sum(1 << bit for bit, action in enumerate(self._actions) if action in chosen)
 
     def _limits(self, key: AccessKeyRecord) -> tuple[Rule, ...]:
+        """Express a key's limits on buckets, prefixes and the access level as rules."""
         if key.buckets and self._bucket.name not in key.buckets:
             return ()
         limits = (key.read_only, key.objects_only, bool(key.prefixes))
-        if limits not in self._by_limits:
+        if limits not in self._mask_by_limits:
             target = Target(self._bucket.name, prefix=min(key.prefixes, default=""))
             allowed = set() if key.read_only or key.objects_only else {BYPASS}
             for declaration, actions in OPERATIONS.values():
                 if not exceeded_limit(key, declaration, target):
                     allowed.update(actions)
-            self._by_limits[limits] = self._mask(frozenset(allowed))
-        mask = self._by_limits[limits]
+            self._mask_by_limits[limits] = self._mask(frozenset(allowed))
+        mask = self._mask_by_limits[limits]
         keys = [f"{prefix}*" for prefix in key.prefixes] or _ALL_KEYS
-        return make_rule(mask & ~self._on_bucket, keys), make_rule(
-            mask & self._on_bucket, _ALL_KEYS
-        )
+        on_objects = make_rule(mask & ~self._on_bucket, keys)
+        on_bucket = make_rule(mask & self._on_bucket, _ALL_KEYS)
+        return on_objects, on_bucket
 
     def _rules(self, statements: Iterable[Statement], principal: Principal) -> tuple[Rule, ...]:
         known = {**principal.context, **dict.fromkeys(RESOURCE_ACCOUNT_KEYS, self._account.number)}
         rules: set[Rule] = set()
         for statement in statements:
-            rules.update(self._split(statement, known))
-            # Narrowed credentials cannot change identities, and a bucket policy covers none.
+            rules.update(self._bucket_rules(statement, known))
+            # Neither narrowed credentials nor a bucket policy can allow a change of identities.
             if not (principal.narrowing or statement.is_of_bucket):
                 rules.update(self._on_identities(statement, principal, known))
         return tuple(sorted(rule for rule in rules if rule.actions))
@@ -137,20 +142,27 @@ class RuleReader:
     def _on_identities(
         self, statement: Statement, principal: Principal, known: Mapping[str, str]
     ) -> Iterator[Rule]:
-        """Yield rules for ``GRANTING_ACTIONS``. Their keys are the paths of the account's ARNs."""
-        mask = _covered(statement, self._actions) & self._granting
+        """Yield the rules for ``GRANTING_ACTIONS``.
+
+        The keys of these rules are the paths of IAM ARNs in the owner's account, such as
+        "user/alice".
+        """
+        mask = _covered_mask(statement, self._actions) & self._granting
         if not mask or (undecided := undecided_conditions(statement, known)) is None:
             return
         scope = f"arn:aws:iam::{self._account.number}"
         resources = (resource for resource in statement.resources if resource.scope.matches(scope))
-        paths = {_filled(resource.path, known).text for resource in resources}
-        # The account has another number at each site, and iam:PolicyARN contains it.
+        paths = {_with_variables_resolved(resource.path, known).text for resource in resources}
+        # Remove the account number, which differs between the sites, from values such as those of
+        # iam:PolicyARN.
         conditions = [
             replace(test, values=tuple(text.replace(scope, "") for text in test.values))
             for test in undecided
         ]
         is_inverted = statement.is_not_resources
         is_deny = statement.effect is Effect.DENY
+        # A principal gains no rights by creating a key for itself, so that action counts only on
+        # other identities.
         others = paths if is_deny or is_inverted else paths - own_paths(principal)
         if others != paths:
             if others:
@@ -159,21 +171,25 @@ class RuleReader:
         if paths or is_inverted:
             yield make_rule(mask, paths, is_inverted, is_deny, conditions)
 
-    def _split(self, statement: Statement, known: Mapping[str, str]) -> Iterator[Rule]:
+    def _bucket_rules(self, statement: Statement, known: Mapping[str, str]) -> Iterator[Rule]:
         """Yield separate rules for objects, for the bucket, and for listings."""
-        filled = (item._replace(path=_filled(item.path, known)) for item in statement.resources)
+        filled = (
+            resource._replace(path=_with_variables_resolved(resource.path, known))
+            for resource in statement.resources
+        )
         paths = {path for resource in filled for path in paths_in(resource, self._bucket.name)}
         is_inverted = statement.is_not_resources
         if not paths and not is_inverted:
             return
         if (undecided := undecided_conditions(statement, known)) is None:
             return
-        mask = _covered(statement, self._actions)
+        mask = _covered_mask(statement, self._actions)
         is_deny = statement.effect is Effect.DENY
         keys = [path[1:] for path in paths if path]
         if keys or is_inverted:
             yield make_rule(mask & self._on_objects, keys, is_inverted, is_deny, undecided)
-        if ("" in paths) is is_inverted:
+        covers_bucket = ("" in paths) != is_inverted
+        if not covers_bucket:
             return
         yield make_rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
         prefix = next(filter(_is_prefix_pattern, undecided), None)
@@ -183,17 +199,26 @@ class RuleReader:
 
 
 def undecided_conditions(statement: Statement, known: Mapping[str, str]) -> list[Condition] | None:
-    """Return the conditions that ``known`` leaves open, or None if another one does not hold."""
+    """Return the conditions that the facts in ``known`` cannot decide.
+
+    Return None if one of the decidable conditions is false, because the statement then never
+    applies.
+    """
     undecided = [test for test in statement.conditions if not _is_about_caller(test, known)]
     decided = (test for test in statement.conditions if test not in undecided)
     return undecided if all(test.holds(known) for test in decided) else None
 
 
 def slashless_layers(layers: Layers) -> Layers:
-    """Widen restrictions as ``Policy.slashless`` does. A source of 0.8.0 sends them as written."""
+    """Extend each restriction to keys without the leading slash, as ``Policy.slashless`` does.
+
+    A source of release 0.8.0 sends its rules without this extension.
+    """
 
     def widened(rule: Rule) -> Rule:
-        if rule.is_deny is rule.is_inverted:
+        # The keys of a Deny restrict, and so do the keys that an Allow excludes with NotResource.
+        keys_restrict = rule.is_deny != rule.is_inverted
+        if not keys_restrict:
             return rule
         return rule._replace(
             keys=tuple(sorted({*rule.keys, *map(without_leading_slash, rule.keys)}))
@@ -203,11 +228,13 @@ def slashless_layers(layers: Layers) -> Layers:
 
 
 @lru_cache(maxsize=4096)
-def _covered(statement: Statement, actions: tuple[str, ...]) -> int:
+def _covered_mask(statement: Statement, actions: tuple[str, ...]) -> int:
     return sum(1 << bit for bit, action in enumerate(actions) if statement.covers(action))
 
 
-def _filled(path: Pattern | Template, known: Mapping[str, str]) -> Pattern | Template:
+def _with_variables_resolved(
+    path: Pattern | Template, known: Mapping[str, str]
+) -> Pattern | Template:
     return path if isinstance(path, Pattern) else path.pattern(known) or path
 
 
@@ -230,6 +257,7 @@ def make_rule(
     is_deny: bool = False,
     conditions: Iterable[Condition] = (),
 ) -> Rule:
+    """Return a rule in canonical form, with a digest in place of each condition."""
     texts = (ascii((test.operator, test.key, sorted(test.values))) for test in conditions)
     digests = (hashlib.blake2b(text.encode(), digest_size=8).digest() for text in texts)
     patterns = (unescape_pattern(key).encode(errors="replace").decode() for key in keys)

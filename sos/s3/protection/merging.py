@@ -1,4 +1,4 @@
-"""Adds the Denies of one bucket policy to another. Both are in the ids of one cluster."""
+"""Adds the Denies of one bucket policy to another. Both policies must use one cluster's ids."""
 
 from __future__ import annotations
 
@@ -17,16 +17,20 @@ from sos.s3.protection.named_policy import NamedPolicy
 
 
 def with_denies(protection: BucketProtection, *others: BucketProtection) -> BucketProtection:
-    """Return ``protection`` with those Deny statements of ``others`` that its policy lacks."""
+    """Return ``protection`` with each Deny statement of ``others`` that its policy lacks."""
     for other in others:
-        if policy := _merged(protection, other):
+        if policy := _merged_policy(protection, other):
             documents = protection.documents | {BucketSetting.POLICY: policy}
             protection = protection.with_documents(documents)
     return protection
 
 
-def _merged(protection: BucketProtection, other: BucketProtection) -> bytes | None:
-    """Return None if nothing changes. Statements that fit into no one policy deny everything."""
+def _merged_policy(protection: BucketProtection, other: BucketProtection) -> bytes | None:
+    """Return the stored policy with the Denies of ``other`` added, or None if nothing changes.
+
+    If the statements cannot form one valid policy, return a policy that denies everything. Leaving
+    a Deny out would open the bucket instead.
+    """
     own = NamedPolicy(protection)
     theirs = NamedPolicy(other)
     if all(row["Effect"] == "Allow" for row in theirs.rows):
@@ -35,17 +39,23 @@ def _merged(protection: BucketProtection, other: BucketProtection) -> bytes | No
     bindings = theirs.bindings | own.bindings
     notes = Notes()
     for arn, unique_id in theirs.bindings.items():
-        if bindings[arn] != unique_id and (names := names_of(arn)):  # The name had two holders.
+        # The two policies can bind one ARN to different identities, if the name was deleted and
+        # created again. Only one binding survives, so the restrictions must match by name.
+        if bindings[arn] != unique_id and (names := names_of(arn)):
             notes.names[arn] = names[0]
     bindings = notes.as_bindings() | bindings
     if not added and bindings == own.bindings:
         return None
-    # A policy's version decides whether "${" starts a variable.
+    # A policy's Version decides whether "${" starts a variable or is literal text. The merged
+    # policy has one Version, so all statements that contain "${" must agree on it.
     parts = [(protection, own.rows), (other, added)]
-    deciding = [_document(each) for each, rows in parts if "${" in str(rows)]
-    if len({each.get("Version") == WITH_VARIABLES for each in deciding}) > 1:
+    version_sensitive = [_document(origin) for origin, rows in parts if "${" in str(rows)]
+    if len({document.get("Version") == WITH_VARIABLES for document in version_sensitive}) > 1:
         return closed_policy(protection.bucket)
-    document = deciding[0] if deciding else _document(protection if own.rows else other)
+    if version_sensitive:
+        document = version_sensitive[0]
+    else:
+        document = _document(protection if own.rows else other)
     text = serialize_policy(document | {"Statement": own.rows + added} if added else document)
     return stored_or_closed(text, bindings, protection.bucket)
 

@@ -1,4 +1,4 @@
-"""What a source says about a bucket besides its objects: its protection, and who uses it."""
+"""Builds the description that a source sends to a mirror: a bucket's protection and its users."""
 
 from __future__ import annotations
 
@@ -36,12 +36,17 @@ if TYPE_CHECKING:
 
 USERS_MAX: Final = 1000
 _HOLDERS_MAX: Final = 5000
-_RIGHTS_BYTES_MAX: Final = 256_000  # Each round stores them in the target's log.
-_OBJECTS_MAX: Final = 500  # Read on the event loop, in search of an ACL or a clear object.
+_RIGHTS_BYTES_MAX: Final = 256_000  # The target stores the rights in its Raft log with each round.
+# Bounds the searches for an ACL or an unencrypted object, which run on the event loop.
+_OBJECTS_MAX: Final = 500
 
 
 def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> Description:
-    """Describe ``bucket`` to a mirror. A source that is a mirror passes on what it has received."""
+    """Describe ``bucket`` to a mirror.
+
+    If the bucket is itself a mirror, describe the protection that it would have after a promotion.
+    Users, keys and their rights are included only if ``caller`` may list them.
+    """
     mirror = rows.get(MIRRORS, bucket.name)
     if mirror is not None and mirror.states:
         sides = MirrorProtection(rows, bucket, mirror)
@@ -51,9 +56,11 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
     users = None
     rights = None
     sessions = b""
-    if _may_know_users(caller, bucket):
+    if _may_list_users(caller, bucket):
         others = (
-            one for one in users_of(rows, bucket, protection) if one != f"key {caller.access_key}"
+            label
+            for label in users_of(rows, bucket, protection)
+            if label != f"key {caller.access_key}"
         )
         users = tuple(islice(others, USERS_MAX))
         drops_slash = BucketSetting.LEADING_SLASH in protection.documents
@@ -84,6 +91,7 @@ def describe_source(caller: Caller, rows: RowReader, bucket: BucketRecord) -> De
 def _rights_in(
     rows: RowReader, bucket: BucketRecord, reader: RuleReader, all_holders: list[Holder]
 ) -> SourceRights:
+    """Return the rules of the enabled holders, and the digests of disabled and deleted ones."""
     deleted = rows.get(DELETED_HOLDERS, bucket.owner)
     revoked = set(deleted.digests if deleted else ())
     holders: list[HolderRights] = []
@@ -91,7 +99,7 @@ def _rights_in(
     is_complete = True
     for holder in all_holders:
         if isinstance(holder, SignOnHolder):
-            continue  # ``session_rights`` has them.
+            continue  # ``session_rights`` describes the sign-on groups.
         key = holder.key if isinstance(holder, KeyHolder) else None
         digest = holder_digest(holder.label)
         if not holder.is_enabled:
@@ -112,11 +120,13 @@ def _rights_in(
 
 
 def _has_clear_objects(rows: RowReader, bucket: BucketRecord) -> bool:
+    """Whether one of the bucket's first ``_OBJECTS_MAX`` objects is unencrypted."""
     objects = islice(rows.objects_at(bucket.bucket_id, NUMBER_MAX), _OBJECTS_MAX)
     return any(record and record.encryption is None for _, record in objects)
 
 
-def _may_know_users(caller: Caller, bucket: BucketRecord) -> bool:
+def _may_list_users(caller: Caller, bucket: BucketRecord) -> bool:
+    """Whether the caller belongs to the owner's account, with no bucket limit and no IAM Deny."""
     if caller.principal.account != bucket.owner or caller.key.buckets:
         return False
     return not _is_denied(caller, "iam:ListUsers", "iam:ListRoles", "iam:ListAccessKeys")
@@ -127,15 +137,21 @@ def _is_denied(caller: Caller, *actions: str) -> bool:
 
 
 def users_of(rows: RowReader, bucket: BucketRecord, protection: BucketProtection) -> Iterator[str]:
-    """Name the owner's users, roles and keys that some Allow lets use the bucket, but not root."""
-    reader, users = IdentityReader(rows), {""}  # A key without a user acts for the account.
+    """Yield a label for each user, role and key of the owner that an Allow admits to the bucket.
+
+    The root key is left out. Denies and conditions are ignored.
+    """
+    reader = IdentityReader(rows)
+    users = {""}  # Unique ids. A key without a user ("") acts for the account.
     account = principal_of(bucket.owner, rows.formation().owner_id)
     policy = NamedPolicy(protection)
-    named = {policy.unique_id(each) for each in references(policy.rows) if each.is_grant}
+    named = {
+        policy.unique_id(reference) for reference in references(policy.rows) if reference.is_grant
+    }
     for kind in (IdentityKind.USER, IdentityKind.ROLE):
         for record in reader.identities(bucket.owner, kind):
             policies = as_user(account, reader, record).policies or ()
-            is_allowed = any(_allows(each, bucket.name) for each in policies)
+            is_allowed = any(_allows(own_policy, bucket.name) for own_policy in policies)
             if record.enabled and (is_allowed or record.unique_id in named):
                 users.add(record.unique_id)
                 yield f"{kind.name.lower()} {record.name}"
@@ -144,7 +160,7 @@ def users_of(rows: RowReader, bucket: BucketRecord, protection: BucketProtection
         if key.root or not key.is_usable or key.account != bucket.owner or key.user not in users:
             continue
         is_allowed = all(
-            _allows(one, bucket.name) for one in narrowed_by_key(account, key).narrowing
+            _allows(narrowing, bucket.name) for narrowing in narrowed_by_key(account, key).narrowing
         )
         if is_allowed and (not key.buckets or bucket.name in key.buckets):
             yield f"key {key.access_key}"
@@ -152,7 +168,8 @@ def users_of(rows: RowReader, bucket: BucketRecord, protection: BucketProtection
 
 def _allows(policy: Policy, bucket: str) -> bool:
     return any(
-        statement.is_not_resources or any(paths_in(each, bucket) for each in statement.resources)
+        statement.is_not_resources
+        or any(paths_in(resource, bucket) for resource in statement.resources)
         for action in (GET, PUT, DELETE, LIST)
         for statement in policy.covering(action)
         if statement.effect is Effect.ALLOW
@@ -162,7 +179,10 @@ def _allows(policy: Policy, bucket: str) -> bool:
 def may_have_object_acls(
     rows: RowReader, bucket: BucketRecord, protection: BucketProtection
 ) -> bool:
-    """Return False if ``protection`` disables ACLs, or if a short search finds that none exists."""
+    """Return False if ``protection`` disables ACLs, or if no object has an ACL or its own owner.
+
+    A bucket that is too large to search gives True.
+    """
     if ownership_of(protection.documents.get(BucketSetting.OWNERSHIP)) is Ownership.ENFORCED:
         return False
     if bucket.object_count + bucket.version_count > _OBJECTS_MAX:

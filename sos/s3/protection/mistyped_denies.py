@@ -11,7 +11,7 @@ from sos.s3.access.policy.model import PolicyKind
 
 
 def mistyped_denies(policy: StoredPolicy) -> Iterator[str]:
-    """Yield the policy's name with each of its mistakes."""
+    """Yield a sentence for each Deny of ``policy`` that can never match."""
     kind = PolicyKind.TRUST if policy.is_trust else PolicyKind.IDENTITY
     if policy.bucket:
         kind = PolicyKind.BUCKET

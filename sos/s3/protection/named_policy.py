@@ -1,4 +1,4 @@
-"""The policy of a described bucket, with the names behind its numbers and ids. Pure."""
+"""Reads a described bucket's policy, and resolves its account numbers and ids to names. Pure."""
 
 from __future__ import annotations
 
@@ -24,16 +24,22 @@ from sos.s3.access.policy.references import (
 from sos.s3.access.policy.text import statements_of
 from sos.s3.errors import S3Error
 
-# Disables a grant that has a name but no account. The number is its cluster's root account.
+# This prefix disables a grant that names a user or role without an account. The number identifies
+# the root account of the cluster in which the grant is valid.
 UNCONFIRMED: Final = re.compile(r"^unconfirmed:(\d*):")
-# This condition on aws:username holds for every caller. Authors have no use for its operator.
+# With this value and operator, a condition on aws:username holds for every caller. Policy authors
+# have no use for the operator, so it identifies the condition that ``with_name_condition`` adds.
 ANY_NAME: Final = "?*"
 _ANY_NAME_OPERATOR: Final = "ForAllValues:StringLikeIfExists"
 NAME_VARIABLE: Final = re.compile(r"\$\{\s*aws:username", re.IGNORECASE)
 
 
 class NamedPolicy:
-    """``rows`` is empty if there is no policy, or if this release cannot evaluate it."""
+    """A bucket policy, with the names of the accounts and identities that it refers to.
+
+    ``rows`` has the statements as JSON. It is empty if the bucket has no policy, or if this release
+    cannot parse the policy. In that case ``error`` says why.
+    """
 
     def __init__(self, protection: BucketProtection) -> None:
         self.rows: list[Row] = []
@@ -52,10 +58,12 @@ class NamedPolicy:
         self.identities = dict(protection.identities) | self.notes.identities
         accounts = dict(protection.accounts) | self.notes.accounts
         # The canonical id and the name, by account number.
-        self.accounts = {number_in(each): (each, name) for each, name in accounts.items()}
+        self.accounts = {
+            number_in(account_id): (account_id, name) for account_id, name in accounts.items()
+        }
 
     def unique_id(self, reference: Reference) -> str:
-        """Return the id of the one user or role that ``reference`` is tied to, or ""."""
+        """Return the unique id of the user or role that ``reference`` is bound to, or ""."""
         if reference.key:
             found = UNIQUE_ID.match(reference.text) if reference.key == USER_ID else None
             return found[0] if found else ""
@@ -63,7 +71,7 @@ class NamedPolicy:
         return "" if bound == reference.text else bound
 
     def subject(self, reference: Reference) -> str:
-        """Return the present ARN of the user or role of ``reference``, or else its text."""
+        """Return the current ARN of the referenced user or role, or else the reference's text."""
         return self.identities.get(self.unique_id(reference)) or UNCONFIRMED.sub("", reference.text)
 
     def number(self, reference: Reference) -> str:
@@ -71,23 +79,28 @@ class NamedPolicy:
         return "" if reference.key == USER_NAME else number_in(self.subject(reference))
 
     def is_deleted(self, reference: Reference) -> bool:
+        """Whether ``reference`` is bound to a user or role that has been deleted."""
         return self.identities.get(self.unique_id(reference)) == ""
 
 
 def with_name_condition(row: Row) -> Row:
-    """Give an Allow that selects users by ${aws:username} a reference that can be disabled."""
+    """Add a condition that is always true to an Allow that uses ${aws:username}.
+
+    Such an Allow grants access by name, but may have no reference that a translation could disable.
+    The condition is that reference: it is disabled in another cluster until it is confirmed.
+    """
     if row["Effect"] == "Deny" or not NAME_VARIABLE.search(json.dumps(row)):
         return row
-    principals = [each for each in references([row]) if not each.key]
-    if principals and all(each.is_grant and "/" in each.text for each in principals):
-        return row  # Each of them needs a confirmation anyway.
+    principals = [reference for reference in references([row]) if not reference.key]
+    if principals and all(principal.is_grant and "/" in principal.text for principal in principals):
+        return row  # Each of these principals needs a confirmation anyway.
     conditions = row.get("Condition", {})
     keys = {USER_NAME: ANY_NAME} | conditions.get(_ANY_NAME_OPERATOR, {})
     return row | {"Condition": conditions | {_ANY_NAME_OPERATOR: keys}}
 
 
 def without_name_condition(row: Row) -> Row:
-    """Undo ``with_name_condition``, unless the reference is disabled."""
+    """Undo ``with_name_condition``, unless a translation has disabled the condition."""
     conditions = dict(row.get("Condition", {}))
     if conditions.pop(_ANY_NAME_OPERATOR, None) != {USER_NAME: ANY_NAME}:
         return row
@@ -109,5 +122,7 @@ def renamed(row: Row, old: str, new: str) -> Row:
 
     field = "Resource" if "Resource" in row else "NotResource"
     is_list = isinstance(row[field], list)
-    arns = [arn for each in (row[field] if is_list else [row[field]]) for arn in resources(each)]
+    arns = [
+        arn for resource in (row[field] if is_list else [row[field]]) for arn in resources(resource)
+    ]
     return row | {field: arns if is_list or arns[1:] else arns[0]}

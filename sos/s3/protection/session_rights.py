@@ -1,4 +1,4 @@
-"""Reduces the ways to a session to rules that two sites can compare: sign-ins, and roles."""
+"""Reduces sign-in rights and role trust policies to rules that two sites can compare."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader
 
 ASSUME_ROLE: Final = "sts:assumerole"
-_OF_TOKEN: Final = (":oaud", CLIENT_CLAIM)  # The accepted audience does not determine these.
-_BYTES_MAX: Final = (
-    128_000  # For groups, and for roles. Each round stores them in the target's log.
-)
-_PAIRS_MAX: Final = (
-    20_000  # Of a role and a user or key. Both sites evaluate them on an event loop.
-)
+# The values of these condition keys depend on the token, and not only on the accepted audience.
+_TOKEN_DEPENDENT_KEYS: Final = (":oaud", CLIENT_CLAIM)
+# Limits the groups and the roles separately. Each round stores both in the target's Raft log.
+_BYTES_MAX: Final = 128_000
+# Limits the pairs of a role and a user or key, because both sites evaluate them on an event loop.
+_PAIRS_MAX: Final = 20_000
 
+# A user, key or OIDC issuer that may assume a role.
 Trustee = IdentityHolder | KeyHolder | ProviderRecord
 
 
@@ -93,6 +93,7 @@ def _role_trusts(rows: RowReader, holders: Sequence[Holder]) -> Iterator[RoleTru
 
 
 def may_sign_in(person: Principal) -> bool:
+    """Whether a sign-in succeeds: it needs at least one policy, and at most ``POLICIES_MAX``."""
     return 0 < len(person.policies or ()) <= POLICIES_MAX
 
 
@@ -129,7 +130,10 @@ class TrustReader:
         self._pairs = 0
 
     def trustees(self, role: IdentityRecord) -> list[tuple[Trustee, Layers]] | None:
-        """Return each with the conditions that it must meet, or None if that costs too much."""
+        """Return each caller that may assume ``role``, with the rules that it must satisfy.
+
+        Return None once this reader has exceeded ``_PAIRS_MAX``.
+        """
         trust = trust_policy(role)
         found: list[tuple[Trustee, Layers]] = [
             (provider, (tuple(sorted(set(_token_rules(trust, provider)))),))
@@ -157,7 +161,11 @@ class TrustReader:
 
 
 def _is_user(holder: IdentityHolder | KeyHolder) -> bool:
-    """Apart from the root key, which is each site's own, only users can assume a role."""
+    """Whether ``holder`` is a user or a user's key.
+
+    Only these and the root key can assume a role. Each site has its own root key, so it is not
+    compared.
+    """
     identity = holder.identity if isinstance(holder, IdentityHolder) else holder.user
     return identity is not None and identity.kind is IdentityKind.USER
 
@@ -167,7 +175,10 @@ def _has_allow(layer: tuple[Rule, ...]) -> bool:
 
 
 def _caller_layers(trust: Policy, role_arn: str, principal: Principal) -> Layers:
-    """Follow ``decide_trust``: a user that the role names needs no Allow of its own."""
+    """Return the layers that decide whether ``principal`` may assume the role.
+
+    As in ``decide_trust``, a user that the trust policy names directly needs no Allow of its own.
+    """
     scope, resource = split_arn(role_arn)
     request = principal.request(ASSUME_ROLE, resource, {}, scope)
 
@@ -176,14 +187,16 @@ def _caller_layers(trust: Policy, role_arn: str, principal: Principal) -> Layers
             statement
             for policy in policies
             for statement in policy.covering(ASSUME_ROLE)
-            if any(item.matches(request) for item in statement.resources)
+            if any(resource_pattern.matches(request) for resource_pattern in statement.resources)
             is not statement.is_not_resources
         ]
 
     trusting = [statement for statement in trust.covering(ASSUME_ROLE) if statement.is_for(request)]
     if not trusting:
         return ((),)
-    direct = [row for row in trusting if not row.is_delegated(principal.identity_id)]
+    direct = [
+        statement for statement in trusting if not statement.is_delegated(principal.identity_id)
+    ]
     layers = [trusting, on_role(principal.policies or ()) + direct]
     layers += [on_role([policy]) for policy in principal.narrowing]
     return tuple(tuple(sorted(set(_rules(layer, principal.context, "*")))) for layer in layers)
@@ -192,10 +205,16 @@ def _caller_layers(trust: Policy, role_arn: str, principal: Principal) -> Layers
 def _token_rules(trust: Policy, provider: ProviderRecord) -> Iterator[Rule]:
     """Yield rules whose keys are the audiences that both the issuer and a statement accept."""
     request = PolicyRequest(frozenset(), WEB_IDENTITY_ACTION, "*", {}, provider.unique_id)
-    statements = [row for row in trust.covering(WEB_IDENTITY_ACTION) if row.is_for(request)]
-    for audience in provider.audiences if statements else ():
+    statements = [
+        statement for statement in trust.covering(WEB_IDENTITY_ACTION) if statement.is_for(request)
+    ]
+    if not statements:
+        return
+    for audience in provider.audiences:
         context = context_of_claims(provider.url, {}, audience)
-        known = {key: text for key, text in context.items() if not key.endswith(_OF_TOKEN)}
+        known = {
+            key: text for key, text in context.items() if not key.endswith(_TOKEN_DEPENDENT_KEYS)
+        }
         yield from _rules(statements, known, audience)
 
 

@@ -1,4 +1,4 @@
-"""Identifies the Denies of a bucket's policy that a second site has too."""
+"""Identifies the Denies that a bucket's policy shares with the bucket at another site."""
 
 from __future__ import annotations
 
@@ -15,18 +15,24 @@ from sos.s3.protection.named_policy import NamedPolicy
 
 
 def denies_of(protection: BucketProtection) -> set[bytes]:
-    """Return a digest of each Deny. The same text has another digest in another cluster."""
+    """Return a digest of each Deny in the policy.
+
+    A digest includes the cluster's root account, so the same statement has another digest in
+    another cluster.
+    """
     return _digests(protection, NamedPolicy(protection).rows)
 
 
 def shared_denies(protection: BucketProtection, other: BucketProtection) -> set[bytes]:
-    """Return those ``denies_of(protection)`` that ``other`` has for the same names."""
+    """Return the digests of the Denies in ``protection`` that have an equivalent in ``other``."""
     denies = denies_of(protection)
-    return denies and denies - _digests(protection, missing_statements(protection, other))
+    if not denies:
+        return denies
+    return denies - _digests(protection, missing_statements(protection, other))
 
 
 def without_denies(protection: BucketProtection, digests: Collection[bytes]) -> BucketProtection:
-    """Remove these Denies, and the policy if it has no other statement."""
+    """Remove the Denies with these digests. If no statement remains, remove the policy."""
     rows = NamedPolicy(protection).rows if digests else []
     kept = [row for row in rows if _digests(protection, [row]).isdisjoint(digests)]
     if kept == rows:

@@ -1,4 +1,4 @@
-"""Says how the result of a rollback or fork is protected differently from its snapshot."""
+"""Reports how the protection after a rollback or fork differs from that of the snapshot."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
 from sos.s3.protection.mirrors import describe_original
 
-# Each message follows the number of objects.
+# Each text completes a sentence that starts with "N object(s)".
 _EFFECTS: Final = {
     TaskEffect.ACL_DROPPED: (
         "object_acls",
@@ -80,7 +80,7 @@ _EFFECTS: Final = {
 
 
 def task_differences(view: View, task: BucketTask, caller: Caller) -> list[ProtectionDifference]:
-    """Return the differences of a task that is done, as far as ``caller`` may know them."""
+    """Return the differences that a finished task has caused, as far as ``caller`` may see them."""
     source = view.bucket(task.bucket)
     if source is None or source.bucket_id != task.bucket_id:
         return []
@@ -93,21 +93,28 @@ def task_differences(view: View, task: BucketTask, caller: Caller) -> list[Prote
 def _of_fork(
     view: View, task: BucketTask, source: BucketRecord, caller: Caller
 ) -> Iterator[AspectDifference]:
-    """Compare the two buckets as they are now. Only the source's administrators get details."""
+    """Compare the fork with its source as both are now.
+
+    Only an unrestricted caller of the source's account gets the details.
+    """
     fork = view.bucket(task.target)
     if fork is None or fork.bucket_id != task.task_id or fork.owner != caller.account:
         return
     is_unlimited = not (caller.is_restricted or caller.key.buckets)
     has_details = is_unlimited and caller.account == source.owner
     original = describe_original(view, source)
-    if task.snapshot:  # The caller chose one snapshot, so the others are not missing.
+    if task.snapshot:  # The caller chose one snapshot, so do not report the others as missing.
         original = replace(original, snapshots_of=0)
-    for each in compare(original, describe(view, fork)):
-        title = ASPECTS[each.aspect].title
+    for difference in compare(original, describe(view, fork)):
+        title = ASPECTS[difference.aspect].title
         summary = (
             f"The fork differs in: {title}. Ask an administrator of {source.name} for details."
         )
-        yield each.aspect, each.consequence, each.message if has_details else summary
+        yield (
+            difference.aspect,
+            difference.consequence,
+            difference.message if has_details else summary,
+        )
     for aspect, count in (("versions", source.version_count), ("uploads", source.upload_count)):
         if count:
             message = f"The original's {ASPECTS[aspect].title} are missing."
@@ -116,6 +123,7 @@ def _of_fork(
 
 def _of_objects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[AspectDifference]:
     amounts = {effect: f"{count:,}" for effect, count in task.effects}
+    # A task below feature level 15 has no options, and does not count its effects.
     if task.options is None and task.restored:
         amounts = dict.fromkeys(_possible_effects(view, task, source), "Possibly some")
     if TaskEffect.EXPIRES_AGAIN in amounts and (pause := view.get(LIFECYCLE_PAUSES, task.bucket)):
@@ -138,7 +146,7 @@ def _of_objects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[
 
 
 def _possible_effects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[TaskEffect]:
-    """Below level 15, a task counts nothing, so only the bucket's settings can tell."""
+    """Yield the effects that a task may have had, judging only by the bucket's settings."""
     yield TaskEffect.ACL_DROPPED
     if has_lock(source):
         yield TaskEffect.LOCK_DROPPED
