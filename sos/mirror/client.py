@@ -41,10 +41,11 @@ from sos.service.mirror.messages import (
 )
 
 _T = TypeVar("_T")
-Arguments = Mapping[str, str | int | None]  # Of a query. Those that are None are not sent.
+Arguments = Mapping[str, str | int | None]  # Query arguments. A value of None is not sent.
 
 _SILENCE_S_MAX: Final = WAIT_S_MAX + 10
-_SKEW_MS_MAX: Final = 86_400_000  # Bounds how far ahead a false source can get requests signed.
+# Limits how far into the future a malicious source can have requests signed.
+_SKEW_MS_MAX: Final = 86_400_000
 _QUOTED_CHARS_MAX: Final = 300
 _ERROR_FIELD: Final = re.compile(r"<(Code|Message|Region|ServerTime)>([^<]{0,1000})")
 _NOT_SOS: Final = "the source is not the S3 port of an SOS cluster that supports mirrors"
@@ -61,7 +62,10 @@ _CAUSES: Final = {
 
 
 class MirrorError(SosError):
-    """Says to the operator why a mirror cannot advance. ``code`` is the source's S3 error code."""
+    """Explains to the operator why a mirror cannot advance.
+
+    ``code`` is the source's S3 error code, if it sent one.
+    """
 
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
@@ -90,16 +94,21 @@ class SourceClient:
         self._credentials = Credentials(source.access_key, secret_key)
         self._ca_pem = source.ca.decode(errors="ignore")
         self._clock = clock
-        # When the source last served or refused a request. A 5xx status can come from a proxy.
+        # When the source last served or refused a request. A 5xx status does not count, because it
+        # can come from a proxy.
         self.answered_s: float | None = None
         self._throttle = throttle
         self._skew_ms = 0  # The source accepts only signatures that are dated by its own clock.
-        self._unpaid_bytes = 0  # A message delays the next request, so that it is fresh itself.
+        # A message counts against the bandwidth limit before the next request. Delaying the message
+        # itself would make its content stale.
+        self._unthrottled_bytes = 0
         self._signer = Signer("us-east-1")  # A source in another region names it in its error.
 
     async def __aenter__(self) -> Self:
         tls = await asyncio.to_thread(context_trusting, self._ca_pem)
-        self._session = open_session(tls, {}, connections_max=0)  # Each idle mirror holds one.
+        # There is no connection limit, because each idle mirror holds a connection for its long
+        # poll.
+        self._session = open_session(tls, {}, connections_max=0)
         return self
 
     async def __aexit__(self, *error: object) -> None:
@@ -125,7 +134,7 @@ class SourceClient:
             if response.content_type != CONTENT_TYPE:
                 raise MirrorError(_NOT_SOS)
             data = await _read_whole(response)
-        self._unpaid_bytes += len(data)
+        self._unthrottled_bytes += len(data)
         try:
             return decode(kind, data)
         except PackingError as error:
@@ -163,9 +172,9 @@ class SourceClient:
         self, method: str, bucket: str, arguments: Arguments, *, corrections: int = 2
     ) -> aiohttp.ClientResponse:
         """Return a successful response, whose body is unread."""
-        unpaid_bytes = self._unpaid_bytes
-        self._unpaid_bytes = 0
-        await self._throttle(unpaid_bytes)
+        unthrottled_bytes = self._unthrottled_bytes
+        self._unthrottled_bytes = 0
+        await self._throttle(unthrottled_bytes)
         path = object_path(bucket)
         query = [(name, str(value)) for name, value in arguments.items() if value is not None]
         headers = self._signer.sign(

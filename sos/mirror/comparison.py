@@ -29,7 +29,10 @@ _READS_MAX: Final = 4
 
 
 class Comparer:
-    """Reads both buckets as they are now. Raises: MirrorError, NotFound, Unavailable."""
+    """Compares the current objects of both buckets. Raises: MirrorError, NotFound, Unavailable.
+
+    With ``is_deep``, it also reads the mirror's bytes instead of trusting their stored CRC.
+    """
 
     def __init__(
         self, services: Services, client: SourceClient, bucket: str, *, is_deep: bool
@@ -42,17 +45,17 @@ class Comparer:
         self._reads = asyncio.Semaphore(_READS_MAX)
 
     async def page(self, after: str) -> Comparison:
-        """Compare the keys after ``after``, up to the end of either side's next page."""
+        """Compare one page of keys after ``after``. It ends where the shorter side's page ends."""
         theirs, ours = await self._inventories(after=after)
         if theirs.cursor is not None and theirs.cursor <= after:
             raise MirrorError("the source's listing does not advance")
         end = min(filter(None, (theirs.cursor, ours.cursor)), default=None)
-        keys = sorted({one.key for one in (*theirs.objects, *ours.objects)})
+        keys = sorted({facts.key for facts in (*theirs.objects, *ours.objects)})
         covered = [key for key in keys if end is None or key <= end]
         return replace(await self._compare(covered, [(theirs, ours)]), cursor=end)
 
     async def keys(self, keys: list[str]) -> Comparison:
-        return await self._compare(keys, await _all(self._inventories(key=key) for key in keys))
+        return await self._compare(keys, await _run_all(self._inventories(key=key) for key in keys))
 
     async def _inventories(self, *, after: str = "", key: str = "") -> tuple[Inventory, Inventory]:
         arguments = {"key": key} if key else {"cursor": after}
@@ -66,9 +69,11 @@ class Comparer:
     async def _compare(
         self, keys: list[str], inventories: list[tuple[Inventory, Inventory]]
     ) -> Comparison:
-        originals = {one.key: one for theirs, _ in inventories for one in theirs.objects}
-        copies = {one.key: one for _, ours in inventories for one in ours.objects}
-        found = await _all(self._mismatch(key, originals.get(key), copies.get(key)) for key in keys)
+        originals = {facts.key: facts for theirs, _ in inventories for facts in theirs.objects}
+        copies = {facts.key: facts for _, ours in inventories for facts in ours.objects}
+        found = await _run_all(
+            self._mismatch(key, originals.get(key), copies.get(key)) for key in keys
+        )
         mismatches = tuple(filter(None, found))
         return Comparison(equal=len(keys) - len(mismatches), mismatches=mismatches)
 
@@ -81,18 +86,19 @@ class Comparer:
             problem = "missing in the mirror"
         else:
             try:
-                copy = await self._checked(copy, original)
+                copy = await self._with_crc_from_disk(copy, original)
                 problem = _describe_difference(original, copy)
             except Corruption:
                 problem = "the mirror's bytes are damaged or missing"
         if not problem:
             return None
-        theirs, ours = (digest(encode(one)) if one else b"" for one in (original, copy))
+        theirs, ours = (digest(encode(facts)) if facts else b"" for facts in (original, copy))
         return Mismatch(key=key, problem=problem, original=theirs, copy=ours)
 
-    async def _checked(self, copy: Facts, original: Facts) -> Facts:
-        """Return ``copy`` with the CRC of its bytes on disk, if they have to be read."""
-        # This cluster's default encryption also applies to objects that the source has in clear.
+    async def _with_crc_from_disk(self, copy: Facts, original: Facts) -> Facts:
+        """Return ``copy`` with the CRC of its bytes on disk, if the stored CRC is not enough."""
+        # This cluster's default encryption also applies to objects that are unencrypted at the
+        # source. Their CRCs are comparable only after decryption.
         decrypts = bool(copy.encryption) and not original.encryption
         if not (decrypts or self._is_deep):
             return copy
@@ -101,7 +107,7 @@ class Comparer:
         return replace(copy, content=content, encryption=b"" if decrypts else copy.encryption)
 
     async def _read_crc(self, key: str, *, decrypts: bool) -> bytes:
-        """Return b"" if the object is gone, or if its decryption needs a customer's key."""
+        """Return the CRC of an object's bytes, or b"" if it is gone or needs an SSE-C key."""
         reader = self._services.reader
         crc = 0
 
@@ -142,7 +148,7 @@ def _describe_difference(original: Facts, copy: Facts) -> str:
     return f"differs in {', '.join(differing)}" if differing else ""
 
 
-async def _all(steps: Iterable[Coroutine[None, None, _T]]) -> list[_T]:
+async def _run_all(steps: Iterable[Coroutine[None, None, _T]]) -> list[_T]:
     async with task_group() as group:
         tasks = [group.create_task(step) for step in steps]
     return [task.result() for task in tasks]

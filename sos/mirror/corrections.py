@@ -1,6 +1,7 @@
-"""Finds the commands that leave a user or role no more rights than it has at a mirror's source.
+"""Finds the commands that reduce the rights of a user or role to those at a mirror's source.
 
-A correction is applied to a copy of the record and compared again before it is offered.
+SOS only suggests these commands. It first applies them to a copy of the record, and checks that no
+excess rights remain.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class Correction(NamedTuple):
 
 
 def command(words: Iterable[str], *names: str) -> str:
-    """Return a command line that a shell passes on unchanged."""
+    """Return a `sos` command line, quoted for a shell. ``names`` are its positional arguments."""
     separator = ["--"] if any(name.startswith("-") for name in names) else []
     return shlex.join(["sos", *words, *separator, *names])
 
@@ -41,7 +42,11 @@ def command(words: Iterable[str], *names: str) -> str:
 def narrowing(
     comparison: RuleComparison, record: IdentityRecord, there: Layers
 ) -> Correction | None:
-    """Remove each origin of excess rights, and grant what fits. None if that is not enough."""
+    """Return commands that remove the excess rights, or None if none were found.
+
+    The commands remove each policy, group and grant that allows more than ``there``. They then add
+    the grants that stay within both the source's rights and the current ones.
+    """
     return _Narrowing(comparison, record, there).correction()
 
 
@@ -52,13 +57,16 @@ class _Narrowing:
         self._there = there
         self._here = self._layers(record)
         self._denies = tuple(rule for rule in self._here[0] if rule.is_deny)
-        self._bare = replace(record, inline_policies=(), attached_policies=(), groups=())
+        self._without_policies = replace(
+            record, inline_policies=(), attached_policies=(), groups=()
+        )
         self._result = record
         self._commands: list[str] = []
         self._is_local = True
 
     def correction(self) -> Correction | None:
-        grants = stored_grants(self._record)  # None if their policy was edited by hand.
+        # None if the policy that stores the grants was edited by hand.
+        grants = stored_grants(self._record)
         self._remove_policies(keeps_grants=grants is not None)
         if grants is not None:
             self._replace_grants(set(grants))
@@ -75,17 +83,17 @@ class _Narrowing:
         for policy in record.inline_policies:
             if keeps_grants and policy[0].lower() == POLICY_NAME:
                 continue
-            if self._is_removable(replace(self._bare, inline_policies=(policy,))):
-                kept = tuple(row for row in self._result.inline_policies if row != policy)
+            if self._is_removable(replace(self._without_policies, inline_policies=(policy,))):
+                kept = tuple(inline for inline in self._result.inline_policies if inline != policy)
                 self._result = replace(self._result, inline_policies=kept)
                 self._add_command([kind, "delete-policy"], record.name, policy[0])
         for policy_id, name in policy_names(reader, record.attached_policies).items():
-            if self._is_removable(replace(self._bare, attached_policies=(policy_id,))):
+            if self._is_removable(replace(self._without_policies, attached_policies=(policy_id,))):
                 attached = _without(self._result.attached_policies, policy_id)
                 self._result = replace(self._result, attached_policies=attached)
                 self._add_command([kind, "detach"], record.name, name)
         for group in filter(None, map(reader.identity, record.groups)):
-            if self._is_removable(replace(self._bare, groups=(group.unique_id,))):
+            if self._is_removable(replace(self._without_policies, groups=(group.unique_id,))):
                 groups = _without(self._result.groups, group.unique_id)
                 self._result = replace(self._result, groups=groups)
                 self._add_command(["group", "remove-user"], group.name, record.name)
@@ -96,13 +104,13 @@ class _Narrowing:
         kind = self._record.kind.name.lower()
         for name in (bucket, ALL_BUCKETS):
             named = {grant for grant in grants if grant.bucket == name}
-            if named and self._exceeds(_with_grants(self._bare, named), self._there):
+            if named and self._exceeds(_with_grants(self._without_policies, named), self._there):
                 grants -= named
                 self._is_local &= name == bucket
                 self._add_command([kind, "remove-access", "--bucket", name], self._record.name)
         self._result = _with_grants(self._result, grants)
         for grant in self._candidates():
-            alone = _with_grants(self._bare, {grant})
+            alone = _with_grants(self._without_policies, {grant})
             if any(covers(held, grant) for held in grants):
                 continue
             if not self._exceeds(alone, self._layers(self._result)):
@@ -125,15 +133,20 @@ class _Narrowing:
                     yield BucketGrant(self._comparison.bucket.name, prefix, access)
 
     def _is_removable(self, part: IdentityRecord) -> bool:
-        """The removal of a Deny could open this bucket or another one."""
+        """Whether the policies of ``part`` allow too much and contain no Deny.
+
+        Removing a Deny could open this bucket or another one.
+        """
         policies = IdentityHolder(part).principal(self._comparison.rows).policies or ()
         has_deny = any(
-            row.effect is Effect.DENY for policy in policies for row in policy.statements
+            statement.effect is Effect.DENY
+            for policy in policies
+            for statement in policy.statements
         )
         return not has_deny and self._exceeds(part, self._there)
 
     def _exceeds(self, part: IdentityRecord, limit: Layers) -> bool:
-        """Whether a part of the record's policies allows more, under all the record's Denies."""
+        """Whether the policies of ``part`` allow more than ``limit``, given the record's Denies."""
         (rules,) = self._layers(part)
         return bool(self._comparison.only_here((rules + self._denies,), limit))
 
@@ -149,6 +162,6 @@ def _without(unique_ids: tuple[str, ...], removed: str) -> tuple[str, ...]:
 
 
 def _with_grants(record: IdentityRecord, grants: set[BucketGrant]) -> IdentityRecord:
-    others = tuple(row for row in record.inline_policies if row[0].lower() != POLICY_NAME)
+    others = tuple(inline for inline in record.inline_policies if inline[0].lower() != POLICY_NAME)
     written = ((POLICY_NAME, write_grants(grants)),) if grants else ()
     return replace(record, inline_policies=others + written)

@@ -13,7 +13,10 @@ from sos.service.encryption.key_requests import NoMasterKey
 
 
 class Finding(StrEnum):
-    """The codes in a mirror's record. Every finding but the first is retried."""
+    """The codes that say why a mirror is blocked, as stored in its record.
+
+    ``SOURCE_CHANGED`` stops the mirror until an operator acts. After any other finding, it retries.
+    """
 
     SOURCE_CHANGED = "source-changed"
     SOURCE_UNAVAILABLE = "source-unavailable"
@@ -25,7 +28,7 @@ class Finding(StrEnum):
     TARGET_UNAVAILABLE = "target-unavailable"
 
 
-# A newer snapshot may lack the objects that cause these.
+# A single object can cause these findings, so a newer snapshot of the source may clear them.
 CAUSED_BY_OBJECTS: Final = (Finding.NO_MASTER_KEY, Finding.OBJECT_FAILED, Finding.TARGET_FULL)
 
 _S3_CODES: Final = {
@@ -63,7 +66,7 @@ def finding_of(error: Exception) -> tuple[Finding, str]:
 
 
 def require_accepted(result: object) -> None:
-    """Raise the error for a rejected command of a round."""
+    """Raise Blocked or Unavailable if ``result`` is the rejection of a round's command."""
     if result is Rejection.SOURCE_DIVERGED:
         raise Blocked(Finding.SOURCE_CHANGED, "the source was replaced or restored to the past")
     if result is Rejection.QUOTA_EXCEEDED:

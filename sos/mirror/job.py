@@ -20,7 +20,8 @@ from sos.mirror.puller import Puller
 
 _SCAN_PERIOD_S: Final = 0.2
 _SCAN_PERIOD_S_PER_MIRROR: Final = 0.002
-_CONTACT_S: Final = 5.0  # An answer counts as a contact for this long, which exceeds a scan period.
+# How long an answer of the source counts as a contact. It must exceed the scan period.
+_CONTACT_S: Final = 5.0
 
 
 async def pull_mirrors(target: Target) -> None:
@@ -36,7 +37,11 @@ async def pull_mirrors(target: Target) -> None:
 
     try:
         while listed := target.catalog.peek(mirrors):
-            active = {one.mirror_id: one for one in listed if not (one.is_paused or one.is_stopped)}
+            active = {
+                mirror.mirror_id: mirror
+                for mirror in listed
+                if not (mirror.is_paused or mirror.is_stopped)
+            }
             await stop(
                 [
                     mirror_id
@@ -54,7 +59,7 @@ async def pull_mirrors(target: Target) -> None:
                 source for source in links if links[source].has_answered_within(_CONTACT_S)
             }
             await _record_contacts(
-                target, [row for row in active.values() if row.source in answering]
+                target, [mirror for mirror in active.values() if mirror.source in answering]
             )
             await asyncio.sleep(_SCAN_PERIOD_S + len(listed) * _SCAN_PERIOD_S_PER_MIRROR)
     finally:
@@ -64,7 +69,11 @@ async def pull_mirrors(target: Target) -> None:
 
 
 async def _record_contacts(target: Target, answered: list[MirrorRecord]) -> None:
-    """Record once that a source is up although a mirror's rights are old, for a later failover."""
+    """Record a contact for each mirror whose source answers although its stored rights are old.
+
+    A later failover can then warn that the source had time to change those rights. One contact is
+    enough for that, so it is not recorded again until a new state arrives.
+    """
     now_ms = target.clock.wall_ms()
     commands = [
         RecordMirrorContact(bucket=mirror.bucket, mirror_id=mirror.mirror_id, contact_ms=now_ms)
@@ -80,7 +89,10 @@ async def _record_contacts(target: Target, answered: list[MirrorRecord]) -> None
 
 
 def _is_outdated(started: MirrorRecord, current: MirrorRecord | None) -> bool:
-    """Whether to end a puller. A new revision interrupts a wait, but no open round."""
+    """Whether the puller that was started for ``started`` must be cancelled.
+
+    A new revision of the record interrupts a puller that waits for changes, but not an open round.
+    """
     if current is None or current.source != started.source:
         return True
     return current.revision != started.revision and current.round is None

@@ -1,7 +1,7 @@
-"""What the mirrors of one source share: its connections, its bandwidth limit and memory.
+"""The resources that the mirrors of one source share: connections, bandwidth and memory.
 
-Mirrors with the same URL, key, CA and limit share their connections and that limit. The limit is an
-average: a page arrives at full speed, and delays the next request.
+Mirrors with the same URL, key, CA and bandwidth limit share one ``Link``. The limit is an average:
+a page arrives at full speed, and then delays the next request.
 """
 
 from __future__ import annotations
@@ -20,9 +20,11 @@ from sos.mirror.client import SourceClient
 from sos.service.ingest.messages import WHOLE_BYTES_MAX
 from sos.service.services import Services
 
-_WRITES_MAX: Final = 512  # Of bodies from pages. Commands that wait together share a log entry.
+# Concurrent writes of small bodies. Commands that wait together share a log entry.
+_WRITES_MAX: Final = 512
 _FETCHES_MAX: Final = 64
-_FETCH_BYTES_PER_S_MIN: Final = 256 * KIB  # A bandwidth limit is not split into smaller shares.
+# Under a bandwidth limit, fewer fetches run at once, so that each gets at least this rate.
+_FETCH_BYTES_PER_S_MIN: Final = 256 * KIB
 _STREAMS_MAX: Final = 16
 _BUDGET_BYTES_PER_STREAM: Final = 16 * MIB  # Leaves half of the ``Copier``'s slots to clients.
 _FULL_ROUNDS_MAX: Final = 4

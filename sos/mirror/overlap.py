@@ -1,4 +1,9 @@
-"""Remembers, from round to round, which identities and Denies both sites have had."""
+"""Tracks which identities and Denies both sites of a mirror have had.
+
+The source describes only its present state. Each new state therefore carries forward the
+``Overlap`` of the previous one. It distinguishes what the source has deleted from what only this
+site ever had.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +38,9 @@ def with_overlap(view: RowReader, mirror: MirrorRecord, state: SourceState) -> S
     local = {holder_digest(holder.label) for holder in holders_of(view, bucket.owner)}
     local.update(issuer_digest(provider.name) for provider in IdentityReader(view).providers())
     sides = MirrorProtection(view, bucket, replace(mirror, base=state, round=None))
-    # A Deny that is put on the mirror later is this site's decision, whatever the source once had.
+    # After a failover, the source may have Denies that it took from this bucket. They count as
+    # shared only in the first round of an adoption. A Deny that is put on the mirror later is this
+    # site's own decision, even if the source once had it.
     inherited = facts.inherited_denies if mirror.adopted_snapshot and not mirror.states else ()
 
     def shared(protection: BucketProtection, known: tuple[bytes, ...]) -> tuple[bytes, ...]:
@@ -51,6 +58,7 @@ def with_overlap(view: RowReader, mirror: MirrorRecord, state: SourceState) -> S
 
 
 def _holders_in(state: SourceState) -> set[bytes]:
+    """Return the digests of all holders and issuers that ``state`` mentions, even revoked ones."""
     if rights := failover_facts(state).rights:
         sessions = session_rights_of(state)
         issuers = sessions.issuers if sessions else ()

@@ -1,7 +1,7 @@
-"""Asks a mirror's source for its present rights, and says how old the stored ones are otherwise.
+"""Fetches the current rights from a mirror's source, or else reports the age of the stored ones.
 
-The answer is only compared, and is never stored or applied: a mirror is paused because its source
-may be damaged. All ages are differences between times of this cluster's clock.
+The fetched rights are only compared. They are never stored or applied, because an operator may have
+paused the mirror to keep a damaged source away from it. All ages use this cluster's clock.
 """
 
 from __future__ import annotations
@@ -35,9 +35,10 @@ from sos.s3.protection.mirrors import description_of
 from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import Round
 
-_FETCH_S_MAX: Final = 5.0  # For all mirrors of a request together.
-_REQUESTS_MAX: Final = 4  # To one source.
-_BYTES_MAX: Final = 32 * MIB  # The core holds all answers until it has compared them.
+_FETCH_S_MAX: Final = 5.0  # The deadline for all mirrors of one request together.
+_REQUESTS_MAX: Final = 4  # Concurrent requests to one source.
+# Limits all answers together, because the core keeps them until it has compared them.
+_BYTES_MAX: Final = 32 * MIB
 _LEASE_S: Final = 60
 
 
@@ -53,23 +54,28 @@ Fetched = SourceState | FetchFailure
 async def fetch_rights(
     mirrors: Sequence[tuple[MirrorRecord, str]], master_keys: KeyWrapper, clock: Clock
 ) -> dict[int, Fetched]:
-    """Return a result for each mirror's id, within a few seconds whatever the sources do.
+    """Return the source's current state or a failure for each mirror id, within ``_FETCH_S_MAX``.
 
-    Each mirror comes with its ``mirror_name``, and has a state.
+    ``mirrors`` pairs each record with its ``mirror_name``. Every record must have a state.
     """
     fetch = _Fetch(master_keys, clock)
     by_source: dict[MirrorSource, list[tuple[MirrorRecord, str]]] = {}
-    # If the time does not suffice for all, those with the oldest rights are asked first.
-    for mirror, name in sorted(mirrors, key=lambda pair: _urgency(pair[0])):
+    # Time may run out, so start with paused mirrors, and then with the oldest rights.
+    for mirror, name in sorted(mirrors, key=lambda pair: _fetch_order(pair[0])):
         by_source.setdefault(mirror.source, []).append((mirror, name))
     with suppress(TimeoutError):
         async with asyncio.timeout(_FETCH_S_MAX):
-            await asyncio.gather(*(fetch.from_source(*item) for item in by_source.items()))
+            await asyncio.gather(
+                *(
+                    fetch.from_source(*source_and_mirrors)
+                    for source_and_mirrors in by_source.items()
+                )
+            )
     late = FetchFailure(f"the source did not answer within {_FETCH_S_MAX:.0f} s")
     return {mirror.mirror_id: fetch.results.get(mirror.mirror_id, late) for mirror, _ in mirrors}
 
 
-def _urgency(mirror: MirrorRecord) -> tuple[bool, int]:
+def _fetch_order(mirror: MirrorRecord) -> tuple[bool, int]:
     return not (mirror.was_paused or _has_invalidated_base(mirror)), mirror.states[-1].seen_ms
 
 
@@ -104,8 +110,8 @@ class _Fetch:
     async def _fetch(self, client: SourceClient, mirror: MirrorRecord, name: str) -> None:
         if self._size_bytes > _BYTES_MAX:
             raise MirrorError("too many mirrors were named at once")
-        # A source before 0.9.0 ignores x-describe and takes a snapshot. Under another name, that
-        # leaves the snapshots of the mirror itself as they are.
+        # A source before 0.9.0 ignores x-describe and takes a snapshot. A separate lease name keeps
+        # that snapshot from replacing the snapshots that the mirror needs.
         lease = f"{name}-rights"
         arguments: dict[str, str | int] = {
             "mirror": lease,
@@ -121,16 +127,19 @@ class _Fetch:
         self._size_bytes += sum(len(document) for _, document in state.settings)
         self.results[mirror.mirror_id] = state
         if offer.snapshot:
-            with suppress(MirrorError):  # The lease then expires.
+            with suppress(MirrorError):  # If the release fails, the lease expires.
                 await client.release(mirror.bucket, lease)
 
 
 def invalidation_of(mirror: MirrorRecord) -> ReportMirror | None:
-    """Return the command that marks a paused mirror's description as not current, if it has one.
+    """Return the command that marks a paused mirror's description as outdated.
 
-    Below level 21, the record has no ``resumed_revision``, and ``revision`` cannot replace it,
-    because every dry run and promotion raises that too. So the mirror clears the revision of the
-    base's description before it resumes. Every release then asks the source for a new description.
+    Return None if the mirror is not paused or has no description.
+
+    Below level 21, the record has no ``resumed_revision``. ``revision`` cannot replace it, because
+    every dry run and promotion also raises ``revision``. The mirror therefore clears the revision
+    of the base's description before it resumes. Every release then asks the source for a new
+    description.
     """
     base = mirror.base
     if not mirror.is_paused or base is None or (description := description_of(base)) is None:
@@ -160,10 +169,14 @@ def rights_age_s(mirror: MirrorRecord, now_ms: int) -> int | None:
 def age_difference(
     mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int
 ) -> AspectDifference | None:
-    """Say that the stored rights were compared. Without ``failure``, the source was not asked."""
-    gap = _gap(mirror, failure, now_ms)
+    """Return a note on the age of the stored rights, or None if no note is needed.
+
+    ``failure`` says why the current rights could not be fetched. It is None if the source was not
+    asked.
+    """
+    gap = _reason_for_gap(mirror, failure, now_ms)
     if failure is None and not gap:
-        return None  # The mirror's lag says how old they are.
+        return None  # The mirror's lag already shows their age.
     age_s = rights_age_s(mirror, now_ms)
     age = "of unknown age" if age_s is None else f"{approximate_duration(age_s)} old"
     text = f"The last known rights of the source are {age}, or up to a minute older."
@@ -174,8 +187,8 @@ def age_difference(
     return OUTDATED_RIGHTS if failure and gap else RIGHTS_NOTE, Consequence.OTHER, text
 
 
-def _gap(mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int) -> str:
-    """Return why the source probably had time to change its rights unseen, or ""."""
+def _reason_for_gap(mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int) -> str:
+    """Return why the source may have changed its rights without this site's knowledge, or ""."""
     if mirror.was_paused:
         return "The mirror was paused since then."
     if _has_invalidated_base(mirror):
@@ -184,6 +197,7 @@ def _gap(mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int) -> str
     if mirror.has_outdated_rights or (failure and failure.has_answered and is_old):
         return "The source still answered over five minutes later."
     is_waiting = mirror.round is None and mirror.finding in ("", Finding.SOURCE_UNAVAILABLE)
-    if not mirror.contact_ms and is_old and not is_waiting:  # It is recorded from level 21 on.
+    # Below level 21, contacts are not recorded.
+    if not mirror.contact_ms and is_old and not is_waiting:
         return "The source may have answered for over five minutes afterwards."
     return ""

@@ -1,4 +1,4 @@
-"""Says how a mirror's protection differs from its source's, and plans the end of a mirror."""
+"""Reports how a mirror's protection differs from its source's, and plans the end of a mirror."""
 
 from __future__ import annotations
 
@@ -47,11 +47,11 @@ NEVER_MIRRORED: Final = tuple(aspect for aspect, _, _ in _OMITTED)
 
 
 class Plan(NamedTuple):
-    """What becomes of a bucket when its mirror ends."""
+    """The result of promoting or removing a mirror, computed without changing anything."""
 
-    protection: BucketProtection  # In this cluster's ids.
-    differences: list[ProtectionDifference]  # From the source.
-    changes: list[str]  # To the bucket as it is stored now.
+    protection: BucketProtection  # The bucket's future protection, in this cluster's ids.
+    differences: list[ProtectionDifference]  # How that differs from the source's.
+    changes: list[str]  # How that differs from what the bucket stores now.
     handover: Handover
 
 
@@ -74,7 +74,7 @@ def current_differences(
 
 
 def adoption_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
-    """Return the access settings that an adoption has taken out of effect."""
+    """Return a difference for each access setting that an adoption has set aside."""
     sides = _sides(view, mirror)
     message = (
         "The adopted bucket's own setting is set aside, and grants nothing. To put it back: "
@@ -82,7 +82,7 @@ def adoption_differences(view: RowReader, mirror: MirrorRecord) -> list[Protecti
     )
     adopted = sides.completed(with_denies(sides.own, sides.former))
     lost = access_differences(sides.former, adopted, Consequence.STRICTER)
-    return [*dict.fromkeys(replace(one, message=message) for one in lost)]
+    return [*dict.fromkeys(replace(difference, message=message) for difference in lost)]
 
 
 def plan_promotion(
@@ -93,10 +93,12 @@ def plan_promotion(
     has_level: bool = True,
     present: SourceState | None = None,
 ) -> Plan:
-    """``has_level`` says that every member supports feature level 15.
+    """Plan the promotion of a mirror.
 
-    The bucket always gets the stored settings. They are compared with the source's ``present``
-    state if that is given, and otherwise with the newest stored one.
+    ``has_level`` says that every member supports feature level 15.
+
+    The bucket always gets the settings that the mirror has stored. The plan compares them with
+    ``present``, a newly fetched state of the source, or else with the newest stored state.
     """
     sides = _sides(view, mirror)
     if has_level and sides.sources:
@@ -105,13 +107,18 @@ def plan_promotion(
 
 
 def plan_removal(view: RowReader, mirror: MirrorRecord, *, has_level: bool = True) -> Plan:
+    """Plan the removal of a mirror, which keeps the bucket without promoting it."""
     sides = _sides(view, mirror)
     plan = _plan(sides, sides.removed() if has_level else sides.at_level_14(promotes=False))
-    return plan if mirror.base else plan._replace(differences=[])  # No object has arrived.
+    # Without a base, the bucket has none of the source's objects, so no difference matters.
+    return plan if mirror.base else plan._replace(differences=[])
 
 
 def inherited_denies(view: RowReader, mirror: MirrorRecord, plan: Plan) -> tuple[bytes, ...]:
-    """Return the digests by which the source will recognize the Denies that the bucket takes."""
+    """Return the digests of the source's Denies that the bucket keeps after ``plan``.
+
+    If the old source later mirrors this bucket, it recognizes its own Denies by these digests.
+    """
     shared = (shared_denies(source, plan.protection) for source in _sides(view, mirror).sources)
     return tuple(sorted(set[bytes]().union(*shared)))
 
@@ -135,10 +142,12 @@ def _plan(
     own = sides.own
     before = sides.own.documents
     after = result.documents
-    changed = [each for each in MIRRORED_SETTINGS if before.get(each) != after.get(each)]
+    changed = [
+        setting for setting in MIRRORED_SETTINGS if before.get(setting) != after.get(setting)
+    ]
     handover = Handover(
         basis=basis_of(sides.bucket, sides.mirror),
-        settings=tuple((each, after.get(each)) for each in changed),
+        settings=tuple((setting, after.get(setting)) for setting in changed),
         versioning=result.versioning,
         quota=None if result.quota == own.quota else result.quota,
         pauses_lifecycle=result.is_lifecycle_paused and not own.is_lifecycle_paused,
@@ -159,7 +168,8 @@ def _plan(
 
 def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
     for setting, document in handover.settings:
-        aspect = SETTINGS[setting]  # An empty document turns its default off.
+        # A setting without a document has its default, and an empty document turns the default off.
+        aspect = SETTINGS[setting]
         verb = "replace" if own.documents.get(setting, aspect.default) else "add"
         remaining = aspect.default if document is None else document
         yield f"{verb if remaining else 'remove'} the {aspect.title}"
@@ -172,31 +182,41 @@ def _changes(own: BucketProtection, handover: Handover) -> Iterator[str]:
 
 
 def _ended_denies(sides: MirrorProtection, result: BucketProtection) -> Iterator[str]:
+    """Describe each shared Deny that the bucket drops because the source no longer has it."""
     for before, after in ((sides.own, sides.lasting), (sides.set_aside, sides.former)):
-        ended = missing_statements(before, after) if before is not after else []
-        for row in missing_statements(before, result) if ended else ():
-            if row in ended:
-                yield f"drop a Deny that the source has since edited or deleted: {json.dumps(row)}"
+        if before is not after and (ended := missing_statements(before, after)):
+            for statement in missing_statements(before, result):
+                if statement in ended:
+                    text = json.dumps(statement)
+                    yield f"drop a Deny that the source has since edited or deleted: {text}"
 
 
 def _public_changes(own: BucketProtection, result: BucketProtection) -> Iterator[str]:
-    before, after = (public_access(one.documents.get, own.bucket) for one in (own, result))
+    """Describe what the public can do in the bucket afterwards."""
+    before, after = (
+        public_access(protection.documents.get, own.bucket) for protection in (own, result)
+    )
     was, becomes = map(exposure_of_settings, (own, result))
     if before.grants or after.grants or {was.kind, becomes.kind} != {"private"}:
         verb = "keep" if (before, was) == (after, becomes) else "make"
         yield f"{verb} the bucket {becomes.text}"
-    for row in after.other_statements:  # The source may be gone, so quote them.
-        if row not in before.other_statements:
-            yield f"apply the public statement {json.dumps(row)}"
+    # Quote the statements, because the source may no longer exist.
+    for statement in after.other_statements:
+        if statement not in before.other_statements:
+            yield f"apply the public statement {json.dumps(statement)}"
 
 
 def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator[AspectDifference]:
     """Yield the effects on this cluster's bucket that a comparison of settings does not show."""
     documents = result.documents
     lost = missing_statements(sides.lasting, result) + missing_statements(sides.former, result)
-    for row in lost:
-        effect = Consequence.STRICTER if row["Effect"] == "Allow" else Consequence.MORE_OPEN
-        yield "policy", effect, f"The bucket loses its own policy's statement {json.dumps(row)}"
+    for statement in lost:
+        effect = Consequence.STRICTER if statement["Effect"] == "Allow" else Consequence.MORE_OPEN
+        yield (
+            "policy",
+            effect,
+            f"The bucket loses its own policy's statement {json.dumps(statement)}",
+        )
     if source_drops_leading_slash(sides.mirror) and BucketSetting.LEADING_SLASH not in documents:
         yield from _lifted_slash_denies(sides, result)
     if BucketSetting.ENCRYPTION in documents and sides.rows.get(MASTER_KEYS, None) is None:
@@ -213,7 +233,11 @@ def _bucket_notes(sides: MirrorProtection, result: BucketProtection) -> Iterator
 def _lifted_slash_denies(
     sides: MirrorProtection, result: BucketProtection
 ) -> Iterator[AspectDifference]:
-    """These Denies cover the keys without the slash only while the bucket is a mirror."""
+    """Warn about Denies on keys with a leading slash, if the bucket will keep such slashes.
+
+    While the bucket mirrors a source that drops the slash, a Deny on "/key" also covers "key". That
+    ends with the mirror.
+    """
     bucket = sides.bucket
     policy = result.documents.get(BucketSetting.POLICY)
     places = []
@@ -232,7 +256,7 @@ def _lifted_slash_denies(
 def _source_notes(
     sides: MirrorProtection, result: BucketProtection, state: SourceState
 ) -> Iterator[AspectDifference]:
-    """Yield what the source has besides its settings, and what it did not say."""
+    """Yield the differences besides the settings, and a note on what the source omitted."""
     description = description_of(state)
     if description is None:
         unknown = {"quota": "whether it has a quota", "identities": "who may use the bucket"}
@@ -255,7 +279,7 @@ def _source_notes(
     yield from rights_differences(sides, result, state)
     if description.users:
         present = set(users_of(sides.rows, sides.bucket, result))
-        if lacking := ", ".join(one for one in description.users if one not in present):
+        if lacking := ", ".join(user for user in description.users if user not in present):
             text = f"These use the source, but are missing here or have no access: {lacking}."
             yield "identities", Consequence.STRICTER, text
         if len(description.users) >= USERS_MAX:

@@ -1,8 +1,10 @@
 """Advances one mirror, round by round. Each step starts from the mirror's record in the catalog.
 
-A round keeps its staged objects over an outage, a pause or a change of leader. If its snapshot has
-expired, a new round compares in full. A round that cannot store an object is retried. At five times
-its age at the failure, a new round replaces it, because the source may have deleted the object.
+A round keeps its staged objects across an outage, a pause or a change of leader. If the round's
+snapshot has expired at the source, a new round replaces it and compares all keys.
+
+A round that cannot store an object is retried. The source may meanwhile have deleted that object,
+so a new round replaces the blocked one when it is five times as old as it was at the failure.
 """
 
 from __future__ import annotations
@@ -48,8 +50,9 @@ _ROUND_PERIOD_S: Final = 0.5  # Bounds the snapshots and log entries that a busy
 _DISCOVERY_PERIOD_S: Final = 2.0
 _TASK_POLL_S: Final = 0.05
 _IDLE_REPORT_S: Final = 60.0
-_SILENT_FAILURES: Final = 2  # A single lost connection is no finding.
-_RECOVERED_S: Final = 60.0  # A transfer that has run for this long clears the finding.
+# This many failures in a row go unreported, as a lost connection is normal.
+_SILENT_FAILURES: Final = 2
+_RECOVERED_S: Final = 60.0  # A transfer that runs this long without a failure clears the finding.
 _BLOCKED_FACTOR: Final = 5  # A blocked round ends at this multiple of its age at the failure.
 
 
@@ -62,10 +65,10 @@ class Puller:
         self._clock = link.target.clock
         self._mirror = mirror
         self._backoff = Backoff(0.25, 10.0)
-        self._report_at_s = 0.0  # When an idle mirror next records the time that it has reached.
-        self._describe_at_s = 0.0  # When to ask again who uses the source's bucket.
-        self._description: bytes | None = None  # The last one that the source has sent.
-        self._replace_at_ms: int | None = None  # When the open round is given up.
+        self._report_at_s = 0.0  # When an idle mirror next records that it is up to date.
+        self._describe_at_s = 0.0  # When to request a new description from the source.
+        self._description: bytes | None = None  # The last description that the source sent.
+        self._replace_at_ms: int | None = None  # When a new round replaces the open one.
 
     async def run(self) -> None:
         """Run until the mirror is paused, stopped or changed."""
@@ -83,7 +86,10 @@ class Puller:
                 await asyncio.sleep(self._backoff.next_pause_s())
 
     async def _refresh(self) -> bool:
-        """Read the record once no task applies a round. Return whether to go on."""
+        """Reload the mirror's record, and return whether this puller should continue.
+
+        If a task is applying a round, first wait until the task has finished.
+        """
         old = self._mirror
 
         def query(view: View) -> tuple[MirrorRecord | None, bool]:
@@ -102,10 +108,10 @@ class Puller:
     async def _advance(self) -> None:
         """Complete the open round, or else wait for a change and run a new round."""
         first_page = None
-        is_given_up = (
+        must_replace_round = (
             self._replace_at_ms is not None and self._clock.wall_ms() >= self._replace_at_ms
         )
-        if self._mirror.round is None or is_given_up:
+        if self._mirror.round is None or must_replace_round:
             first_page = await self._begin_round()
         next_round_s = self._clock.monotonic() + _ROUND_PERIOD_S
         if (opened := self._mirror.round) is not None:
@@ -115,12 +121,16 @@ class Puller:
         await asyncio.sleep(next_round_s - self._clock.monotonic())
 
     async def _begin_round(self) -> Page | None:
-        """Open a round if the source has changed, and return its first page of differences."""
+        """Open a round if the source has changed.
+
+        Return the first page of differences, or None if no round was opened or if the round
+        compares all keys.
+        """
         mirror = self._mirror
         base = self._mirror.base
         known = base if mirror.round is None else mirror.round.state
         if mirror.finding or (base is not None and base.revision < mirror.revision):
-            self._report_at_s = 0.0  # `sos mirror wait` asks for a report by a new revision.
+            self._report_at_s = 0.0  # `sos mirror wait` raises the revision to request a report.
         is_urgent = mirror.round is not None or self._backoff.failures > 0
         due_s = 0 if is_urgent else self._report_at_s + 1 - self._clock.monotonic()
         arguments = {
@@ -137,8 +147,10 @@ class Puller:
             self._description = state.description
             self._describe_at_s = self._clock.monotonic() + _IDLE_REPORT_S
         if base is not None and mirror.round is None and base.is_same_snapshot(state):
-            has_news = base.versioning != state.versioning or base.settings != state.settings
-            if has_news or self._clock.monotonic() >= self._report_at_s:
+            has_new_settings = (
+                base.versioning != state.versioning or base.settings != state.settings
+            )
+            if has_new_settings or self._clock.monotonic() >= self._report_at_s:
                 await self._report(base=state)
                 self._report_at_s = self._clock.monotonic() + _IDLE_REPORT_S
             return None
@@ -161,16 +173,24 @@ class Puller:
         return None if is_full else offer.changes
 
     def _known_revision(self, known: SourceState | None) -> str | None:
-        """Return None to get a new description, whose users can change under the same revision."""
+        """Return the revision of the stored description, or None to request a new description.
+
+        The revision does not cover the source's users and keys, so the puller also requests a new
+        description periodically.
+        """
         is_due = self._clock.monotonic() >= self._describe_at_s
         if known is None or is_due or known.revision < self._mirror.revision:
             return None
         if known.description != self._description:
-            return None  # It was not stored, and a new state must not pass old rights as current.
+            # The last description that the source sent was not stored. Without a new one, the next
+            # state would present the older rights as current.
+            return None
         description = description_of(known)
         return description.revision if description else None
 
     async def _transfer(self, opened: MirrorRound, first_page: Page | None) -> None:
+        """Stage all changes of the open round."""
+
         async def note_recovery() -> None:
             await asyncio.sleep(_RECOVERED_S)
             self._replace_at_ms = None
@@ -187,6 +207,7 @@ class Puller:
                 timer.cancel()
 
     async def _commit(self, opened: MirrorRound) -> None:
+        """Make the staged round visible, and wait until it has been applied."""
         bucket = self._mirror.bucket
         now_ms = self._clock.wall_ms()
         commit = CommitRound(bucket=bucket, round_id=opened.round_id, now_ms=now_ms)
@@ -209,14 +230,15 @@ class Puller:
 
         if not await self._refresh():
             return
-        free, taken, room = self._catalog.peek(query)
-        for name in free[:room]:
+        addable, taken, free_slots = self._catalog.peek(query)
+        for name in addable[:free_slots]:
             now_ms = self._clock.wall_ms()
             await self._catalog.propose(AddMirror(bucket=name, source=None, now_ms=now_ms))
         asked = discovered_state(offered, self._mirror, revision, taken)
-        # `sos mirror wait --all` waits for a pass that has found nothing to add.
-        base = None if free[:room] or asked == self._mirror.base else asked
-        if len(free) > room:
+        # `sos mirror wait --all` waits for the base's revision, so store the base only after a pass
+        # that has added no mirror.
+        base = None if addable[:free_slots] or asked == self._mirror.base else asked
+        if len(addable) > free_slots:
             detail = f"a cluster has at most {MIRRORS_MAX} mirrors"
             await self._report(Finding.TARGET_FULL, detail, base=base)
         elif taken:
@@ -230,6 +252,7 @@ class Puller:
         await asyncio.sleep(_DISCOVERY_PERIOD_S)
 
     async def _note_failure(self, error: Exception) -> None:
+        """Decide when to replace the open round, and report the failure if it persists."""
         finding, detail = finding_of(error)
         opened = self._mirror.round
         if isinstance(error, MirrorError) and error.code == "NoSuchSnapshot":
@@ -245,7 +268,11 @@ class Puller:
     async def _report(
         self, finding: str = "", detail: str = "", *, base: SourceState | None = None
     ) -> None:
-        """Record what differs from the mirror's record. After a failure, the next step does."""
+        """Store a finding or a new base in the mirror's record, unless nothing would change.
+
+        Without ``finding``, this clears the stored finding. If the proposal fails, a later step
+        repeats it.
+        """
         mirror = self._mirror
         if base is None and (mirror.finding, mirror.detail) == (finding, detail):
             return

@@ -1,4 +1,4 @@
-"""Names the holders whose rights in a bucket differ from those at its source."""
+"""Reports the users, roles and keys whose rights in a mirror differ from those at its source."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ from sos.s3.protection.mirrors import MirrorProtection, failover_facts
 from sos.s3.routing.operations import MIRROR_BUCKET
 from sos.service.mirror.messages import Layers
 
-_CORRECTIONS_MAX: Final = 50  # Each takes several comparisons, on Raft's event loop.
+# Each correction takes several comparisons, which run on Raft's event loop.
+_CORRECTIONS_MAX: Final = 50
 _OLDER_RELEASE: Final = (
     "The last round cannot tell which users and keys were revoked or narrowed at the source, "
     "because a site ran a release before 0.8.0. Upgrade it, or compare `sos user list` and "
@@ -55,7 +56,7 @@ def rights_differences(
     namesakes = _Namesakes(comparison)
     for identity in identities:
         yield from namesakes.differences(identity)
-    for key in keys:  # After the users, whose corrections can cover them.
+    for key in keys:  # Keys come after users, because a user's correction can also cover its keys.
         yield from namesakes.differences(key)
     if labels := ", ".join(namesakes.uncompared):
         yield uncompared(
@@ -71,7 +72,10 @@ def rights_differences(
 
 
 def _other_accounts(comparison: RuleComparison, result: BucketProtection) -> Iterator[str]:
-    """A description always lists the root account, whether or not the bucket names it."""
+    """Yield the accounts other than the owner that the bucket's policy or ACL names.
+
+    A description always lists the root account, so that account needs a separate check.
+    """
     root = principal_of(AccountId(""), result.root_id)
     named = comparison.policy.principals if comparison.policy else frozenset()
     acl = result.documents.get(BucketSetting.ACL, b"").decode()
@@ -90,10 +94,12 @@ class _Namesakes:
     """Compares users, roles and keys with those of the same name at the source."""
 
     def __init__(self, comparison: RuleComparison) -> None:
-        self.uncompared: list[str] = []  # The labels of those with rights that were not sent.
+        # The labels of holders with actions that the source does not report.
+        self.uncompared: list[str] = []
         self._comparison = comparison
         self._searches = 0
-        self._corrected: dict[str, IdentityRecord] = {}  # By unique id.
+        # The records after their corrections, by unique id.
+        self._corrected: dict[str, IdentityRecord] = {}
 
     def differences(self, holder: IdentityHolder | KeyHolder) -> Iterator[AspectDifference]:
         comparison = self._comparison
@@ -136,13 +142,14 @@ class _Namesakes:
         if abilities := self._comparison.only_here(here, there):
             text = f"{subject} can {abilities} here where it cannot at the source."
             yield more_open(f"{text} {self._narrowing(holder, there)}")
-        # Those without any access here are reported together with the missing ones.
+        # ``sos.mirror.protection`` reports the holders without any access here, together with the
+        # missing ones.
         if all(here) and (abilities := self._comparison.only_there(here, there)):
             text = f"{subject} can {abilities} at the source where it cannot here."
             yield stricter(f"{text} Extend its rights {self._editing(holder)}.")
 
     def _narrowing(self, holder: IdentityHolder | KeyHolder, there: Layers) -> str:
-        """Return advice that takes away only the excess, if SOS can find it."""
+        """Return advice that removes only the excess rights, or else revokes the holder."""
         comparison = self._comparison
         if isinstance(holder, KeyHolder):
             user = self._corrected.get(holder.key.user)

@@ -30,7 +30,10 @@ from sos.service.mirror.messages import Layers, RoleTrust
 def trust_differences(
     comparison: RuleComparison, holders: Sequence[Holder]
 ) -> Iterator[AspectDifference]:
-    """Compare the roles that both sites have. Any other role is reported as a whole."""
+    """Compare the trust policies of the roles that both sites have.
+
+    ``sos.mirror.rights`` reports the roles that only this site has.
+    """
     sessions = comparison.sessions
     sent = {trust.digest: trust for trust in sessions.roles} if sessions else {}
     reader = TrustReader(comparison.rows, holders)
@@ -66,6 +69,7 @@ def _differences(
     trustees: list[tuple[Trustee, Layers]],
     sent: RoleTrust,
 ) -> Iterator[AspectDifference]:
+    """Compare the local ``trustees`` of a role with those that the source has ``sent``."""
     assert comparison.sessions is not None
     there = {trustee.digest: trustee for trustee in sent.trustees}
     known = {*comparison.originals, *comparison.former, *comparison.sessions.issuers}
@@ -88,8 +92,10 @@ def _differences(
             (wider if digest in known else local).append(label)
         elif excess_actions(original, layers) != 0:
             narrower.append(label)
-    # As with a direct grant, a key that only the source has stops working after a failover.
-    narrower += [quoted(row.label) for row in there.values() if row.label != comparison.own_key]
+    # The remaining trustees can assume the role only at the source, so a failover locks them out.
+    narrower += [
+        quoted(missing.label) for missing in there.values() if missing.label != comparison.own_key
+    ]
     text = f"The role {role.name} can {abilities} here, and these can assume it"
     account = comparison.account_flags
     editing = command(["role", "set", *account, "--trust", "FILE"], role.name)

@@ -1,7 +1,8 @@
-"""Compares the rules of this cluster's holders with rules that a mirror's source has sent.
+"""Compares the rules of this cluster's holders with the rules that a mirror's source has sent.
 
-Both sides are evaluated with the bucket policy that this cluster will have, because the differences
-between the two bucket policies have their own report.
+"Here" is this cluster, and "there" is the source. Both sides are evaluated with the bucket policy
+that this cluster will have, because the differences between the two bucket policies are reported
+separately.
 """
 
 from __future__ import annotations
@@ -40,11 +41,16 @@ NO_SESSIONS: Final = (
 )
 _VERBS: Final = {LIST: "list", GET: "read", PUT: "write", DELETE: "delete"}
 _ACTIONS_SHOWN_MAX: Final = 3
-_EXPIRY_TOLERANCE_MS: Final = 86_400_000  # A key is not created at both sites at the same moment.
+# A key is created at each site separately, so its expiry times may differ slightly.
+_EXPIRY_TOLERANCE_MS: Final = 86_400_000
 
 
 class RuleComparison:
-    """``result`` is the protection of the bucket here. ``state`` has the source's ``rights``."""
+    """Compares rules in one bucket.
+
+    ``result`` is the bucket's protection here. ``rights`` comes from ``state``, a state of the
+    source.
+    """
 
     def __init__(
         self,
@@ -58,12 +64,14 @@ class RuleComparison:
         self.rights = rights
         self.own_key = f"key {sides.mirror.source.access_key}"  # The label of the mirror's key.
         self._state = state
-        # A source of 0.8.0 says nothing about these actions. They take the bits after its own.
+        # A source of 0.8.0 does not report the granting actions. Append them, so that the bits of
+        # the source's actions keep their positions.
         unsent = (action for action in GRANTING_ACTIONS if action not in rights.actions)
         self._actions = (*rights.actions, *unsent)
         self.sessions = session_rights_of(state)
         self.originals = {holder.digest: holder for holder in rights.holders}
-        # The digests of what the source has had: it lists them as revoked, or it once listed them.
+        # The digests of the holders that the source lists as revoked, or has listed in an earlier
+        # round.
         self.former = {*rights.revoked, *failover_facts(state).overlap.holders}
         self.account_flags = ["--account", result.owner_name] if sides.bucket.owner else []
         self._drops_slash_here = BucketSetting.LEADING_SLASH in result.documents
@@ -75,25 +83,28 @@ class RuleComparison:
         stored = result.documents.get(BucketSetting.POLICY)
         self.policy = parse_bucket_policy(stored, result.bucket) if stored else None
         self.public = (self.reader.of_bucket(self.policy, principal_of(NOBODY, "")),)
-        self._of_acl = _for_valid_keys(result, rights.actions)
+        self._of_acl = _authenticated_acl_rules(result, rights.actions)
 
     def here(self, holder: Holder) -> Layers:
+        """Return the holder's layers in this cluster, including the bucket's policy and ACL."""
         principal = self.reader.principal(holder)
         of_bucket = self.reader.of_bucket(self.policy, principal)
-        return _joined(self.reader.layers(holder, principal), of_bucket + self._of_acl)
+        return _with_bucket_rules(self.reader.layers(holder, principal), of_bucket + self._of_acl)
 
     def there(self, holder: Holder, sent: Layers) -> Layers:
-        """Return the layers that the source has ``sent`` for its namesake of ``holder``."""
+        """Return the layers of the holder's namesake, plus the bucket's policy and ACL."""
+        # A source without session rights may run 0.8.0, which does not widen its rules.
         if self.drops_slash_there and self.sessions is None:
             sent = slashless_layers(sent)
         of_bucket = self.reader.of_bucket(self.policy, self.reader.principal(holder))
-        return _joined(sent, of_bucket + self._of_acl)
+        return _with_bucket_rules(sent, of_bucket + self._of_acl)
 
     def only_here(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``here`` allows, or ""."""
         return self._excess_here(self._comparable(here), there)
 
     def only_there(self, here: Layers, there: Layers) -> str:
+        """Return verbs for what only ``there`` allows, or ""."""
         here = self._comparable(here)
         return self._verbs(excess_actions(there, here, has_slash_keys=not self.drops_slash_there))
 
@@ -102,17 +113,18 @@ class RuleComparison:
         return self._excess_here(here, self.public)
 
     def has_uncompared_rights(self, here: Layers) -> bool:
-        """Whether ``here`` allows an action about which the source has said nothing."""
+        """Whether ``here`` allows an action that the source's release does not report."""
         if self._comparable(here) == here:
             return False
         mask = excess_actions(here, self.public)
         return mask is None or mask >> len(self.rights.actions) > 0
 
     def has_expired_here(self, holder: Holder) -> bool:
-        """Each site's keys expire by that site's clock."""
+        """Whether the holder had expired, by this site's clock, when the state was received."""
         return 0 < _expires_ms(holder) <= self._state.seen_ms
 
     def has_expired_there(self, digest: bytes) -> bool:
+        """Whether the source's holder had expired at the time of the state, by its own clock."""
         original = self.originals.get(digest)
         return original is not None and 0 < original.expires_ms <= self._state.time_ms
 
@@ -124,7 +136,7 @@ class RuleComparison:
         return not 0 < _expires_ms(holder) <= original.expires_ms + _EXPIRY_TOLERANCE_MS
 
     def _comparable(self, here: Layers) -> Layers:
-        """Leave out the rules that have none of the source's actions."""
+        """Drop the rules whose actions are all unreported by the source."""
         if self._actions == self.rights.actions:
             return here
         sent = (1 << len(self.rights.actions)) - 1
@@ -155,8 +167,10 @@ def _expires_ms(holder: Holder) -> int:
     return holder.key.expires_ms if isinstance(holder, KeyHolder) else 0
 
 
-def _for_valid_keys(result: BucketProtection, actions: tuple[str, ...]) -> tuple[Rule, ...]:
-    """Return what the bucket's ACL allows to signed requests only, which a revocation ends."""
+def _authenticated_acl_rules(
+    result: BucketProtection, actions: tuple[str, ...]
+) -> tuple[Rule, ...]:
+    """Return what the bucket's ACL allows to every signed request. Revoking a key removes this."""
     rules = rules_in(result.documents.get, result.bucket, None)
     if not rules.has_acls or rules.block.ignore_acls:
         return ()
@@ -169,7 +183,7 @@ def _for_valid_keys(result: BucketProtection, actions: tuple[str, ...]) -> tuple
     return (make_rule(mask, ["*"]),) if mask else ()
 
 
-def _joined(layers: Layers, of_bucket: tuple[Rule, ...]) -> Layers:
+def _with_bucket_rules(layers: Layers, of_bucket: tuple[Rule, ...]) -> Layers:
     return (layers[0] + of_bucket, *layers[1:]) if layers else ()
 
 

@@ -1,7 +1,8 @@
-"""Compares what people get at a sign-in in a mirror's bucket with what they get at its source.
+"""Compares the rights of people who sign in through an OIDC issuer, at a mirror and its source.
 
-A person has the policies of all groups in the claim. If such a person can do more here, then either
-one of the groups can do more by itself, or one of them has a Deny that only the source applies.
+A person gets the policies of all groups in the token's claim. The comparison does not have to try
+each combination of groups. If a person can do more here, then either one of the groups can do more
+by itself, or one of them has a Deny that only the source applies.
 """
 
 from __future__ import annotations
@@ -51,7 +52,10 @@ def sign_on_differences(
 
 
 class _Issuer:
-    """An issuer with sign-in here. ``sent`` is None if the source lists no group of it."""
+    """Compares the groups of one issuer that has sign-in enabled here.
+
+    ``sent`` is None if the source lists no group of this issuer.
+    """
 
     def __init__(
         self, comparison: RuleComparison, holders: list[SignOnHolder], sent: SignOnRights | None
@@ -135,22 +139,27 @@ class _Issuer:
         return self._comparison.there(SignOnHolder(self._provider, group), (original.rules,))
 
     def _lifted_denies(self, group: str, here: Layers | None = None) -> str:
-        """Return what another group allows here, and ``group`` denies only at the source."""
+        """Return verbs for what ``group`` denies only at the source, and another group allows."""
         (rules,) = here or self._here[group]
         denies = tuple(rule for rule in self._there(group)[0] if rule.is_deny)
         if set(denies) <= set(rules):
             return ""
-        allows = {rule for (other,) in self._here.values() for rule in other if not rule.is_deny}
+        allows = {
+            rule
+            for (group_rules,) in self._here.values()
+            for rule in group_rules
+            if not rule.is_deny
+        }
         everything = make_rule((1 << len(self._comparison.rights.actions)) - 1, ["*"])
         return self._comparison.only_here(
             (tuple(sorted({*rules, *allows})),), ((everything, *denies),)
         )
 
     def _advice(self, group: str) -> str:
-        """Offer the first change that leaves the group no more than it has at the source."""
+        """Suggest the first change that leaves the group no more rights than at the source."""
         there = self._there(group)
         for provider, commands in self._changes(group):
-            if group != EVERYONE:  # What everyone gets has its own report.
+            if group != EVERYONE:  # The excess rights of everyone are reported separately.
                 provider = self._without_everyone(provider)
             here = self._layers(provider, group)
             if not (self._comparison.only_here(here, there) or self._lifted_denies(group, here)):
@@ -164,7 +173,10 @@ class _Issuer:
         return provider
 
     def _changes(self, group: str) -> Iterator[tuple[ProviderRecord, list[str]]]:
-        """Yield records with the commands that lead to them, the source's mapping first."""
+        """Yield candidate changes, each as the resulting record and the commands that produce it.
+
+        The first candidate copies the source's mapping of the group.
+        """
         provider = self._provider
         reader = IdentityReader(self._comparison.rows)
         selection = "--everyone" if group == EVERYONE else f"--group={group}"
@@ -181,11 +193,14 @@ class _Issuer:
             words = ["issuer", "map", selection, *(f"--policy={name}" for name in names)]
             changes.append((_mapped(provider, group, policy_ids), [command(words, provider.url)]))
         statements = (
-            row for policy in managed_policies(reader, current) for row in policy.statements
+            statement
+            for policy in managed_policies(reader, current)
+            for statement in policy.statements
         )
         if not current:
             changes.append((provider, []))
-        elif all(row.effect is Effect.ALLOW for row in statements):  # A Deny must stay.
+        # Unmapping a policy with a Deny could widen the group's rights.
+        elif all(statement.effect is Effect.ALLOW for statement in statements):
             unmapping = command(["issuer", "unmap", selection], provider.url)
             changes.append((_mapped(provider, group, ()), [unmapping]))
         for changed, commands in changes:
@@ -210,4 +225,6 @@ def _policy_id(reader: IdentityReader, name: str) -> str | None:
 
 def _mapped(provider: ProviderRecord, group: str, policy_ids: tuple[str, ...]) -> ProviderRecord:
     grants = dict(provider.grants) | {group: policy_ids}
-    return replace(provider, grants=tuple(row for row in sorted(grants.items()) if row[1]))
+    return replace(
+        provider, grants=tuple(mapping for mapping in sorted(grants.items()) if mapping[1])
+    )

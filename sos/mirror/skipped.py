@@ -1,6 +1,7 @@
-"""The buckets of the source that `--all` does not mirror.
+"""Tracks the buckets of the source that `--all` does not mirror.
 
-The record ``ALL_BUCKETS`` stores them, so that a promotion can name them once the source is lost.
+The record ``ALL_BUCKETS`` stores their names, so that a promotion can list them even if the source
+is lost.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from sos.mirror.client import quoted
 from sos.service.ingest.messages import decode, encode
 from sos.service.mirror.messages import Buckets
 
-# The list must fit into one command.
+# These limits keep the list small enough for one command.
 _STORED_MAX: Final = 1000
 _REASON_CHARS_MAX: Final = 200
 _INCOMPLETE: Final = "it is itself a mirror, and is added once its first copy is complete"
@@ -59,7 +60,7 @@ def discovered_state(
 
 
 def skipped_buckets(view: View, search: MirrorRecord) -> list[SkippedBucket]:
-    """Return what the record ``ALL_BUCKETS`` leaves out, unless it is mirrored by name."""
+    """Return the buckets that ``ALL_BUCKETS`` skips and that have no mirror of their own."""
     found = decode(_Discovery, search.discovery) if search.discovery else _Discovery()
     skipped = [SkippedBucket(bucket=name, reason=reason) for name, reason in found.skipped]
     for name in sorted({*search.excluded} - {*found.deleted}):
@@ -67,7 +68,7 @@ def skipped_buckets(view: View, search: MirrorRecord) -> list[SkippedBucket]:
         command = f"sos mirror create {name} --from {search.source.url}{adopt}"
         reason = f"its mirror was removed or promoted: `{command}` includes it again"
         skipped.append(SkippedBucket(bucket=name, reason=reason, is_excluded=True))
-    return [entry for entry in skipped if view.get(MIRRORS, entry.bucket) is None]
+    return [bucket for bucket in skipped if view.get(MIRRORS, bucket.bucket) is None]
 
 
 def refusal_of(name: str, offered: Buckets) -> str:

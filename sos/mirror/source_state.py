@@ -15,11 +15,11 @@ from sos.s3.imports import check_time, stored_form
 from sos.service.ingest.messages import Setting, decode, encode
 from sos.service.mirror.messages import FailoverFacts, Round, SessionRights
 
-_SETTINGS_BYTES_MAX: Final = 1_500_000  # They must fit into one command.
+_SETTINGS_BYTES_MAX: Final = 1_500_000  # The settings must fit into one command.
 
 
 def state_of(offer: Round, mirror: MirrorRecord, now_ms: int) -> SourceState:
-    """Raises: MirrorError."""
+    """Validate ``offer``, and return the state that the mirror stores. Raises: MirrorError."""
     size_bytes = len(encode(replace(offer, changes=None)))
     if size_bytes > _SETTINGS_BYTES_MAX:
         raise MirrorError("the settings of the source's bucket are too large")
@@ -42,12 +42,15 @@ def _with_settings(state: SourceState, offer: Round, mirror: MirrorRecord) -> So
     if not offer.revision:  # The source runs 0.6.0.
         settings = {sent.setting: stored_form(sent, name) for sent in offer.settings}
         return replace(state, versioning=offer.versioning, settings=tuple(settings.items()))
+    # The source omits a description that has not changed.
     if offer.description is None:
         if not mirror.states:
             raise ValueError("the first round has no description")
         previous = mirror.states[-1]
         return replace(state, versioning=previous.versioning, settings=previous.settings)
     protection = BucketProtection.unpack(offer.description.protection)
+    # Decode these fields only to validate them. Invalid bytes that were stored would block a later
+    # promotion.
     if protection.failover:
         decode(FailoverFacts, protection.failover)  # Invalid facts must not hold up a promotion.
     if protection.sessions:
@@ -59,7 +62,8 @@ def _with_settings(state: SourceState, offer: Round, mirror: MirrorRecord) -> So
     }
     numbers = {setting.value for setting in settings}
     others = [(number, data) for number, data in protection.settings if number not in numbers]
-    # A member of 0.6.0 cannot decode a state with a newer setting, but never reads the description.
+    # A member of 0.6.0 cannot decode a state that has a newer setting. It never reads the
+    # description, so the newer settings are stored there.
     newer = [setting for setting in settings if SETTINGS[setting].level > LEVEL_MIRRORS]
     others += [(setting.value, settings.pop(setting)) for setting in newer]
     rest = replace(protection, bucket=name, settings=tuple(sorted(others)))

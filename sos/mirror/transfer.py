@@ -1,8 +1,11 @@
 """Stages one round: reads its pages, and stores or shares the body of each changed object.
 
 The target validates every record and setting. It checks plaintext against its ETag and checksum,
-and ciphertext against a CRC. A full comparison goes by identities. Only the first round of an
-adopted bucket accepts an equal size, ETag and checksum instead.
+and ciphertext against a CRC.
+
+The source gives each stored body an identity (``NewVersion.origin``), and the target skips a body
+whose identity it already has. The objects of an adopted bucket have no identities yet, so its first
+round accepts an equal size, ETag and checksum instead.
 """
 
 from __future__ import annotations
@@ -50,7 +53,8 @@ from sos.service.objects.server_side_copy import one_piece
 _Chunks = AsyncIterator[bytes | memoryview]
 
 _PAGES_AHEAD: Final = 2
-_SHARED_MAX: Final = 64  # With the largest metadata and tags, these fit into one command.
+# This many objects fit into one command, even with the largest metadata and tags.
+_SHARED_MAX: Final = 64
 _FINDINGS: Final = {
     Status.NO_MASTER_KEY: Finding.NO_MASTER_KEY,
     Status.QUOTA_EXCEEDED: Finding.TARGET_FULL,
@@ -61,7 +65,8 @@ _FINDINGS: Final = {
 class Transfer:
     """One attempt to stage the open round. It skips what earlier attempts have staged.
 
-    The mirror's bucket does not change while a round is open, so local reads need no barrier.
+    The mirror's bucket does not change while a round is open, so reads of the local catalog do not
+    have to wait for the leader.
     """
 
     def __init__(self, link: Link, mirror: MirrorRecord, view: View) -> None:
@@ -90,7 +95,11 @@ class Transfer:
         self._body_locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
     async def run(self, first_page: Page | None) -> None:
-        """Stage several pages at once, and record their cursors in order."""
+        """Stage several pages at once, and record their cursors in order.
+
+        A later attempt resumes at the recorded cursor, so a cursor is recorded only after its page
+        and all earlier pages have been staged.
+        """
         started: asyncio.Queue[tuple[asyncio.Task[None], str | None]] = asyncio.Queue(_PAGES_AHEAD)
 
         async def record_cursors() -> None:
@@ -113,8 +122,9 @@ class Transfer:
                 first_page = None
                 _check_page(page, cursor, is_ordered=self._round.is_full)
                 changed = self._catalog.peek(partial(self._changed, page))
-                # A comparison asks for small bodies only where most of them are missing.
-                with_bodies = 2 * sum(not is_held for _, is_held in changed) >= len(page.entries)
+                # In a full comparison, the next page includes small bodies only if at least half of
+                # this page's bodies were missing.
+                with_bodies = 2 * sum(not has_body for _, has_body in changed) >= len(page.entries)
                 staging = tasks.create_task(self._stage_page(page, cursor, changed))
                 cursor = page.cursor
                 await started.put((staging, cursor))
@@ -128,55 +138,62 @@ class Transfer:
         return await self._link.client.call(Page, "GET", self._bucket.name, arguments)
 
     def _changed(self, page: Page, view: View) -> list[tuple[Entry, bool]]:
-        """Return the objects to stage, each with whether its key has the right body already."""
+        """Return the entries to stage, each with whether the key already has the right body."""
         changed = []
         for entry in page.entries:
-            if (version := entry.version) is None or view.object(
-                self._staging.bucket_id, entry.key
-            ):
-                continue
-            held = view.object(self._bucket.bucket_id, entry.key)
-            if held is None or held.is_marker or not _same_encryption(held, version):
+            version = entry.version
+            if version is None or view.object(self._staging.bucket_id, entry.key):
+                continue  # The key is deleted, or an earlier attempt has staged it.
+            local = view.object(self._bucket.bucket_id, entry.key)
+            if local is None or local.is_marker or not _same_encryption(local, version):
                 changed.append((entry, False))
-            elif held.origin is None or held.origin.digest != version.origin:
-                # An adopted bucket has no identities yet, so its digests decide.
-                changed.append((entry, self._mirror.base is None and _same_digests(held, version)))
-            elif _metadata(held) != _metadata(version):
+            elif local.origin is None or local.origin.digest != version.origin:
+                # The objects of an adopted bucket have no identities yet, so compare their digests.
+                changed.append((entry, self._mirror.base is None and _same_digests(local, version)))
+            elif _metadata(local) != _metadata(version):
                 changed.append((entry, True))
         return changed
 
     async def _stage_page(self, page: Page, after: str, changed: list[tuple[Entry, bool]]) -> None:
+        """Stage the changes and deletions of the page that follows the key ``after``."""
         async with task_group() as tasks:
-            for entry, is_held in changed:
-                tasks.create_task(self._stage_object(entry, is_held))
+            for entry, has_body in changed:
+                tasks.create_task(self._stage_object(entry, has_body))
             await self._delete([entry.key for entry in page.entries if entry.version is None])
             if self._round.is_full:
                 await self._delete_unlisted(page, after)
 
     async def _delete_unlisted(self, page: Page, after: str) -> None:
-        """Delete the target's keys that a page of the source's listing has passed over."""
+        """Stage the deletion of each local key in the page's range that the source does not list.
+
+        A full comparison lists only the keys that exist, so a deletion shows as a gap. The page
+        covers the keys after ``after``, up to and including its cursor. The last page has no
+        cursor, and covers all remaining keys. Keys outside this range belong to other pages, and
+        must not be deleted here.
+        """
         listed = {entry.key for entry in page.entries}
         end = page.cursor
         list_keys = partial(View.list_keys, bucket_id=self._bucket.bucket_id, limit=STAGED_MAX)
         while end is None or after < end:
-            local = self._catalog.peek(partial(list_keys, after=after))
-            keys = [one.key for one in local.objects if end is None or one.key <= end]
+            listing = self._catalog.peek(partial(list_keys, after=after))
+            keys = [record.key for record in listing.objects if end is None or record.key <= end]
             await self._delete([key for key in keys if key not in listed])
-            if not local.truncated or local.last is None:
+            if not listing.truncated or listing.last is None:
                 return
-            after = local.last
-            await asyncio.sleep(0)  # Let requests run.
+            after = listing.last
+            await asyncio.sleep(0)  # Yield the event loop to client requests.
 
     async def _delete(self, keys: list[str]) -> None:
+        """Stage deletions. They take effect when the round is committed."""
         for start in range(0, len(keys), STAGED_MAX):
             command = self._stage(deleted=tuple(keys[start : start + STAGED_MAX]))
             require_accepted(await self._catalog.propose(command))
 
-    async def _stage_object(self, entry: Entry, is_held: bool) -> None:
+    async def _stage_object(self, entry: Entry, has_body: bool) -> None:
         version = entry.version
         assert version is not None
         _check_object(entry.key, version)
-        if is_held and await self._shares.submit(_shared(version, keeps_body=True)):
+        if has_body and await self._shares.submit(_shared(version, keeps_body=True)):
             return
         if entry.data is not None or not version.size_bytes:
             async with self._target.writes:
@@ -187,12 +204,17 @@ class Transfer:
             await self._share_or_fetch(entry, version)
 
     async def _share_or_fetch(self, entry: Entry, version: NewVersion) -> None:
-        """Of several new keys with one body, the first fetches it and the others share it."""
+        """Share a body that the target already has, or else fetch it.
+
+        The lock makes the first of several new keys with one body fetch it, so that the others can
+        share it.
+        """
         find = partial(find_body, mirror=self._mirror, identity=version.origin)
         async with self._body_locks.setdefault(version.origin, asyncio.Lock()):
-            held = await self._catalog.read(find)
-            is_usable = held is not None and _same_encryption(held, version)
-            if not is_usable or (self._encrypts and held and held.encryption is None):
+            local = await self._catalog.read(find)
+            is_usable = local is not None and _same_encryption(local, version)
+            lacks_encryption = self._encrypts and local is not None and local.encryption is None
+            if not is_usable or lacks_encryption:
                 await self._fetch(entry, version)
                 return
         if not await self._shares.submit(_shared(version, keeps_body=False)):
@@ -204,7 +226,8 @@ class Transfer:
         if result not in (Rejection.NO_SUCH_SOURCE_KEY, Rejection.SOURCE_IN_CLEAR):
             require_accepted(result)
             return [True] * len(objects)
-        return [len(objects) > 1 and all(await self._share([one])) for one in objects]
+        # One object without a usable body rejects the whole batch, so retry each object alone.
+        return [len(objects) > 1 and all(await self._share([shared])) for shared in objects]
 
     async def _fetch(self, entry: Entry, version: NewVersion) -> None:
         sizes = [part.size_bytes for part in version.parts] or [version.size_bytes]
@@ -217,7 +240,7 @@ class Transfer:
                     return
                 if size_bytes > WHOLE_BYTES_MAX:
                     await self._store(entry, version, body)
-                else:  # No replica waits for the network.
+                else:  # Read a small body first, so that no replica waits for the source's network.
                     data = b"".join([chunk async for chunk in body])
                     await self._store(entry, version, one_piece(data))
         except MirrorError as error:
@@ -226,7 +249,10 @@ class Transfer:
             raise
 
     async def _copy_locally(self, entry: Entry, version: NewVersion, arguments: Arguments) -> bool:
-        """Store an object from equal bytes on the target, if SHA-256 proves that there are any."""
+        """Store the object from a local body with equal bytes, and return whether there was one.
+
+        The hint in the identity finds a candidate, and SHA-256 digests from both sides confirm it.
+        """
         if self._mirror.base is None or version.ciphertext is not None:
             return False
         segments = self._catalog.peek(partial(self._similar_body, version))
@@ -246,10 +272,10 @@ class Transfer:
         return True
 
     def _similar_body(self, version: NewVersion, view: View) -> list[Segment]:
-        held = find_body(view, self._mirror, version.origin[:HINT_BYTES])
-        if held is None or held.encryption is not None or held.size_bytes != version.size_bytes:
+        local = find_body(view, self._mirror, version.origin[:HINT_BYTES])
+        if local is None or local.encryption is not None or local.size_bytes != version.size_bytes:
             return []
-        return stored_segments(view, held)
+        return stored_segments(view, local)
 
     async def _store(self, entry: Entry, version: NewVersion, chunks: _Chunks) -> None:
         if version.ciphertext is not None:  # Ingest verifies only the digests of plaintext.
@@ -264,7 +290,11 @@ class Transfer:
             raise _failure(entry.key, outcome.reason, finding)
 
     async def _rewrapped(self, version: NewVersion) -> NewVersion:
-        """Put a sealed data key under the target's master key. Raises: NoMasterKey."""
+        """Wrap an SSE-S3 data key with the target's master key. Raises: NoMasterKey.
+
+        The source sends the data key wrapped with a key that is derived from the mirror's secret
+        key.
+        """
         assert version.ciphertext is not None
         sealed = version.ciphertext.encryption
         if sealed.mode is EncryptionMode.SSE_C:
@@ -293,14 +323,22 @@ def _failure(key: str, reason: str, finding: Finding = Finding.OBJECT_FAILED) ->
 
 
 def _check_page(page: Page, after: str, *, is_ordered: bool) -> None:
-    """A listing that is out of order would make the comparison delete the wrong keys."""
+    """Raise MirrorError if a page has an invalid key, does not advance, or is out of order.
+
+    The order matters in a full comparison, where ``_delete_unlisted`` deletes the local keys in the
+    page's range that the page does not list. A page that is out of order would delete the wrong
+    keys.
+    """
     keys = [entry.key for entry in page.entries]
     end = page.cursor
     texts = keys if end is None else [*keys, end]
-    is_valid = end != after and all(0 < len(text.encode()) <= KEY_BYTES_MAX for text in texts)
+    has_valid_keys = all(0 < len(text.encode()) <= KEY_BYTES_MAX for text in texts)
+    is_valid = end != after and has_valid_keys
     if is_ordered:
         keys.insert(0, after)
-        is_valid &= all(a < b for a, b in pairwise(keys)) and (end is None or keys[-1] <= end)
+        is_ascending = all(earlier < later for earlier, later in pairwise(keys))
+        is_within_range = end is None or keys[-1] <= end
+        is_valid = is_valid and is_ascending and is_within_range
     if not is_valid:
         raise MirrorError("the source sent an invalid page")
 
@@ -314,21 +352,32 @@ def _check_object(key: str, version: NewVersion) -> None:
         raise _failure(key, str(error)) from error
 
 
-def _metadata(one: ObjectRecord | NewVersion) -> tuple[object, ...]:
-    return one.modified_ms, one.etag, one.headers, one.tags, one.lock, one.checksum
+def _metadata(record: ObjectRecord | NewVersion) -> tuple[object, ...]:
+    return (
+        record.modified_ms,
+        record.etag,
+        record.headers,
+        record.tags,
+        record.lock,
+        record.checksum,
+    )
 
 
-def _same_digests(held: ObjectRecord, version: NewVersion) -> bool:
-    ours = held.size_bytes, held.etag, held.checksum, held.part_count
+def _same_digests(local: ObjectRecord, version: NewVersion) -> bool:
+    ours = local.size_bytes, local.etag, local.checksum, local.part_count
     return ours == (version.size_bytes, version.etag, version.checksum, len(version.parts))
 
 
-def _same_encryption(held: ObjectRecord, version: NewVersion) -> bool:
-    """Whether ``held`` opens with the same key. The target may add SSE-S3 by its own default."""
+def _same_encryption(local: ObjectRecord, version: NewVersion) -> bool:
+    """Whether the local body is encrypted as ``version`` requires.
+
+    A local SSE-S3 body also matches an unencrypted version, because the target may encrypt by
+    default.
+    """
     theirs = None if version.ciphertext is None else version.ciphertext.encryption
-    if held.encryption is not None and held.encryption.mode is EncryptionMode.SSE_S3:
+    if local.encryption is not None and local.encryption.mode is EncryptionMode.SSE_S3:
         return theirs is None or theirs.mode is EncryptionMode.SSE_S3
-    return held.encryption == theirs
+    return local.encryption == theirs
 
 
 def _shared(version: NewVersion, *, keeps_body: bool) -> SharedObject:
