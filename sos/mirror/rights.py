@@ -19,7 +19,6 @@ from sos.s3.access.acl import AUTHENTICATED_USERS, grants_of
 from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, holders_of
 from sos.s3.access.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
-from sos.s3.routing.operations import MIRROR_BUCKET
 from sos.service.mirror.messages import Layers
 
 # Each correction takes several comparisons, which run on Raft's event loop.
@@ -131,7 +130,7 @@ class _Namesakes:
         ):
             cause = "has expired" if original else "was deleted or disabled"
             yield more_open(f"{text}, but {cause} at the source. Run `{revocation}`.")
-        elif abilities != f"use {MIRROR_BUCKET}":  # Each site has such a key for the way back.
+        elif not comparison.can_only_mirror(here):  # Each site has its own key for a failback.
             advice = f"Unless that is intended, run `{revocation}`."
             yield uncompared(f"{text}, and the source does not list it. {advice}")
 

@@ -34,6 +34,7 @@ from sos.s3.protection.mirrors import (
     protection_of,
     session_rights_of,
 )
+from sos.s3.routing.operations import MIRROR_BUCKET
 from sos.service.mirror.messages import Layers, Rule, SourceRights
 
 NO_SESSIONS: Final = (
@@ -112,6 +113,13 @@ class RuleComparison:
         """Return verbs for what ``here`` allows beyond the rights of anonymous callers, or ""."""
         return self._excess_here(here, self.public)
 
+    def can_only_mirror(self, here: Layers) -> bool:
+        """Whether ``MIRROR_BUCKET`` is all that ``here`` allows beyond anonymous rights."""
+        mask = excess_actions(here, self.public, has_slash_keys=not self._drops_slash_here)
+        if mask is None:
+            return False
+        return self._actions_in(mask).intersection(COMPARED_ACTIONS) == {MIRROR_BUCKET}
+
     def has_uncompared_rights(self, here: Layers) -> bool:
         """Whether ``here`` allows an action that the source's release does not report."""
         if self._comparable(here) == here:
@@ -148,10 +156,13 @@ class RuleComparison:
     def _excess_here(self, here: Layers, limit: Layers) -> str:
         return self._verbs(excess_actions(here, limit, has_slash_keys=not self._drops_slash_here))
 
+    def _actions_in(self, mask: int) -> set[str]:
+        return {action for bit, action in enumerate(self._actions) if mask >> bit & 1}
+
     def _verbs(self, mask: int | None) -> str:
         if mask is None:
             return "perhaps act (it has too many rules to compare)"
-        found = {action for bit, action in enumerate(self._actions) if mask >> bit & 1}
+        found = self._actions_in(mask)
         verbs = [verb for action, verb in _VERBS.items() if action in found]
         if verbs:
             return ", ".join(verbs)

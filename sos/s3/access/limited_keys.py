@@ -19,6 +19,20 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyRecord
 
 
+class KeyLimitExceeded(
+    AccessDenied,
+    status=AccessDenied.status,
+    code=AccessDenied.code,
+    message=AccessDenied.default_message,
+    fields=AccessDenied.field_names,
+):
+    """A request is outside its key's limits. ``reason`` is a clause that names the limit."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(message=f"Access Denied: {reason}.")
+        self.reason = reason
+
+
 def is_limited(key: AccessKeyRecord) -> bool:
     """Return whether the access key has any limit."""
     return key.read_only or key.objects_only or bool(key.buckets) or bool(key.prefixes)
@@ -29,7 +43,7 @@ def check_limits(key: AccessKeyRecord, operation: ops.Operation) -> None:
 
     ``allows_key`` checks each key of a DeleteObjects once its document has been read.
 
-    Raises: AccessDenied.
+    Raises: KeyLimitExceeded.
     """
     declaration = declaration_of(operation)
     name = ""
@@ -52,7 +66,9 @@ def check_limits(key: AccessKeyRecord, operation: ops.Operation) -> None:
         if is_alias(source.bucket):
             _check_may_read_snapshots(key)
         elif (key.buckets and source.bucket not in key.buckets) or not allows_key(key, source.key):
-            raise _denied("the copy source is outside the buckets or prefixes of this access key")
+            raise KeyLimitExceeded(
+                "the copy source is outside the buckets or prefixes of this access key"
+            )
 
 
 def check_target(
@@ -60,10 +76,10 @@ def check_target(
 ) -> None:
     """Check the access level, the bucket, and the object key or listed prefix ``name``.
 
-    Raises: AccessDenied.
+    Raises: KeyLimitExceeded.
     """
     if key.read_only and declaration.key_level is not KeyLevel.READ:
-        raise _denied("this access key is read-only")
+        raise KeyLimitExceeded("this access key is read-only")
     if key.objects_only and declaration.key_level is KeyLevel.ADMIN:
         raise needs_admin(declaration.admin_task)
     if bucket is not None and is_alias(bucket):
@@ -71,19 +87,23 @@ def check_target(
     elif bucket is not None:
         check_bucket(key, bucket)
     if key.prefixes and not _is_within_prefixes(key, name, declaration.key_scope):
-        raise _denied("this access key is limited to key prefixes that do not cover the request")
+        raise KeyLimitExceeded(
+            "this access key is limited to key prefixes that do not cover the request"
+        )
 
 
 def check_bucket(key: AccessKeyRecord, bucket: str) -> None:
-    """Refuse a bucket outside the key's limits. Raises: AccessDenied."""
+    """Refuse a bucket outside the key's limits. Raises: KeyLimitExceeded."""
     if key.buckets and bucket not in key.buckets:
-        raise _denied("this access key is limited to other buckets")
+        raise KeyLimitExceeded("this access key is limited to other buckets")
 
 
 def _check_may_read_snapshots(key: AccessKeyRecord) -> None:
     """The ``Evaluator`` checks the snapshot's bucket, which only the catalog knows."""
     if key.read_only or key.objects_only or key.prefixes:
-        raise _denied("snapshots need an access key with the level admin and no prefix limit")
+        raise KeyLimitExceeded(
+            "snapshots need an access key with the level admin and no prefix limit"
+        )
 
 
 def _is_within_prefixes(key: AccessKeyRecord, name: str, scope: KeyScope) -> bool:
@@ -105,22 +125,18 @@ def _is_within_prefixes(key: AccessKeyRecord, name: str, scope: KeyScope) -> boo
 def check_object_acl(key: AccessKeyRecord, acl: str) -> None:
     """Refuse an ACL from a write key if it grants access to anyone but the owners.
 
-    Raises: AccessDenied.
+    Raises: KeyLimitExceeded.
     """
     if key.objects_only and acl not in OWNER_ONLY_ACLS:
         raise needs_admin("grant access with an ACL")
 
 
-def needs_admin(action: str) -> AccessDenied:
+def needs_admin(action: str) -> KeyLimitExceeded:
     """Return the error for a write key that attempts ``action``."""
-    return _denied(
+    return KeyLimitExceeded(
         f"this access key has the access level write, and may not {action}; "
         "use a key made with `sos key create --access admin`"
     )
-
-
-def _denied(reason: str) -> AccessDenied:
-    return AccessDenied(message=f"Access Denied: {reason}.")
 
 
 def allows_key(key: AccessKeyRecord, name: str) -> bool:

@@ -14,13 +14,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from sos.catalog.schema.security.condition_keys import ABSENT_KEYS
 from sos.s3.access.actions import DELETE, GET, Permission
 from sos.s3.access.decisions import Decision, decide
-from sos.s3.access.limited_keys import check_target, needs_admin
+from sos.s3.access.limited_keys import KeyLimitExceeded, check_target, needs_admin
 from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, may
 from sos.s3.access.policy.context import context_of_object
 from sos.s3.access.policy.model import ARN_PREFIX, Effect, Policy, Resource, Statement
 from sos.s3.access.policy.patterns import WILDCARD, Pattern, Template
 from sos.s3.auth.caller import ANONYMOUS_CALLER
-from sos.s3.errors import AccessDenied
 from sos.s3.routing.declaration import Declaration, KeyScope
 from sos.s3.routing.registry import DECLARATIONS
 
@@ -229,9 +228,8 @@ def exceeded_limit(key: AccessKeyRecord, declaration: Declaration[Any], target: 
         check_target(key, declaration, target.bucket or None, name)
         if declaration.key_scope is KeyScope.NEW_BUCKET and key.objects_only:
             raise needs_admin("create a bucket")
-    except AccessDenied as error:
-        clause = error.message.removeprefix("Access Denied: ")
-        return clause[0].upper() + clause[1:]
+    except KeyLimitExceeded as error:
+        return f"{error.reason[0].upper()}{error.reason[1:]}."
     return ""
 
 

@@ -36,6 +36,12 @@ _Finding = tuple[Consequence, str]
 _OPEN: Final = Consequence.MORE_OPEN
 _STRICTER: Final = Consequence.STRICTER
 _OWNER: Final = "the owner's account"
+_WHOLE_ACCOUNT: Final = ("", "root")  # The resources of references that stand for an account.
+_VERSIONING_WORDS: Final = {
+    Versioning.NEVER: "off",
+    Versioning.ENABLED: "enabled",
+    Versioning.SUSPENDED: "suspended",
+}
 _CALLER_TAG: Final = re.compile(r"aws:principaltag/", re.IGNORECASE)
 _ID_VARIABLE: Final = re.compile(
     r"\$\{\s*aws:(userid|principalarn|principalaccount)", re.IGNORECASE
@@ -148,9 +154,18 @@ class _Side:
     def _account_name(self, number: str) -> str:
         return self.policy.accounts.get(number, ("", number))[1]
 
+    def _is_owner(self, number: str) -> bool:
+        return self._account_name(number) in self._owner_names
+
     def _account_label(self, number: str) -> str:
-        name = self._account_name(number)
-        return _OWNER if name in self._owner_names else f"account {name}"
+        return _OWNER if self._is_owner(number) else f"account {self._account_name(number)}"
+
+    def _is_unnamed_account(self, reference: Reference) -> bool:
+        """Whether ``reference`` is a whole account, not the owner's, with only a number."""
+        number = self.policy.number(reference)
+        if not number or self._is_owner(number) or self._account_name(number) != number:
+            return False
+        return _resource_in(self.policy.subject(reference), number) in _WHOLE_ACCOUNT
 
     def _portable_name(self, reference: Reference) -> str:
         """Return a readable name for ``reference`` that is the same in every cluster."""
@@ -158,12 +173,12 @@ class _Side:
         number = self.policy.number(reference)
         if not number:
             return "users by ${aws:username}" if subject == ANY_NAME else subject
-        resource = subject.partition(number)[2].removeprefix(":")
-        if resource in ("", "root"):
+        resource = _resource_in(subject, number)
+        if resource in _WHOLE_ACCOUNT:
             return self._account_label(number)
         if reference.key and (unique_id := self.policy.unique_id(reference)):
             resource += reference.text.removeprefix(unique_id)  # The pattern for a role's sessions.
-        is_owners = number not in self.policy.accounts or self._account_label(number) == _OWNER
+        is_owners = number not in self.policy.accounts or self._is_owner(number)
         return resource if is_owners else f"{resource} of {self._account_label(number)}"
 
     def names(self, *, is_grant: bool) -> dict[str, bool]:
@@ -187,12 +202,11 @@ class _Side:
         policy = self.policy
         found = set()
         for reference in references(policy.rows):
-            name = self._portable_name(reference)
             is_bare_id = policy.unique_id(reference) and not policy.number(reference)
             is_active = (reference.text, is_grant) not in self.protection.inactive
-            is_bare_number = name == f"account {policy.number(reference)}"
+            is_bare_number = self._is_unnamed_account(reference)
             if reference.is_grant is is_grant and is_active and (is_bare_id or is_bare_number):
-                found.add(name)
+                found.add(self._portable_name(reference))
         return found
 
     def grants(self) -> Iterator[str]:
@@ -214,6 +228,11 @@ class _Side:
             return self.documents.get(aspect.setting, aspect.default)
         values = {"quota": own.quota, "erasure": own.is_erasure_exempt}
         return values.get(name) or None
+
+
+def _resource_in(subject: str, number: str) -> str:
+    """Return what follows the account number in an ARN, such as "user/alice"."""
+    return subject.partition(number)[2].removeprefix(":")
 
 
 def _normalized(value: object) -> object:
@@ -383,7 +402,7 @@ def _versioning(old: _Side, new: _Side) -> Iterator[_Finding]:
     after = new.protection.versioning
     if before is not after:
         consequence = Consequence.MORE_DELETABLE if before is Versioning.ENABLED else _STRICTER
-        change = f"{after.name} instead of {before.name}".lower().replace("never", "off")
+        change = f"{_VERSIONING_WORDS[after]} instead of {_VERSIONING_WORDS[before]}"
         yield consequence, f"Versioning is {change}. {ASPECTS['versioning'].remedy}"
 
 

@@ -7,7 +7,8 @@ from dataclasses import replace
 import pytest
 
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
-from sos.s3.access.limited_keys import allows_key, check_limits, is_limited
+from sos.s3.access.limited_keys import KeyLimitExceeded, allows_key, check_limits, is_limited
+from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import DECLARATIONS
@@ -95,3 +96,14 @@ def test_single_keys() -> None:
         True,
         True,
     ]
+
+
+def test_request_and_prediction_name_the_same_limit() -> None:
+    key = replace(KEY, read_only=True)
+    with pytest.raises(KeyLimitExceeded) as raised:
+        check_limits(key, find_operation("PUT", "/buk/k", {"content-length": "0"}))
+    error = raised.value
+    assert (error.status, error.code) == (403, "AccessDenied")
+    assert error.message == "Access Denied: this access key is read-only."
+    predicted = exceeded_limit(key, OPERATIONS["PutObject"].declaration, Target("buk", "k"))
+    assert predicted == "This access key is read-only."
