@@ -26,7 +26,7 @@ _WRITE: Final = (
 )
 # A deploy key changes no tags, because a policy can depend on them.
 _UPLOAD: Final = tuple(name for name in _WRITE if not name.endswith("Tagging"))
-# A writer sees what can be restored, and until when. Both actions describe the whole bucket.
+# These let a writer see what can be restored, and until when. Both cover the whole bucket.
 _PAST: Final = ("sos:ReadSnapshot", "s3:GetLifecycleConfiguration")
 # A key that could read snapshots or old versions could copy a deleted file into the next release.
 _READ_PRESENT: Final = ("GetObject", "GetObjectAttributes", "GetObjectTagging")
@@ -56,7 +56,8 @@ def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
     keys = [f"{escape_pattern(prefix)}*" for prefix in prefixes or ("",)]
     listing = _allow("List", listings, arns)
     if prefixes:
-        if not buckets:  # The * of such a resource would also match the start of a key.
+        # In "*/prefix", the wildcard for the bucket would also match the start of a key.
+        if not buckets:
             raise InvalidInput(message="A prefix needs at least one bucket.")
         listing["Condition"] = {"StringLike": {"s3:prefix": keys}}
     objects = _allow("Objects", on_objects, [f"{arn}/{key}" for arn in arns for key in keys])

@@ -3,8 +3,9 @@
 The guard examines the records that a change stores or deletes, and not the action that staged them.
 It therefore covers every API and every action.
 
-Until an identity administers, anyone with ``iam:*`` can obtain its credentials, and no record says
-who did. So a promotion is refused if it would reach a key or a session that already exists.
+Before an identity becomes an administrator, anyone with ``iam:*`` can obtain its credentials, and
+no record says who did. A promotion is therefore refused if it would extend to a key or a session
+that already exists.
 """
 
 from __future__ import annotations
@@ -100,12 +101,12 @@ def _is_protected(reader: IdentityReader, record: AnyRecord, actor: SignedCaller
         is_own = record.user == caller.key.user and caller.role is None
         return not is_own and _administers(reader, reader.identity(record.user))
     if not isinstance(record, IdentityRecord | PolicyRecord):
-        return True  # An issuer or a token seal can vouch for anybody.
+        return True  # Whoever controls an issuer or a token seal can impersonate anybody.
     if _administers(reader, record):
         return True
     policies = _policies(reader, record)
     has_deny = any(policy.covering(action) for policy in policies for action in ADMIN_ACTIONS)
-    # A draft would list every member that it reads in its command.
+    # Read from the view, because a draft would add every member that it reads to its command.
     stored = IdentityReader(reader.view)
     return has_deny and (_is_held_by_administrator(stored, record) or _is_claimable(stored, record))
 
@@ -120,7 +121,10 @@ def _is_held_by_administrator(
 
 
 def _is_claimable(reader: IdentityReader, record: AnyRecord) -> bool:
-    """The token of an administrator who signs in through an issuer can name any policy."""
+    """Whether an administrator's sign-in could get the policy ``record`` through a claim.
+
+    A token can name any policy, so this is true as soon as an issuer maps an administrative policy.
+    """
     if not isinstance(record, PolicyRecord):
         return False
     mapped = (
@@ -134,7 +138,10 @@ def _hides_builtin_policy(record: AnyRecord | None) -> bool:
 
 
 def _administers(reader: IdentityReader, record: AnyRecord | None) -> bool:
-    """A Deny, a condition or a disabled state does not count, because a change could remove it."""
+    """Whether a policy of ``record`` allows an administrative action.
+
+    Denies, conditions and a disabled state are ignored, because a later change could remove them.
+    """
     return any(policy.administers for policy in _policies(reader, record))
 
 

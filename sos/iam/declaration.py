@@ -31,7 +31,7 @@ _SECRET_ARGUMENTS: Final = ("SecretAccessKey", "ClientSecret")
 
 
 class On(Enum):
-    """The resource on which a caller needs the permission ``iam:ACTION``, or who alone may call."""
+    """The resource on which a caller needs ``iam:ACTION``, or else the only allowed caller."""
 
     IDENTITY = "the {}"
     POLICY = "the policy"
@@ -151,7 +151,10 @@ def _authorize(
 
 
 def _resource(scope: Scope, action: Action, arguments: dict[str, Any]) -> str:
-    """Return the ARN to authorize. Names ignore case and policies do not, so it is as stored."""
+    """Return the ARN to authorize, with the name in its stored spelling.
+
+    Requests may give a name in any case, but policies match ARNs exactly.
+    """
     match action.on:
         case On.IDENTITY:
             assert action.kind is not None

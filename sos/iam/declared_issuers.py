@@ -1,4 +1,4 @@
-"""Makes providers match the issuers that a node's variables declare.
+"""Keeps the OIDC providers in line with the issuers that a node's environment variables declare.
 
 A tag marks each such provider, and holds its declared address. Other providers are never changed.
 """
@@ -38,7 +38,8 @@ def declare(scope: Scope, wanted: DeclaredIssuer, public_url: str = "") -> Provi
     grants = {group: ids for group, ids in record.grants if group != EVERYONE}
     found = [minio.find_policy(scope, name) for name in wanted.role_policies]
     ids = tuple(policy.unique_id for policy in found if policy and policy.path == "/")
-    if ids and len(ids) == len(found):  # The missing policy could be the one that denies.
+    # Grant all of the policies or none, because a missing policy could contain a Deny.
+    if ids and len(ids) == len(found):
         grants[EVERYONE] = ids
     former_client = record.sign_in.client_id if record.sign_in else None
     record = replace(
@@ -67,7 +68,7 @@ def _declared(scope: Scope) -> dict[str, ProviderRecord]:
 
 
 def _provider(scope: Scope, address: str, public_url: str) -> ProviderRecord:
-    """Return the record to update. An issuer keeps it when only its address or name changes."""
+    """Return the provider record to update, which survives a change of address or name."""
     own = _declared(scope).get(address)
     url = public_url or (own.url if own else address)
     if len(url) > _URL_BYTES_MAX:

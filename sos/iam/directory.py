@@ -35,7 +35,7 @@ from sos.s3.errors import S3Error
 T = TypeVar("T")
 RecordChange = tuple[AnyRecord | None, AnyRecord | None]  # before and after; None means absent
 
-# An attempt loses only to a change that committed, so this many concurrent callers all succeed.
+# An attempt fails only if another change commits, so this many concurrent callers all succeed.
 _ATTEMPTS_MAX: Final = 64
 _BACKOFF_STEP_S: Final = 0.005
 _NAME_CHARS_MAX: Final = 256  # short enough for a catalog lookup

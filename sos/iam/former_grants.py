@@ -30,7 +30,7 @@ def record_former_grants(scope: Scope, new: ProviderRecord) -> None:
     added = list(_former_grants(scope, old, new))
     if not added or not (seals := scope.draft.seals()):  # Without a seal, nobody has signed in.
         return
-    # Of equal grants only the newest matters. The order stays oldest first.
+    # Keep only the newest of equal grants, and keep the list ordered oldest first.
     newest: dict[FormerGrant, FormerGrant] = {}
     for grant in (*seals[-1].former_grants, *added):
         if grant.changed_ms + _KEPT_MS >= scope.now_ms:

@@ -64,7 +64,10 @@ def policy_errors() -> Iterator[None]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scope:
-    """A ``find_`` method returns None where its sibling raises NoSuchEntity."""
+    """The account, view and staged changes of one attempt.
+
+    A ``find_`` method returns None where the method without that prefix raises NoSuchEntity.
+    """
 
     actor: Actor
     view: View
@@ -122,7 +125,7 @@ class Scope:
 
     # --- lookups ----------------------------------------------------------------------------------
     def find_identity(self, kind: IdentityKind, name: str) -> IdentityRecord | None:
-        """An omitted name stands for the calling user."""
+        """Find a user, group or role. An empty name stands for the calling user."""
         if not name and isinstance(self.actor, SignedCaller):
             caller = self.actor.caller
             name = caller.user.name if caller.user and not caller.role else ""
@@ -136,14 +139,17 @@ class Scope:
         raise NoSuchEntity(message=f"The {noun(kind)} {name} does not exist.")
 
     def find_policy_named(self, name: str) -> PolicyRecord | None:
-        """Return the policy that occupies a name. The newer built-in policies occupy none."""
+        """Return the policy that has this name.
+
+        The built-in policies of level 16 reserve no name.
+        """
         builtin = _BUILTIN_BY_NAME.get(name.lower())
         if builtin is not None and builtin.name not in LEVEL_16_POLICIES:
             return builtin
         return self.draft.policy_named(self.account, name)
 
     def find_policy(self, arn: str) -> PolicyRecord | None:
-        """The operator can give a name in place of the ARN."""
+        """Find a policy by its ARN. The operator can give a name instead."""
         if self.is_operator and not arn.startswith("arn:"):
             return self.find_policy_named(arn) or _BUILTIN_BY_NAME.get(arn.lower())
         name = arn.rpartition("/")[2]
@@ -165,7 +171,7 @@ class Scope:
         return record
 
     def provider(self, arn: str) -> ProviderRecord:
-        """The operator can give a URL in place of the ARN."""
+        """Return the provider with this ARN. The operator can give a URL instead."""
         url = arn.removeprefix(self.arn("oidc-provider/"))
         record = self.draft.provider_named(url.rstrip("/"))
         record = record or self.draft.provider_named(issuer_url(url))

@@ -31,7 +31,7 @@ _PERMISSION: Final = "iam:CreateAccessKey"
 
 
 def authorize_credentials(scope: Scope, actor: SignedCaller) -> None:
-    """Raises: AccessDenied."""
+    """Check that a signed-in person may get credentials for programs. Raises: AccessDenied."""
     principal = actor.caller.principal
     if principal.narrowing:
         raise AccessDenied(message="Narrowed credentials cannot get others. Sign in again.")

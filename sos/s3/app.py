@@ -212,7 +212,7 @@ class S3App:
         except ClientGone:
             status = 499  # only logged, because the client has disconnected
             if self._dispatch is None:
-                connection.abort()  # The request was held in vain.
+                connection.abort()  # The gateway did not start while the request was held.
         except (Corruption, Unavailable) as error:
             log.warning("s3.stream.cut", resource=record.resource, reason=str(error))
             status = 500
@@ -280,7 +280,7 @@ class S3App:
         """Turn the error that is being handled into a response."""
         failure = _as_s3_error(error, wire, record)
         record.error_code = failure.code
-        if self._dispatch is not None:  # A node that is starting has a finding of its own.
+        if self._dispatch is not None:  # A node that is still starting reports that separately.
             self._upload_health.failed(record, wire, failure, error)
         if failure.close:
             connection.close_after_response()
@@ -295,7 +295,7 @@ class S3App:
     def _with_extra_headers(
         self, response: Response, wire: WireHead, record: RequestRecord
     ) -> Response:
-        """Add the CORS headers, the served index and a rise of the level. Errors have them too."""
+        """Add the CORS headers, the served index and a raised feature level, also to an error."""
         headers = [*response.headers]
         if wire.method != "OPTIONS":
             headers += record.cors
@@ -334,7 +334,7 @@ class S3App:
                 body.is_throttled = True
                 return await api.answer(head, body, record)
         if self._dispatch is None and (head.method, head.path) == ("POST", "/"):
-            raise _starting()  # An STS client would not retry S3's answer, which is 405.
+            raise _starting()  # The S3 answer would be a 405, which an STS client does not retry.
         target = parse_target(head, self._settings)
         record.operation = target.label
         record.bucket = target.bucket
@@ -386,12 +386,16 @@ class S3App:
         return response
 
     def _holds(self, path: str, record: RequestRecord) -> bool:
-        """Health checks for MinIO take any answer as readiness. SOS's clients read the status."""
+        """Whether to hold a request until the gateway serves, instead of answering 503.
+
+        Health checks that were written for MinIO take any answer as readiness. SOS's own clients
+        read the status, so their requests are never held.
+        """
         is_own = record.is_private or path.startswith("/_sos/")
         return self._settings.holds_early_requests and not is_own
 
     async def _wait_for_start(self, body: RequestBody) -> None:
-        """Raises: ClientGone, which leaves the request unanswered."""
+        """Hold a request until the gateway serves. Raises: ClientGone to leave it unanswered."""
         body.is_throttled = True
         with suppress(TimeoutError):
             await asyncio.wait_for(self.start_ended.wait(), _HOLD_S_MAX)

@@ -78,7 +78,7 @@ class ChangeAudit:
         )
 
     def settle_key(self, outcome: str, **result: object) -> None:
-        """Record ``DONE`` or an error code for the first key that has no outcome yet."""
+        """Record ``DONE`` or an error code for the first key without an outcome."""
         assert len(self._outcomes) < len(self._keys)
         self._outcomes.append({"outcome": outcome, "result": _logged(result)})
 

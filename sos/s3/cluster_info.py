@@ -39,7 +39,10 @@ class ClusterInfo:
 
     @property
     def constants(self) -> ClusterConstants:
-        """The cluster must be formed. Raises: Unavailable if the local catalog is corrupt."""
+        """The constants of the formed cluster.
+
+        Raises: Unavailable if the local catalog is corrupt.
+        """
         if self._constants is None:
             formation = self._catalog.peek(_formation)
             self._constants = ClusterConstants(

@@ -95,7 +95,10 @@ def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
 
 
 def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
-    """Errors whose text can hold node addresses or file names get a fixed sentence."""
+    """Return the cause and the next step for a client.
+
+    An error whose text can contain node addresses or file names gets a fixed sentence.
+    """
     match error:
         case NoMajority():
             return "No majority of the cluster's nodes answers", "Please try again"

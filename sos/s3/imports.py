@@ -239,7 +239,7 @@ class BucketImports:
     ) -> Outcome:
         """Validate a document as a PUT of it does, and store it. Raises: ValueError, S3Error."""
         _require(len(new.document) <= XML_CONFIG_BYTES_MAX, "the document is larger than 1 MiB")
-        # Of all moves, only the conversion of a MinIO volume carries event rules.
+        # Only the conversion of a MinIO volume sends event rules. Other imports leave them out.
         is_event_rules = new.setting is BucketSetting.NOTIFICATION
         if is_event_rules:
             document = stored_setting(new.setting, new.document, name, is_stored=new.is_stored)

@@ -47,12 +47,15 @@ def only_slashes() -> InvalidArgument:
 
 
 async def resolve_key(session: CatalogSession, bucket: str, key: str) -> str:
-    """Raises: InvalidArgument, Unavailable."""
+    """Return ``key`` as ``bucket`` stores it. Raises: InvalidArgument, Unavailable."""
     return _stored(key) if await _must_drop(session, bucket, [key]) else key
 
 
 async def resolve_operation(session: CatalogSession, operation: ops.Operation) -> ops.Operation:
-    """The source of a copy follows the setting of its own bucket. Raises: S3Error, Unavailable."""
+    """Return ``operation`` with its keys as they are stored. Raises: S3Error, Unavailable.
+
+    The source of a copy follows the setting of its own bucket.
+    """
     if isinstance(operation, ops.RenameObject):
         return await _resolve_rename(session, operation)
     if isinstance(operation, ops.ListSnapshots):
@@ -67,7 +70,10 @@ async def resolve_operation(session: CatalogSession, operation: ops.Operation) -
 async def resolve_deletes(
     session: CatalogSession, bucket: str, request: DeleteRequest
 ) -> DeleteRequest:
-    """A key of only slashes becomes empty, and must fail by itself. Raises: Unavailable."""
+    """Return a DeleteObjects request with its keys as they are stored. Raises: Unavailable.
+
+    A key that consists only of slashes becomes empty. It then fails alone, without the other keys.
+    """
     if not await _must_drop(session, bucket, (entry.key for entry in request.entries)):
         return request
     entries = (replace(entry, key=without_leading_slash(entry.key)) for entry in request.entries)
@@ -77,7 +83,10 @@ async def resolve_deletes(
 async def resolve_transaction(
     session: CatalogSession, bucket: str, request: TransactionRequest
 ) -> TransactionRequest:
-    """Raises: S3Error, also if two spellings write one key; Unavailable."""
+    """Return a transaction with its keys as they are stored. Raises: S3Error, Unavailable.
+
+    Two writes that name one key in different spellings are an error.
+    """
     keys = [step.key for step in request.steps]
     keys += [step.source for step in request.steps if isinstance(step, CopyKey)]
     keys += [condition.key for condition in request.conditions]

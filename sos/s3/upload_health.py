@@ -1,8 +1,8 @@
 """Notices when a gateway refuses all uploads, whatever the cause.
 
-The evidence is what clients get: a series of 500 and 503 responses to uploads, which any success
-ends. A busy gateway that sheds load therefore reports nothing. Bodies that need a blob have a
-series of their own, because inline bodies take another path and may still succeed.
+The evidence is a *series* of 500 and 503 responses to uploads, which any successful upload ends. A
+busy gateway that sheds load therefore reports nothing. Bodies that need a blob have a series of
+their own, because inline bodies take another path and may still succeed.
 
 Clients give up, and load balancers avoid a failing node. While a series is open and no client is
 refused, the gateway therefore tries an upload itself. That keeps a lasting fault in the status, and
@@ -29,10 +29,10 @@ if TYPE_CHECKING:
     from sos.s3.http.request_body import RequestBody
     from sos.s3.request_log import RequestRecord
 
-# Copies are no evidence, because they also fail for the sake of their source.
+# Copies do not count, because they can also fail because of their source.
 _UPLOADS: Final = frozenset({"PutObject", "UploadPart", "PostObject"})
 _FAILURES: Final = (500, 503)
-# A series is reported from this length on, which an election or a stall of a disk does not reach.
+# A series is reported from this length on. Elections and disk stalls stay below it.
 REFUSALS_MIN: Final = 3
 DURATION_S_MIN: Final = 30.0
 CHECK_S: Final = 10.0
@@ -110,7 +110,7 @@ class UploadHealth:
             await self.check(try_upload)
 
     async def check(self, try_upload: Callable[[], Awaitable[None]]) -> None:
-        """Look for other evidence than the responses to clients."""
+        """Decide whether an open series continues, when no client's upload shows it."""
         if not (self._of_all or self._of_blobs) or self._is_receiving_long_upload():
             self._end_series()
         elif self._is_quiet():
@@ -122,13 +122,13 @@ class UploadHealth:
                 self._end_series()
 
     def _is_quiet(self) -> bool:
-        """Whether a series is open that no refusal has prolonged since the previous check."""
+        """Whether an open series has had no new refusal since the previous check."""
         now = self._clock.monotonic()
         open_series = filter(None, (self._of_all, self._of_blobs))
         return any(now - series.last_at >= CHECK_S for series in open_series)
 
     def _is_receiving_long_upload(self) -> bool:
-        """Whether an admitted upload advances. Long uploads can fill a gateway for many minutes."""
+        """Whether a long upload is making progress. Such uploads can fill a gateway for minutes."""
         now = self._clock.monotonic()
         is_receiving = False
         for record, running in self._running.items():

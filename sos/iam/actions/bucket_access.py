@@ -97,7 +97,10 @@ def remove_access(
 def _require_prefixes(
     record: IdentityRecord, grants: set[BucketGrant], bucket: str, prefixes: Names
 ) -> None:
-    """A grant is removed as it was added, because no prefix can be cut out of a wider grant."""
+    """Raise NoSuchEntity unless each prefix has a grant of its own.
+
+    A prefix cannot be cut out of a wider grant, so a grant must be removed as it was added.
+    """
     granted = sorted({grant.prefix for grant in grants if grant.bucket == bucket})
     for prefix in prefixes:
         if prefix not in granted:

@@ -26,7 +26,7 @@ from sos.s3.access.stored_principals import as_user
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000
 
-# Signature Version 4 separates the fields of a credential with the characters that are left out.
+# The pattern omits the characters that separate the fields of a Signature Version 4 credential.
 KEY_ID_PATTERN: Final = "(?! )[A-Za-z0-9 ._@+:~-]{3,128}(?<! )"
 KEY_ID_CHARACTERS: Final = "ASCII letters, digits, inner spaces and ._@+:~-"
 KeyId = Annotated[str, text_form(KEY_ID_PATTERN, f"3 to 128 {KEY_ID_CHARACTERS}")]
@@ -150,7 +150,7 @@ def edit_key(
 ) -> Single[AccessKey]:
     """Change a key. A null expiry time or an empty policy removes that limit."""
     key = _key(scope, name, access_key_id)
-    # A new secret ends the key's sessions, which repeating a script must not do.
+    # A new secret ends the key's sessions, so a script that sets the same secret changes nothing.
     if secret_access_key not in ("", with_plain_secret(key, scope.master_keys).secret_key):
         key = _with_secret(scope, key, secret_access_key)
     if expiration is not UNSET:
@@ -174,7 +174,10 @@ def narrowing_policy(document: str, access: Access | None, buckets: Names, prefi
 
 
 def require_deployer(owner: Principal, buckets: Names, remedy: str) -> None:
-    """Refuse a deploy key whose owner has no Allow of the action. SOSAdministrator has none."""
+    """Refuse a deploy key if no policy of its owner allows sos:DeployWebsite.
+
+    Even SOSAdministrator does not allow that action.
+    """
     grants = [
         statement
         for policy in owner.policies or ()

@@ -69,7 +69,7 @@ def find_policy(scope: Scope, name: str) -> PolicyRecord | None:
 
 
 def find_identity(scope: Scope, kind: IdentityKind, name: str) -> IdentityRecord | None:
-    """Unlike IAM, MinIO tells names apart by case."""
+    """Find a user or group by its exact name. Unlike IAM, MinIO distinguishes case."""
     record = scope.find_identity(kind, name)
     return record if record and record.name == name else None
 
@@ -168,7 +168,7 @@ def stored_key(scope: Scope, access_key: str) -> AccessKeyRecord:
 
 
 def expiry(expiration: datetime | None) -> datetime | None:
-    """MinIO's clients write "never" as the year 1 or 1970."""
+    """Return the expiry time, or None for "never", which MinIO's clients send as year 1 or 1970."""
     return expiration if expiration and expiration.timestamp() > 0 else None
 
 
@@ -195,6 +195,9 @@ def _put_identity(
 
 
 def _has_key(scope: Scope, owner: str, access_key: str) -> bool:
-    """A revoked key does not count: its id stays taken until the key is deleted."""
+    """Whether ``owner`` has this key, and it is not revoked.
+
+    The id of a revoked key stays taken until the key is deleted.
+    """
     owned = scope.draft.keys_of(scope.account, owner)
     return any(key.access_key == access_key and key.enabled for key in owned)

@@ -58,7 +58,8 @@ def end_subject_sessions(
 
 
 def _end_sessions(scope: Scope, owner_id: str, subject: str) -> None:
-    if not scope.draft.seals():  # A console login with a key has needed no seal.
+    # A console login with an access key needs no seal, so there may be none to store the ending in.
+    if not scope.draft.seals():
         rotate_seal(scope)
     seal = scope.draft.seals()[-1]
     ended_ms = max([scope.now_ms, *(ending.ended_ms + 1 for ending in seal.endings)])

@@ -61,7 +61,7 @@ class _Tokens(msgspec.Struct, frozen=True):
 
 
 class CodeFlow:
-    """Methods raise IssuerUnavailable or TokenRefused."""
+    """Runs sign-ins. Its methods raise IssuerUnavailable or TokenRefused."""
 
     def __init__(self, issuers: Issuers, clock: Clock) -> None:
         self._issuers = issuers
@@ -118,7 +118,11 @@ class CodeFlow:
 def requested_scopes(
     configured: tuple[str, ...], claim: str, discovery: Discovery, *, chooses: bool
 ) -> tuple[str, ...]:
-    """Return the scopes of a sign-in. Only listed ones are chosen: Keycloak refuses others."""
+    """Return the scopes to request for a sign-in.
+
+    With ``chooses`` and no configured scopes, SOS selects them. It selects only scopes that the
+    issuer lists, because Keycloak refuses others.
+    """
     scopes = configured
     if chooses and not configured:
         listed = discovery.scopes_supported or _NAME_SCOPES

@@ -55,7 +55,10 @@ class Issuer(NamedTuple):
         return cls(record.url, record.ca_certificate, *options)
 
     def is_named(self, url: str) -> bool:
-        """A final slash is ignored, because a provider's ARN cannot tell the two forms apart."""
+        """Whether ``url`` is this issuer's name.
+
+        A final slash is ignored, because a provider's ARN cannot distinguish the two forms.
+        """
         if url == _GOOGLE:
             url = f"https://{url}"
         return url.removesuffix("/") == self.url.removesuffix("/")
@@ -79,7 +82,7 @@ class _KeySet(msgspec.Struct, frozen=True):
 
 
 class _Failure(msgspec.Struct, frozen=True):
-    """RFC 6749, section 5.2."""
+    """The error response of a token endpoint (RFC 6749, section 5.2)."""
 
     error: str
 
@@ -197,7 +200,10 @@ def check_issuer(issuer: Issuer) -> None:
 
 
 def check_endpoint(issuer: Issuer, url: str) -> None:
-    """Only an issuer that uses plain HTTP itself may refer to it. Raises: IssuerUnavailable."""
+    """Refuse an endpoint with plain HTTP, unless the issuer uses it too.
+
+    Raises: IssuerUnavailable.
+    """
     is_downgrade = issuer.url.startswith("https://") and not url.startswith("https://")
     if is_downgrade or not _is_allowed_url(url, issuer.allows_http):
         raise IssuerUnavailable(f"The issuer's endpoint {url!r:.200} is not an HTTPS URL.")
@@ -254,7 +260,10 @@ def _route(issuer: Issuer, url: str) -> tuple[str, dict[str, str]]:
 
 
 async def fetch_discovery(issuer: Issuer) -> Discovery:
-    """Raises: IssuerUnavailable."""
+    """Fetch the discovery document, and check that it names ``issuer``.
+
+    Raises: IssuerUnavailable.
+    """
     discovery = await request(issuer, issuer.url.removesuffix("/") + DISCOVERY_PATH, Discovery)
     if not issuer.is_named(discovery.issuer):
         raise IssuerUnavailable(

@@ -153,7 +153,10 @@ def check_lifetime(token: UnverifiedToken, clock: Clock) -> None:
 
 
 def check_client(token: UnverifiedToken, client_id: str) -> None:
-    """A sign-in takes only its client's ID tokens, also from an issuer that accepts ``azp``."""
+    """Check that a sign-in's ID token was issued to the console's client. Raises: TokenRefused.
+
+    This also applies if the issuer is configured to accept ``azp`` in place of the audience.
+    """
     if client_id not in token.audiences:
         raise TokenRefused(f"This is no ID token for {client_id!r}: it has another audience.")
     if token.claims.get("azp") not in (None, client_id):

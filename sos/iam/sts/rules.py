@@ -137,7 +137,10 @@ class SessionRules:
         return self._narrowed(claims, request)
 
     def _check_not_ended(self, identity: WebIdentity, claims: SessionClaims) -> None:
-        """A client renews its session by itself, so its old token must stop working too."""
+        """Refuse a token that was issued before an administrator ended its subject's sessions.
+
+        An SDK renews its session automatically, so the old token must stop working too.
+        """
         ended_ms = last_ended_ms(self._reader, claims.provider_id, claims.subject, claims.context)
         if "iat" in identity.claims and identity.claims["iat"] < ended_ms // 1000:
             raise InvalidIdentityToken(
@@ -148,7 +151,10 @@ class SessionRules:
     def _check_duration(
         self, role: IdentityRecord, claims: SessionClaims, context: Mapping[str, str]
     ) -> None:
-        """MinIO has no trust policies, so a Deny among a session's rights limits its duration."""
+        """Apply the Denies on the session's duration in the role's own policies.
+
+        MinIO has no trust policies, so configurations for MinIO put that limit there.
+        """
         account = principal_of(role.account, self._view.formation().owner_id)
         session = as_role(account, self._reader, role, claims.name)
         session = session.with_context(dict(claims.context))
@@ -164,7 +170,10 @@ class SessionRules:
     def _own_session(
         self, caller: Caller, request: AssumeRole, context: Mapping[str, str]
     ) -> SessionClaims:
-        """The request's tags do not become principal tags, because those could add rights."""
+        """Return a session of the caller itself, for an AssumeRole that names no role.
+
+        The request's tags do not become principal tags, because those could add rights.
+        """
         decision = decide(caller.principal, "sts:AssumeRole", "*", context)
         if decision.is_explicit_deny:
             raise AccessDenied(message=f"sts:AssumeRole is not allowed: {decision.reason}.")

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class TokenService:
-    """Each action raises S3Error or Unavailable."""
+    """Answers the STS actions. Each raises S3Error or Unavailable."""
 
     def __init__(
         self,
@@ -165,7 +165,10 @@ class TokenService:
 
 
 def registered_provider(view: View, url: str) -> ProviderRecord:
-    """Raises: TokenRefused."""
+    """Return the provider for a token's issuer, with or without a final slash.
+
+    Raises: TokenRefused.
+    """
     reader = IdentityReader(view)
     bare = url.removesuffix("/")
     provider = reader.provider_named(bare) or reader.provider_named(f"{bare}/")

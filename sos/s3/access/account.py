@@ -150,7 +150,10 @@ class AccountAuthorization:
         return result in (Rejection.ACCESS_CHANGED, Rejection.INVALID_ACCESS_KEY)
 
     def _actions(self) -> Iterator[str]:
-        """Each setting of a new bucket needs its own permission (S3 API: CreateBucket)."""
+        """Yield the required actions.
+
+        Each setting of a new bucket needs one (S3 API: CreateBucket).
+        """
         operation = self._operation
         if not isinstance(operation, ops.CreateBucket):
             return  # ``listable`` and ``mirrorable`` authorize the lists.

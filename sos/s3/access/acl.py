@@ -118,8 +118,9 @@ def grants_of(acl: str) -> tuple[AclGrant, ...]:
 
 
 def _stored(grants: Iterable[AclGrant]) -> str:
-    """Serialize ``grants`` without duplicates. A final comma distinguishes this from a canned
-    name.
+    """Serialize ``grants`` without duplicates.
+
+    A final comma distinguishes the result from the name of a canned ACL.
     """
     pairs = [f"{permission.value}={grantee}," for grantee, permission in dict.fromkeys(grants)]
     return "".join(pairs) or ","

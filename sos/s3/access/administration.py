@@ -38,7 +38,8 @@ def bucket_denial(
     """Return the explicit Deny of ``action`` on the bucket or on a key with ``prefix``, or ""."""
     if caller.is_root:
         return ""
-    # An administrator acts for the owner. For other accounts, some actions skip the bucket policy.
+    # Evaluate the caller as the owner. For another account, some actions would be refused without a
+    # look at the bucket policy, and its Deny would go unnoticed.
     rules = rules._replace(owner=caller.principal.account)
     if ACTIONS.get(action) == OBJECT:
         decision = decide_on_prefix(caller.principal, rules, action, prefix, context)

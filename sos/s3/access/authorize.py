@@ -4,16 +4,13 @@
 request, and ``fence`` on each command that it proposes. ``sos.s3.access.evaluation`` evaluates
 policies and ACLs.
 
-A bucket whose access settings have never changed has access epoch 0. Only its owner may use it, so
-the common case needs one comparison. That shortcut never applies to a restricted caller, whose
-identity or session policies must allow each request.
+A bucket whose access settings have never changed has access epoch 0. Only its owner may use it,
+which apply checks by itself, so the common case needs one comparison. That shortcut never applies
+to a restricted caller, whose identity or session policies must allow each request, even for a
+missing bucket.
 
 The ``Authorizer`` checks the limits of the access key beforehand. They are checked again here if
 the caller has changed in a view.
-
-A bucket whose access settings have never changed has epoch 0 and admits only its owner, which apply
-checks by itself. A caller with identity or session policies is always authorized first, even for a
-missing bucket.
 """
 
 from __future__ import annotations
@@ -129,7 +126,7 @@ class RequestAuthorization:
 
     @property
     def handler_retries(self) -> bool:
-        """Whether the handler must retry by itself, because the access rules shape its command."""
+        """Whether the handler must retry, because the access rules set its command's fields."""
         return isinstance(self._operation, _HANDLER_RETRIES)
 
     def require(self, check: Check) -> None:

@@ -1,8 +1,9 @@
 """Decides which buckets a caller sees in ListBuckets and in the console.
 
 A caller with ``s3:ListAllMyBuckets`` sees the account's buckets, within the limits of its key. Any
-other caller sees those that were granted to it by name, and that it may browse. A wildcard reveals
-no name, because that would replace the permission. MinIO mode has MinIO's rule instead.
+other caller sees the buckets that were granted to it by name, and that it may browse. A grant by
+wildcard reveals no bucket, because it would otherwise replace that permission. MinIO mode follows
+MinIO's rule instead.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _BROWSE: Final = "ListObjectsV2"
 
 
 class BucketListing:
-    """The buckets that one principal sees with one key. ``decision`` is that on ``LIST_ALL``."""
+    """The buckets that one principal sees with one key. ``decision`` is for ``LIST_ALL``."""
 
     def __init__(
         self,

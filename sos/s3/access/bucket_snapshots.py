@@ -28,7 +28,8 @@ _ON_EVERY_KEY: Final[dict[type, tuple[str, ...]]] = {
 }
 _TAKE_OWNERSHIP: Final = "s3:putbucketownershipcontrols"
 PUT_WEBSITE: Final = "s3:putbucketwebsite"
-PAUSE_LIFECYCLE: Final = "s3:putlifecycleconfiguration"  # Its holder could disable the rules.
+# Pausing needs this action, because a caller who has it could also disable the rules.
+PAUSE_LIFECYCLE: Final = "s3:putlifecycleconfiguration"
 
 
 def check_snapshot_operation(
@@ -52,7 +53,8 @@ def check_snapshot_operation(
         target = ARN_PREFIX + operation.target
         if not decide(principal, "s3:createbucket", target, context).is_allowed:
             _deny(f"s3:createbucket on {target}")
-    # With ACLs, objects of other accounts may be unreadable. Their copies belong to the bucket.
+    # With ACLs, the caller may be unable to read the objects of other accounts. A fork or rollback
+    # would give it copies that belong to the bucket's owner.
     takes_objects = rules.has_acls and isinstance(operation, ops.ForkBucket | ops.RollbackBucket)
     if takes_objects and not may(
         principal, rules, Permission(_TAKE_OWNERSHIP, rules.name), context
@@ -87,7 +89,10 @@ def check_bucket_action(
 def _check_no_read_is_denied(
     principal: Principal, rules: BucketRules, context: Mapping[str, str]
 ) -> None:
-    """A mirror needs no permission of S3's, but must not be a way around a Deny."""
+    """Refuse a mirror if a policy denies its key a read.
+
+    A mirror needs no S3 permission besides its own action, but must not be a way around a Deny.
+    """
     on_keys = (decide_on_prefix(principal, rules, action, "", context) for action in _READ)
     listing = Permission(LIST, rules.name)
     if is_denied(principal, rules, listing, context) or any(d.is_explicit_deny for d in on_keys):

@@ -111,7 +111,10 @@ def rights_of_limits(key: AccessKeyRecord) -> Iterator[Right]:
 
 
 class EffectCheck:
-    """Asks about one principal. ``rules`` are those of the right's bucket, if it exists."""
+    """Checks the rights of one principal.
+
+    ``rules`` are those of the right's bucket, if it exists.
+    """
 
     def __init__(self, principal: Principal, context: Mapping[str, str]) -> None:
         self._principal = principal
@@ -156,7 +159,7 @@ class EffectCheck:
     ) -> list[Decision]:
         """Return the decisions that allow some of ``right``: one for each policy, or for an ACL.
 
-        The policies with the names in ``ignored`` only deny.
+        The Allows of the policies named in ``ignored`` are skipped, but their Denies still apply.
         """
         target = right.target
         if rules is not None and not rules.can_hold(target.key or target.prefix):

@@ -97,11 +97,11 @@ class SourceAccess(Enum):
     READABLE = auto()
     MISSING = auto()
     DENIED = auto()  # by a Deny statement, whether or not the object exists
-    HIDDEN = auto()  # nothing lets the caller read it, or learn that it is missing
+    HIDDEN = auto()  # no grant lets the caller read the object, or learn that it is missing
 
 
 class SharedState(NamedTuple):
-    """What the authorizations of all requests of a gateway use."""
+    """The state that all authorizations in one gateway share."""
 
     cluster: ClusterInfo
     clock: Clock
@@ -206,7 +206,10 @@ class Evaluator:
             check_snapshot_operation(self.principal, rules, self._operation, context)
 
     def _implies_tagging(self, rules: BucketRules) -> bool:
-        """In MinIO mode, a copy keeps its tags without a grant, unless tags decide on access."""
+        """Whether a copy may keep its tags without a grant.
+
+        MinIO mode allows that, unless a policy depends on tags.
+        """
         return self._shared.minio_compat and not any(
             source.uses_object_tags or source.uses_document_keys
             for source in (self.principal, rules.policy)
@@ -217,7 +220,9 @@ class Evaluator:
         """Check that the caller may read the snapshot, and that it exists. Raises: NotAllowed."""
         bucket = found = lookups.bucket(view, alias)
         if found is None and (names := split_alias(alias)):
-            bucket = view.bucket(names[0])  # Others must not learn which snapshots it has.
+            # Authorize against the real bucket first, so that a caller without the permission
+            # cannot learn which snapshots exist.
+            bucket = view.bucket(names[0])
         if bucket is not None:
             try:
                 check_bucket(self.key, bucket.name)
@@ -286,7 +291,8 @@ class Evaluator:
             self.check_grantees(view, acl)
         self._new_object_acl = stored_acl(self.principal, rules, acl)
         if self._shared.minio_compat and self.principal.account == NOBODY:
-            # As its owner, every anonymous client could read the object, unlike the bucket's owner.
+            # Give the object to the bucket's owner. If the anonymous account owned it, every
+            # anonymous client could read it, and the bucket's owner could not.
             self._new_object_acl = ""
 
     def check_grantees(self, view: View, acl: str) -> None:
@@ -410,7 +416,10 @@ class Evaluator:
         return record
 
     def _check_later_states(self, view: View, past: BucketRecord, permission: Permission) -> None:
-        """Deny the past of a key whose later tags or ACL deny it. Raises: NotAllowed."""
+        """Refuse a read of an old object if a later state's tags or ACL deny it.
+
+        Raises: NotAllowed.
+        """
         rules = self.rules_of(view, past)
         principal = self.principal
         for record in later_states(view, principal, rules, past, permission.key):

@@ -127,7 +127,7 @@ class _Question:
         self._view = view
         self._principal = principal
         self._action = action
-        self._actions = [action]  # with those that the request needs besides
+        self._actions = [action]  # and any other actions that the request needs
         self._policies = list(principal.policies or ())
         self._notes: list[str] = []
 
@@ -161,7 +161,7 @@ class _Question:
         return decision
 
     def note_listed_buckets(self, *, minio_compat: bool) -> None:
-        """ListBuckets can succeed without its action."""
+        """Note which buckets ListBuckets shows to a caller that lacks its action."""
         key = unlimited_key(NO_KEY, self._principal.account)
         listing = BucketListing(self._principal, key, {}, RulesCache())
         if buckets := listing.visible(self._view, minio_compat=minio_compat):

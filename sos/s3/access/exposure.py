@@ -56,7 +56,7 @@ class ObjectAcls:
     def add(
         self, rules: BucketRules, key: str, record: ObjectRecord, context: Mapping[str, str]
     ) -> bool:
-        """Account for a version that has an ACL or an owner. Return whether that was costly."""
+        """Record a version with an ACL or an owner. Return whether that needed an evaluation."""
         likeness = record.acl, record.owner
         is_new = likeness not in self._public_grants
         if is_new:

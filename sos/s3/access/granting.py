@@ -22,6 +22,6 @@ GRANTING_ACTIONS: Final = (
 
 
 def own_paths(principal: Principal) -> set[str]:
-    """Return the ARN paths that name only the principal, on which ``CREATE_KEY`` gains nothing."""
+    """Return the ARN paths that name only the principal. ``CREATE_KEY`` on these adds no rights."""
     name = principal.context.get("aws:username")
     return {principal.arn.split(":", 5)[-1], f"user/{name}", f"user/*/{name}"}

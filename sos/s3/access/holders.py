@@ -1,8 +1,8 @@
-"""Enumerates the holders of rights: everything as which a signed request can act. Pure.
+"""Enumerates the holders of rights: the users, roles, keys and sign-on groups. Pure.
 
-Every report on who has access starts here. The holders are derived from the tables of identities,
-and ``holders_in`` is closed over their records, so a new kind of record cannot be left out.
-An issuer that a node's variables declare is an ordinary record too.
+Every report on who has access starts here. The holders are derived from the tables of identities.
+``holders_in`` matches every type of record, so the type checker catches a new type that is left
+out. An issuer that a node's environment variables declare is an ordinary record too.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class KeyHolder:
 
     @property
     def is_enabled(self) -> bool:
-        """False also if the key's user is disabled or deleted. The expiry is not considered."""
+        """Whether the key and its user are enabled. The key's expiry is not considered."""
         return self.key.is_usable and (self.user.enabled if self.user else not self.key.user)
 
     def principal(self, rows: RowReader, session_name: str = "") -> Principal:
@@ -185,7 +185,7 @@ def holders_of(rows: RowReader, account: AccountId) -> Iterator[Holder]:
 def record_page(rows: RowReader, after: bytes, limit: int) -> tuple[list[AnyRecord], bytes]:
     """Return the next ``limit`` records of all accounts for ``holders_in``, and the next position.
 
-    The first position is empty, and so is the one behind the last page.
+    The position is empty for the first page. The last page returns an empty position.
     """
     page = list(islice(_records(rows, after), limit))
     return [record for _, record in page], page[-1][0] if len(page) == limit else b""

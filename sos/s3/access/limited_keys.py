@@ -99,7 +99,10 @@ def check_bucket(key: AccessKeyRecord, bucket: str) -> None:
 
 
 def _check_may_read_snapshots(key: AccessKeyRecord) -> None:
-    """The ``Evaluator`` checks the snapshot's bucket, which only the catalog knows."""
+    """Refuse snapshots to a key with an access level or a prefix limit.
+
+    The ``Evaluator`` checks the bucket limit, because only the catalog knows a snapshot's bucket.
+    """
     if key.read_only or key.objects_only or key.prefixes:
         raise KeyLimitExceeded(
             "snapshots need an access key with the level admin and no prefix limit"

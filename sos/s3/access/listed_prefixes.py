@@ -9,7 +9,8 @@ from sos.s3.access.actions import LIST
 from sos.s3.access.policy.model import Policy
 from sos.s3.access.policy.patterns import WILDCARD
 
-# Under these operators, a listing without a prefix fares like one whose prefix no value matches.
+# With these operators, a listing without a prefix gets the same result as a listing whose prefix
+# matches no value.
 _OPERATORS: Final = frozenset({"StringLike", "StringNotLike", "StringEquals", "StringNotEquals"})
 
 

@@ -1,4 +1,4 @@
-"""Finds the states of an object by which a read through a snapshot's alias is judged. Pure.
+"""Finds the states of an object that decide a read through a snapshot's alias. Pure.
 
 The caller needs the permission on the old object, and on each of its later states. So a snapshot
 does not undo a restriction that was added since, even after the object is deleted or overwritten.
@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 
 def without_old_acl(principal: Principal, rules: BucketRules, old: ObjectRecord) -> ObjectRecord:
-    """An old ACL may have been revoked. It still lets the bucket's owner read others' objects."""
+    """Return an old object without its ACL, which may have been revoked since.
+
+    The bucket's owner keeps the ACL, which it needs to read the objects of other accounts.
+    """
     is_owner = principal.account == rules.owner and not principal.is_restricted
     return old if is_owner else replace(old, acl="")
 

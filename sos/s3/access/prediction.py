@@ -167,7 +167,11 @@ def predict(
     is_best_case: bool = True,
     record: ObjectRecord | None = None,
 ) -> Decision:
-    """Decide ``action``. In the best case a denial is certain, and otherwise a grant is."""
+    """Decide ``action`` for a request of which only ``known`` and ``target`` are known.
+
+    With ``is_best_case``, unknown facts count in the caller's favour, so a denial is certain.
+    Otherwise they count against the caller, so a grant is certain.
+    """
     context = {**known, **principal.context}
     key = ""
     below = None

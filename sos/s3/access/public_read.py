@@ -150,7 +150,8 @@ def restored_block(
 ) -> PublicAccessBlock:
     """Return the block for a bucket that was made private, and now has ``policy``.
 
-    The default block returns if ``allowing_public_policy`` left it so, and no statement needs that.
+    Restore the default block if ``allowing_public_policy`` produced the current block from it, and
+    no public statement remains.
     """
     was_default = block == allowing_public_policy(BLOCKED)
     return BLOCKED if was_default and not public_statements(policy, bucket) else block

@@ -41,9 +41,9 @@ class AccessSettings(Protocol):
 
 
 async def make_public(settings: AccessSettings, prefix: str, refusal: type[Exception]) -> None:
-    """Let everyone read below ``prefix``. The block returns if a write raises ``refusal``.
+    """Let everyone read the keys that start with ``prefix``.
 
-    Raises: ValueError, Conflict.
+    If a write raises ``refusal``, restore the public access block. Raises: ValueError, Conflict.
     """
     before = await settings.read()
 
@@ -76,7 +76,11 @@ async def make_private(settings: AccessSettings) -> None:
 async def _change(
     settings: AccessSettings, change: Callable[[Access], Access], *, is_block_first: bool
 ) -> None:
-    """The order keeps a public policy from a block, which would suspend other accounts' grants."""
+    """Apply ``change`` with one write for each setting, and retry after a concurrent change.
+
+    The caller chooses the order so that a public policy and a block never coexist. Together they
+    would suspend the policy's grants to other accounts.
+    """
     for _ in conflict_attempts(settings.slowdown):
         old = await settings.read()
         new = change(old)

@@ -34,7 +34,8 @@ class ReadablePrefixes:
     __slots__ = ("_by_client", "_principal", "_uses_address")
 
     def __init__(self, principal: Principal) -> None:
-        self._principal = principal.slashless or principal  # The stricter one suits every bucket.
+        # The slashless form is the stricter one, so it is safe in every bucket.
+        self._principal = principal.slashless or principal
         self._uses_address = "aws:sourceip" in principal.condition_keys
         self._by_client: dict[tuple[str, str], _Prefixes] = {}
 

@@ -51,7 +51,7 @@ _ABILITIES: Final = {
     "configure": _CONFIGURE,
     "mirror": ("OpenMirrorRound",),
 }
-# Only where none of those holds, so that "nothing" is true.
+# Evaluated only if none of ``_ABILITIES`` holds, so that a summary of "nothing" is true.
 _OTHERS: Final = {"other operations": tuple(OPERATIONS)}
 _DESTRUCTIVE: Final = frozenset({"delete versions", "delete snapshots", "configure"})
 _KEY_SCOPES: Final = (KeyScope.OBJECT, KeyScope.EACH_KEY, KeyScope.LISTING)
@@ -107,8 +107,9 @@ class RightsSummary:
     ) -> Iterator[tuple[str, Hashable] | None]:
         """Yield each bucket that matches and may allow more than ``*``, with its class.
 
-        In the buckets of one class, statements of the same names decide alike. A step that finds
-        no bucket yields None, so that the caller can run other work or give up.
+        In all buckets of one class, the principal has the same rights and the statements have the
+        same Sids. A step that finds no bucket yields None, so that the caller can run other work or
+        give up.
         """
         names = yield from self._candidates(buckets)
         for name in sorted(names):
@@ -150,7 +151,8 @@ class RightsSummary:
             return False
         principal = self._principal
         context = self._context
-        # In the whole bucket, a policy that grants one folder would be the stronger grant.
+        # Also try a key outside all named folders. For the whole bucket, a policy that grants one
+        # folder would take precedence and hide the ACL's grant.
         targets = (Target(rules.name), Target(rules.name, prefix=_OTHER_FOLDER))
         return any(
             predict(principal, rules, action, KeyScope.OBJECT, target, context, record=record).grant
@@ -358,7 +360,8 @@ class RightsSummary:
     ) -> list[Target] | None:
         """Return targets that stand for all keys or listings in ``folders``, or None if none do.
 
-        Each folder gives its own name, and the rest of it that no longer folder covers.
+        Each folder yields two targets: the key that equals its name, and the keys in it that are in
+        no deeper folder.
         """
         if not is_listing:
             names = [Target(bucket, key=folder) for folder in folders]
@@ -404,7 +407,7 @@ class RightsSummary:
         )
 
     def _is_void(self, operation: str, target: Target, rules: BucketRules) -> bool:
-        """Whether the operation is granted on ``target`` only for keys that it cannot hold."""
+        """Whether the grant on ``target`` covers only keys that the bucket cannot hold."""
         if start := target.key or target.prefix:
             return not rules.can_hold(start)
         folders = self._folders(rules.name, rules) if rules.drops_leading_slash else []

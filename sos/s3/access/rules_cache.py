@@ -50,7 +50,12 @@ class RulesCache:
         return rules
 
     def _source_drops_slash(self, view: View, bucket: BucketRecord) -> bool:
-        """Apply does not read a source's description, so this setting raises no access epoch."""
+        """Whether the source of a mirror's bucket drops leading slashes.
+
+        Apply does not read a source's description, so a change of this setting raises no access
+        epoch. The result therefore has its own cache, which follows the checksum of the mirror's
+        record.
+        """
         known = self._sources.get(bucket.bucket_id)
         if known is not None and known.position == view.position:
             return known.drops_leading_slash
@@ -75,12 +80,11 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
     if bucket.is_mirror and (mirror := view.get(MIRRORS, bucket.name)):
         current = MirrorProtection(view, bucket, mirror).current()
         policy = current.documents.get(BucketSetting.POLICY)
-        # The keys are those that the source stores, so Denies must cover them as they do there.
+        # A mirror has the source's keys, so its Denies must cover them as they do at the source.
         drops_slash = drops_slash or source_drops_leading_slash(mirror)
     rules = rules_in(stored, bucket.name, policy)
-    if (
-        drops_slash and rules.policy and rules.policy.has_slash_denies
-    ):  # Only a mirror can have both.
+    # Only a mirror can both drop leading slashes and have a Deny on keys with such a slash.
+    if drops_slash and rules.policy and rules.policy.has_slash_denies:
         rules = rules._replace(policy=rules.policy.slashless())
     return rules._replace(
         owner=bucket.owner,

@@ -88,7 +88,10 @@ def _is_public_read(statement: Statement) -> bool:
 
 
 def _without_name(statement: Statement, bucket: str) -> object:
-    """Describe a statement. The bucket's name stays if a resource has it only as a pattern."""
+    """Return a value that is equal for statements that differ only in their bucket's name.
+
+    The name stays in the value if a resource matches the bucket only through a pattern.
+    """
     elements = json.loads(statement.text)
     elements.pop("Sid", None)
     field = "NotResource" if statement.is_not_resources else "Resource"
@@ -97,5 +100,6 @@ def _without_name(statement: Statement, bucket: str) -> object:
     elements[field] = [
         arn.removeprefix(own) if arn.partition("/")[0] == own else (bucket, arn) for arn in arns
     ]
-    # The text shows neither whom its names are bound to, nor whether its version has variables.
+    # The text does not show the identities that its ARNs are bound to, or whether "${" starts a
+    # variable.
     return elements, sorted(statement.principals or ()), bucket if "${" in statement.text else ""

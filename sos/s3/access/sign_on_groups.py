@@ -78,7 +78,11 @@ def policy_names(reader: IdentityReader, policy_ids: Sequence[str]) -> dict[str,
 
 
 def named_by_claim(reader: IdentityReader, name: str) -> str | None:
-    """The path must be ``/``, so that the right to create policies under a path grants nothing."""
+    """Return the id of the policy that a claim with this name selects, or None.
+
+    The policy's path must be ``/``. Otherwise the right to create policies under some path would be
+    enough to grant rights to people who sign in.
+    """
     # An existing group must not gain a right because a release adds a policy with its name.
     if name in BUILTIN_POLICIES and name not in LEVEL_16_POLICIES:
         return name

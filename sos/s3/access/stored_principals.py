@@ -94,7 +94,11 @@ def administrator_context(reader: IdentityReader, mapped_ids: Iterable[str]) -> 
 
 
 def _without_administration(policy: Policy) -> Policy:
-    """Whoever can name a group at the issuer can put any policy's name into a claim."""
+    """Remove the administrative actions from a policy's Allows.
+
+    Anyone who can create a group at the issuer can put any policy's name into a claim, so a name
+    alone must not make an administrator.
+    """
     if not policy.administers:
         return policy
     statements = [

@@ -61,6 +61,7 @@ def _resolved(statement: Statement, start: str, known: Mapping[str, str]) -> Sta
     matches_all = any(prefix is not None and start.startswith(prefix) for prefix in prefixes)
     matches_some = any(_may_match(resource, start, known) for resource in resources)
     if statement.is_not_resources:
+        # NotResource matches all keys if the list matches none, and some if the list misses some.
         matches_all, matches_some = not matches_some, not matches_all
     widened = replace(statement, resources=(), is_not_resources=True)
     uses_object = any(key.startswith(_OBJECT_KEYS) for key in statement.condition_keys)

@@ -17,7 +17,11 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Caller:
-    """``sos.s3.auth.callers`` creates callers. Only ``valid_at`` and ``is_outdated`` change."""
+    """An authenticated access key or session, with its rights.
+
+    ``sos.s3.auth.callers`` creates callers. Only ``valid_at`` and ``is_outdated`` change
+    afterwards.
+    """
 
     access_key: AccessKeyId  # as the request names it
     secret_key: str = field(repr=False)
@@ -67,7 +71,7 @@ class Caller:
 
     @property
     def title(self) -> str:
-        """Who this is, in words that stay meaningful after the credentials are gone."""
+        """A description of the caller that stays meaningful after its credentials are gone."""
         session = self.session
         if session is not None and self.role is not None:
             return f"role {self.role.name}/{session.subject or session.name}"
@@ -78,7 +82,7 @@ class Caller:
         return "root" if self.key.root else f"key {self.key.access_key}"
 
     def check_expiry(self, now_ms: int) -> None:
-        """Raises: ExpiredToken, InvalidAccessKeyId."""
+        """Refuse expired credentials. Raises: ExpiredToken, InvalidAccessKeyId."""
         if not self.expires_ms or now_ms < self.expires_ms:
             return
         if self.session is not None:

@@ -38,7 +38,9 @@ if TYPE_CHECKING:
 
 
 class Callers:
-    """Methods raise InvalidAccessKeyId or InvalidToken if the view does not accept the caller.
+    """Resolves and refreshes callers.
+
+    Its methods raise InvalidAccessKeyId or InvalidToken if the view does not accept the caller.
 
     ``refresh`` raises SignatureDoesNotMatch if the key now has another secret. Methods that
     decrypt a secret also raise MasterKeyUnavailable.

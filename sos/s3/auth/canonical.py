@@ -59,8 +59,9 @@ def _as_text(raw: bytes) -> str:
 
 
 def canonical_paths(head: RequestHead) -> list[bytes]:
-    """Return the path as sent, and re-encoded if that differs. Clients disagree on what to
-    escape.
+    """Return the path as sent, and re-encoded if that differs.
+
+    Clients disagree on what to escape.
     """
     path = head.path.encode("utf-8", "surrogateescape")
     if _ODD_IN_PATH.search(head.path):

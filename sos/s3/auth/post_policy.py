@@ -104,7 +104,10 @@ def _as_json(text: str) -> str:
 
 
 def _unique_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """A repeated name would silently replace a condition. Raises: InvalidPolicyDocument."""
+    """Build a JSON object. Raises: InvalidPolicyDocument for a repeated name.
+
+    A repeated name would silently replace a condition.
+    """
     if len({name.lower() for name, _ in pairs}) < len(pairs):
         raise _invalid("An object has a repeated name.")
     return dict(pairs)

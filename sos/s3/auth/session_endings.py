@@ -1,7 +1,8 @@
 """Decides whether an administrator has ended a person's session. Pure.
 
-A token records the cluster's last ending at the time of its issue. A later ending of its person
-invalidates the token, so the result does not depend on the clocks of nodes.
+An *ending* is an administrator's order to end one person's sessions. A token records the cluster's
+newest ending at the time of its issue. Any later ending for that person invalidates the token, so
+the result does not depend on the clocks of nodes.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def with_last_ending(claims: SessionClaims, newest: TokenSeal) -> SessionClaims:
 
 
 def is_ended(reader: IdentityReader, claims: SessionClaims, user_id: str) -> bool:
-    """``user_id`` is that of the owner of the session's parent key, if there is one."""
+    """Whether the session has been ended. ``user_id`` is the owner of its parent key, if any."""
     ended_ms = last_ended_ms(reader, claims.provider_id or user_id, claims.subject, claims.context)
     return ended_ms > int(dict(claims.context).get(LAST_ENDING, 0))
 

@@ -83,7 +83,8 @@ def seal_token(claims: SessionClaims, seal: bytes, entropy: bytes) -> Credential
     token = _encode(sealed)
     if len(token) > TOKEN_CHARS_MAX:
         without_groups = tuple(pair for pair in claims.context if pair[0] != GROUPS)
-        if without_groups != claims.context:  # Unknown groups cannot add a right.
+        # Dropping the groups is safe: a condition on unknown groups can deny, but never allow.
+        if without_groups != claims.context:
             smaller = msgspec.structs.replace(claims, context=without_groups)
             return seal_token(smaller, seal, entropy)
         raise TokenTooLarge(

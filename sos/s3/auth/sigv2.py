@@ -134,9 +134,10 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
 
 
 def _refuse_unsigned_values(head: RequestHead, signed: Mapping[str, str]) -> None:
-    """The signature covers one value of each ``x-amz-*`` name. Raises: AccessDenied for another.
+    """Raise AccessDenied if an ``x-amz-*`` name has a second value.
 
-    An empty signed value counts as not set, so a second value would take effect unsigned.
+    The signature covers only one value of each name. An empty signed value counts as not set, so a
+    second value would take effect unsigned.
     """
     for name, value in head.query:
         lower = name.lower()

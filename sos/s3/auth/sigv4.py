@@ -266,9 +266,7 @@ def parse_authorization(
 
 @value(kw_only=False)
 class _Credential:
-    """An ``Authorization`` header without its signature. It rarely changes within a client's
-    day.
-    """
+    """An ``Authorization`` header without its signature. A client sends the same one all day."""
 
     access_key: str
     date: str
@@ -434,9 +432,7 @@ def _parse_query(
 
 
 def parse_scope(credential: str, expected_service: str = "s3") -> tuple[str, str, str] | str:
-    """Return the access key, date and region of a credential, or an error message if it is
-    invalid.
-    """
+    """Return the access key, date and region of a credential, or else an error message."""
     fields = credential.rsplit("/", 4)
     if len(fields) != 5 or not fields[0]:
         return (
@@ -551,8 +547,9 @@ def _header_payload(head: RequestHead) -> Payload:
 
 
 def _presigned_payload(head: RequestHead, signed_headers: tuple[str, ...]) -> Payload:
-    """Use the signed header or parameter, or else UNSIGNED-PAYLOAD. An unsigned header is
-    ignored.
+    """Use the signed header or parameter, or else UNSIGNED-PAYLOAD.
+
+    An unsigned header is ignored.
     """
     if "x-amz-content-sha256" in signed_headers:
         return parse_payload(head.headers.get("x-amz-content-sha256", ""))
@@ -644,9 +641,7 @@ def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Signatu
 
 
 def _check_all_signed(claim: Claim, head: RequestHead) -> None:
-    """Require ``host`` and all ``x-amz-*`` headers to be signed, so that nobody else can add
-    them.
-    """
+    """Require ``host`` and all ``x-amz-*`` headers to be signed, so that nobody can add them."""
     unsigned = head.headers.keys() - claim.signed_headers
     loose = [name for name in unsigned if name.startswith(("x-amz-", *TIGRIS_SELECTORS))]
     if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):

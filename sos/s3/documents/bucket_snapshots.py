@@ -130,7 +130,7 @@ def lost_data_error(key: str) -> S3Error:
 def task_json(
     task: BucketTask, differences: Sequence[ProtectionDifference] = (), *, may_list: bool = False
 ) -> Json:
-    """Only a caller who ``may_list`` the bucket gets the keys of lost objects."""
+    """Render a task. Only a caller who ``may_list`` the bucket gets the keys of lost objects."""
     lost_objects = task.lost_objects if may_list else ()
     error = None
     if cause := task_error(task):

@@ -123,9 +123,7 @@ class BucketHandlers:
         return Rejection.BUCKET_ALREADY_EXISTS
 
     async def _has_same_access(self, exchange: Exchange, operation: CreateBucket, acl: str) -> bool:
-        """Whether the existing bucket has the ACL and object ownership that the request asks
-        for.
-        """
+        """Whether the existing bucket has the requested ACL and object ownership."""
         if not (acl or operation.ownership):
             return True
         rows = (

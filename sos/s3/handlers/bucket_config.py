@@ -128,7 +128,8 @@ _MINIO_CORS_HINT: Final = (
     " Nodes started with --s3-compat minio allow every origin on buckets without CORS rules."
 )
 _NO_NOTIFICATIONS: Final = pack_notifications(())
-# A command for these settings raises the feature level, so none is sent to remove an absent one.
+# A command for one of these settings raises the feature level, so a DELETE proposes none if the
+# setting is already absent.
 _NEWER_SETTINGS: Final = [
     setting for setting in SETTINGS if SETTINGS[setting].level > LEVEL_ACCESS_CONTROL
 ]

@@ -81,8 +81,9 @@ class BucketChecker:
             raise AccessDenied
 
     async def find_bucket(self, exchange: Exchange, bucket: str) -> BucketRecord:
-        """Read the bucket, and authorize the request in that view. Raises: NoSuchBucket,
-        NotAllowed.
+        """Read the bucket, and authorize the request in that view.
+
+        Raises: NoSuchBucket, NotAllowed.
         """
         record = await self._buckets.find(exchange.session, exchange.access_key, bucket)
         if isinstance(record, Rejection):

@@ -53,8 +53,9 @@ class ListingHandlers:
 
     @handles(ListBuckets)
     async def list_buckets(self, exchange: Exchange, operation: ListBuckets) -> Response:
-        """ListBuckets (S3 API). Lists the caller's own buckets, sorted by the bytes of their
-        names.
+        """ListBuckets (S3 API).
+
+        Lists the caller's own buckets, in the byte order of their names.
         """
         authorization = exchange.account_authorization
         assert authorization is not None

@@ -291,7 +291,8 @@ class MultipartHandlers:
         if operation.encryption is not None or _always_needs_key(found.record):
             check_upload_encryption(found.record.encryption, operation.encryption)
         elif _has_customer_key(found.record):
-            parts = [replace(part, sent=None) for part in parts]  # They describe the plaintext.
+            # Without the customer key, hide the checksums, which describe the plaintext.
+            parts = [replace(part, sent=None) for part in parts]
         authorization = exchange.authorization
         document = render_list_parts(
             operation,
@@ -331,9 +332,7 @@ class MultipartHandlers:
     async def _find(
         self, exchange: Exchange, operation: UploadOperation
     ) -> tuple[ObjectRef, UploadRecord]:
-        """Return the upload that a part belongs to. Raises: NoSuchUpload, NoSuchBucket and
-        others.
-        """
+        """Return the upload that a part belongs to. Raises: S3Error, such as NoSuchUpload."""
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = ObjectRef(
             access_key=exchange.access_key, bucket=operation.bucket, key=operation.key

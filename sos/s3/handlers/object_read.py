@@ -259,9 +259,7 @@ def plan_read(
 def _restricted_headers(
     authorization: RequestAuthorization, found: FoundObject, version_id: str | None
 ) -> list[tuple[str, str]]:
-    """Return the lock and tag headers, each of which needs its own permission (S3 API:
-    GetObject).
-    """
+    """Return the lock and tag headers. Each needs its own permission (S3 API: GetObject)."""
     record = found.record
     headers = []
     if (lock := found.lock) is not None:

@@ -229,14 +229,16 @@ class ObjectWriteHandlers:
         invocation = invocation_if(exchange, is_conditional=is_conditional)
         if invocation is None:
             outcomes = await self._delete_in_batches(exchange, operation, request)
-        else:  # A retry finds the saved result by all keys, also on a node of another release.
+        # Use one command. A retry looks up the saved result by all of the request's keys, even on a
+        # node of another release.
+        else:
             outcomes = await self._delete_batch(exchange, operation, request, invocation)
         return xml_response(render_delete_result(request, outcomes, self._cluster.version_id))
 
     async def _delete_in_batches(
         self, exchange: Exchange, operation: DeleteObjects, request: DeleteRequest
     ) -> list[_Outcome]:
-        """Use commands that are short enough for other requests to wait for.
+        """Delete the keys in several commands, each short enough not to delay other requests.
 
         A refused request must have changed nothing. After the first deletion, a refusal is
         therefore reported for each remaining key instead.

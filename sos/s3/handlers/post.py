@@ -214,9 +214,7 @@ class PostHandlers:
 
 
 async def _read_fields(parser: FormParser, raw: RawBody) -> list[bytes]:
-    """Read up to the start of the file, and return the file bytes that were read with the
-    fields.
-    """
+    """Read up to the start of the file, and return the file's bytes that were already read."""
     while not parser.in_file:
         piece = await read_piece(raw)
         if not piece:

@@ -1,4 +1,4 @@
-"""``GET /bucket?sos-leading-slash&x-status``: the grants that dropping slashes voids."""
+"""``GET /bucket?sos-leading-slash&x-status``: the grants that break if slashes are dropped."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ _GRANTS_MAX: Final = 100
 
 
 async def slash_status(exchange: Exchange, name: str) -> Response:
-    """The answer does not depend on the setting. Only an administrator learns of identities."""
+    """List the grants on keys with a leading slash, whether or not the setting is on.
+
+    Only an administrator also gets the grants in the policies of identities.
+    """
 
     def query(view: View) -> dict[str, object]:
         if (bucket := view.bucket(name)) is None:

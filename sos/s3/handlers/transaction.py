@@ -54,7 +54,7 @@ _Answer = TypeVar("_Answer")
 _JSON: Final = (("Content-Type", "application/json"),)
 # The command of a smaller document fits into a log entry, unless authorization adds to it.
 _SMALL_DOCUMENT_BYTES: Final = 256 * KIB
-# A command that is authorized and prepared again can succeed after these.
+# After these rejections, the command can succeed if it is authorized and prepared again.
 _OUTDATED: Final = frozenset(
     {
         *(Rejection.ACCESS_CHANGED, Rejection.SOURCE_CHANGED, Rejection.HOLDERS_TOO_FEW),
@@ -223,7 +223,7 @@ class TransactionHandlers:
         authorize: Callable[[View, _Part], _Answer],
         name_part: Callable[[S3Error, int, _Part], S3Error] | None,
     ) -> list[_Answer]:
-        """A long policy takes milliseconds for each part, so this yields to the event loop."""
+        """Authorize the parts in time slices, because a long policy takes milliseconds for each."""
         slicer = TimeSlicer(self._clock)
         answers: list[_Answer] = []
 

@@ -25,9 +25,7 @@ class VersionFinder:
         self._cluster = cluster
 
     def target(self, exchange: Exchange, operation: VersionOperation) -> ObjectRef:
-        """Return the operation's target. Raises: InvalidArgument for an unknown form of version
-        id.
-        """
+        """Return the operation's target. Raises: InvalidArgument for a malformed version id."""
         version = self._cluster.parse_optional_version(operation.version_id)
         return ObjectRef(exchange.access_key, operation.bucket, operation.key, version)
 

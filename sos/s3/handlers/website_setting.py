@@ -76,7 +76,10 @@ def may_only_deploy(exchange: Exchange) -> bool:
 
 
 def _admits_visitors(rules: BucketRules) -> bool:
-    """Conditions are not evaluated, because the caller may be outside the visitors' network."""
+    """Whether the policy lets everyone read some objects.
+
+    Conditions are not evaluated, because the caller may be outside the visitors' network.
+    """
     policy = rules.policy
     if policy is None or rules.is_policy_restricted:
         return False

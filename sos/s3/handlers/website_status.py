@@ -130,7 +130,11 @@ def _problems(
 def _fallback_problems(
     rules: BucketRules, fallback_key: str, context: Mapping[str, str]
 ) -> Iterator[_Problem]:
-    """The fallback replaces only a 404, and a missing key has no ACL or tag that grants access."""
+    """Report if a visitor would get a 403 instead of the fallback document.
+
+    The fallback replaces only a 404. A missing key has no ACL or tag that could grant access, so
+    the policy must cover it.
+    """
     route = fallback_key[: fallback_key.rfind("/") + 1] + "any-route"
     problem = _denial(rules, route, None, context)
     if problem and not may_list_key(ANONYMOUS_CALLER.principal, rules, route, context):

@@ -296,7 +296,7 @@ class Connection(asyncio.Protocol):
     def _progress(self, transport: asyncio.Transport) -> Progress:
         raw = transport.get_extra_info("socket")
         delivered_bytes = 0 if raw is None else tcp.acknowledged_bytes(raw)
-        if delivered_bytes is None:  # The closest figure is what the kernel has taken.
+        if delivered_bytes is None:  # Fall back to the bytes that the kernel has accepted.
             delivered_bytes = self.written_bytes - self._queued_bytes(transport)
         return Progress(delivered_bytes, transport.get_write_buffer_size())
 
@@ -329,9 +329,7 @@ class Connection(asyncio.Protocol):
             tcp.limit_unsent(raw, bytes_max)
 
     def abort(self) -> None:
-        """Reset the connection, so that the client cannot take a partial response for a whole
-        one.
-        """
+        """Reset the connection, so that a partial response cannot pass as a complete one."""
         self._must_close = True
         self._write_held()
         if self._transport is not None:
@@ -371,9 +369,7 @@ class Connection(asyncio.Protocol):
         self._below_tls = transport
 
     def wants_body(self) -> bool:
-        """Whether the next bytes belong to a body that the handler is reading without
-        throttling.
-        """
+        """Whether the next bytes belong to a body that the handler reads without throttling."""
         is_throttled = self._body is not None and self._body.is_throttled
         return self._is_body_wanted and self.is_reading_body and not is_throttled
 
@@ -550,9 +546,7 @@ class Connection(asyncio.Protocol):
             self._close_when_sent(self._transport)
 
     def _close_when_sent(self, transport: asyncio.Transport) -> None:
-        """Close with a deadline, because a transport waits forever for a client that does not
-        read.
-        """
+        """Close with a deadline, because a transport waits forever if the client never reads."""
         if not transport.is_closing():  # a second close makes TLS drop its unsent bytes
             transport.close()
         self._watch_delivery(transport, self.loop.time())

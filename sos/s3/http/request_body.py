@@ -117,9 +117,7 @@ class RequestBody:
 
     @property
     def ends_connection(self) -> bool:
-        """Whether a response must close the connection, because of unread bytes or an unsent
-        100.
-        """
+        """Whether a response must close the connection: bytes are unread, or a 100 is unsent."""
         return self._continue_due if self.complete else self.cannot_be_drained
 
     def feed(self, data: bytes) -> bytes:
@@ -177,8 +175,7 @@ class RequestBody:
         return bool(self._next or self._queue) or self.complete or self._error is not None
 
     async def gather(self, bytes_max: int) -> None:
-        """Wait until about ``bytes_max`` bytes are queued, the body ends, or the client proves
-        slow.
+        """Wait until about ``bytes_max`` bytes are queued, the body ends, or the client is slow.
 
         Raises: ClientTimeout.
         """
@@ -271,9 +268,7 @@ class RequestBody:
         self._check_rate(loop.time() - began)
 
     def _check_rate(self, waited_s: float) -> None:
-        """Raise ClientTimeout below the minimum rate, so that a trickle cannot hold a request for
-        hours.
-        """
+        """Raise ClientTimeout below the minimum rate. A trickle could otherwise last hours."""
         self._slow_s += waited_s
         if self._slow_s >= CLIENT_SLOW_S_MAX and not self.complete and self._error is None:
             if self._slow_bytes + self._queued_bytes < CLIENT_BYTES_S_MIN * self._slow_s:

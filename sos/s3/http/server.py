@@ -272,8 +272,9 @@ class HttpServer:
     async def _run_handshake(
         self, tls: ssl.SSLContext, sock: socket.socket, client: _Client
     ) -> None:
-        """Run the TLS handshake. Even a silent client holds a descriptor and memory, so it
-        counts.
+        """Run the TLS handshake.
+
+        Even a silent client holds a descriptor and memory, so it counts towards the limits.
         """
         client.handshake = asyncio.current_task()
         try:
@@ -299,8 +300,9 @@ class HttpServer:
             self._refused_handshakes -= 1
 
     def _make_connection(self, handler: RequestHandler) -> _Client | _Refusal:
-        """Create the protocol for a new connection. After an exception here uvloop stops
-        accepting.
+        """Create the protocol for a new connection.
+
+        This must not raise, or uvloop stops accepting.
         """
         try:
             return self._admit(handler)
@@ -323,9 +325,7 @@ class HttpServer:
         return _Refusal(self._refused)
 
     def _find_descriptor(self, connections: int) -> bool:
-        """Whether a descriptor is available. May evict an unauthenticated connection to free
-        one.
-        """
+        """Whether a descriptor is available. This may evict an unauthenticated connection."""
         most = connection_limit(CLIENTS_MAX, share=_CLIENTS_SHARE)
         if connections < most:
             return True
@@ -366,7 +366,8 @@ class HttpServer:
         return not self._is_tls_full() or self._unauthenticated.connections_exceed_share_of(most)
 
     def _evict(self, connection: _Client) -> None:
-        # Its close callback runs only in the next loop iteration
+        # Remove the connection now, because its close callback runs only in the next loop
+        # iteration.
         self._connections.discard(connection)
         connection.abort()
 

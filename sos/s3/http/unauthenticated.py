@@ -94,9 +94,7 @@ class UnauthenticatedConnections(Generic[T]):
         self._evict(next(iter(self._connections)))
 
     def evict_stalled(self, now_s: float, *, most: int) -> None:
-        """Evict up to ``most`` of the oldest clients while memory use is high. Spare recent
-        ones.
-        """
+        """While memory use is high, evict up to ``most`` stalled clients, oldest first."""
         for _ in range(most):
             if not self.exceed_memory_share():
                 return

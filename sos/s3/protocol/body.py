@@ -130,9 +130,7 @@ class Upload:
         self._verify()
 
     async def read_whole(self) -> bytes:
-        """Read a body that is known to be small, without threads. Raises the errors of
-        iteration.
-        """
+        """Read a body that is known to be small, without threads. Raises: as iterating does."""
         pieces: list[bytes | memoryview] = []
         while piece := await read_piece(self._raw):
             if self._decoder is None:
@@ -150,9 +148,7 @@ class Upload:
         self._digests = UploadDigests(verified.md5, verified.checksum, verified.also)
 
     async def _blocks(self) -> AsyncGenerator[Buffer, None]:
-        """Yield the decoded bytes in blocks, each of which costs one thread hand-off and one
-        write.
-        """
+        """Yield the decoded bytes in blocks. Each block costs one thread hand-off and one write."""
         raw = self._raw
         admission = self._admission
         rest: Buffer = b""
@@ -187,9 +183,7 @@ class Upload:
         return raw if isinstance(raw, RequestBody) and raw.has_arrived(count) else None
 
     async def _take(self, bytes_min: int) -> tuple[list[Buffer], bool]:
-        """Decode queued pieces until ``bytes_min`` is reached. Also return whether the body
-        ended.
-        """
+        """Decode queued pieces until ``bytes_min`` is reached, and say if the body has ended."""
         pieces: list[Buffer] = []
         size = 0
         while size < bytes_min and self._raw.is_ready:

@@ -188,8 +188,9 @@ def _date(text: str | None) -> int | None:
 
 
 def _parse_if_range(text: str) -> str | int:
-    """Return a time or an ETag. A weak ETag, a list or an empty value gives "", which never
-    matches.
+    """Return a time or an ETag.
+
+    A weak ETag, a list or an empty value gives "", which never matches.
     """
     seconds = parse_http_date(text)
     if seconds is not None:

@@ -184,7 +184,7 @@ def parse_disposition(head: bytes) -> tuple[str, str | None]:
 
 
 def _file_name(parameters: dict[str, str]) -> str | None:
-    """.NET sends a name that is not ASCII as ``filename*`` (RFC 8187), which takes precedence."""
+    """Return the file name. ``filename*`` (RFC 8187), which .NET sends, takes precedence."""
     charset, _, rest = parameters.get("filename*", "").partition("'")
     if charset.lower() == "utf-8":
         return unquote(rest.partition("'")[2])

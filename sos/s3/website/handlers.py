@@ -40,7 +40,7 @@ class WebsiteHandlers:
         self._finder = PageFinder(services, self._shared)
 
     async def answer(self, head: RequestHead, request: RequestRecord) -> Response:
-        """Raises: S3Error, Unavailable, Corruption."""
+        """Answer a visitor's GET or HEAD. Raises: S3Error, Unavailable, Corruption."""
         session = request.session = self._sessions.internal()  # The finder authorizes each page.
         if "origin" in head.headers:
             target = Target(request.operation, None, Resource.OBJECT, request.bucket, "", "")
@@ -87,16 +87,22 @@ class WebsiteHandlers:
 
 
 def _pinned_etag(record: ObjectRecord) -> str:
-    """Two releases may differ only in headers that browsers do not update after a 304."""
+    """Return an ETag that also covers the content type, encoding and disposition.
+
+    Two releases of a page may differ only in these headers, which browsers do not update after a
+    304.
+    """
     stored = record.headers
     described = f"{stored.content_type} {stored.content_encoding} {stored.content_disposition}"
     return f"{record.etag}.{zlib.crc32(described.encode(errors='replace')):x}"
 
 
 def _conditions(head: RequestHead, page: Page) -> ReadConditions:
-    """An undo brings back older dates, so only the page's own date validates a cached copy.
+    """Return the conditions of the request that are safe for ``page``.
 
-    Pinned pages and substitutes have no date, because two of them can be from the same second.
+    An undo brings back pages with older dates, so If-Modified-Since counts only if it equals the
+    page's date. Pinned pages and substitutes have no date, because two of them can be from the same
+    second.
     """
     conditions = parse_read_conditions(head.headers, {})
     if conditions is UNCONDITIONAL or page.error_status:
@@ -111,7 +117,11 @@ def _conditions(head: RequestHead, page: Page) -> ReadConditions:
 
 
 def _headers(planned: Sequence[tuple[str, str]], page: Page) -> list[tuple[str, str]]:
-    """Stored lifetimes apply, except to pinned HTML and substitutes, which a switch replaces."""
+    """Return the response headers, with the cache lifetime that suits ``page``.
+
+    The object's stored lifetime applies, except to pinned HTML and to substitutes. Browsers must
+    revalidate those, because a switch to another release replaces them.
+    """
     headers = dict(planned)
     stored = page.found.record.headers
     if page.is_pinned or page.is_substitute:

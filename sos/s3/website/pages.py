@@ -46,7 +46,7 @@ class Page(NamedTuple):
 
 
 def no_website() -> S3Error:
-    """The error does not reveal whether a bucket exists."""
+    """Return the error for a missing site, which does not reveal whether the bucket exists."""
     return NoSuchWebsiteConfiguration(message="No website is served under this host name.")
 
 
@@ -62,7 +62,10 @@ class PageFinder:
     def choose(
         self, head: RequestHead, request: RequestRecord, view: View
     ) -> Page | Response | S3Error:
-        """Errors are returned, because raising one closes the view that other requests share."""
+        """Return the page, the redirect or the error for a request.
+
+        Errors are returned, because raising one would close the view that other requests share.
+        """
         if (release := self.release(request.bucket, view)) is None:
             return no_website()
         site = release.site
@@ -134,5 +137,5 @@ class PageFinder:
         if (record := self._lookups.take_object(view, bucket, key)) is None:
             return NoSuchKey(key)
         if record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
-            return AccessDenied()  # A visitor cannot send the key.
+            return AccessDenied()  # A visitor cannot send the SSE-C key.
         return Page(operation, self._reader.locate(view, record), release.site.pin is not None)

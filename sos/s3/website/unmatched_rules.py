@@ -1,4 +1,4 @@
-"""Finds the routing rules that no visitor will meet, by the function that matches rules."""
+"""Finds the routing rules that can never match, with the function that serves visitors."""
 
 from __future__ import annotations
 

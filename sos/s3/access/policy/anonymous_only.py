@@ -1,7 +1,7 @@
 """Limits the statements of an imported policy to anonymous callers, as in MinIO. Pure.
 
-The limit is a condition, which every release evaluates and every copy of the policy keeps. Its
-second value matches no caller, and tells it from a condition that a user wrote.
+The limit is a condition, which every release evaluates and every copy of the policy keeps. The
+condition's second value matches no caller, and distinguishes it from a condition that a user wrote.
 """
 
 from __future__ import annotations
@@ -44,7 +44,11 @@ def for_anonymous(row: Row) -> Row:
 
 
 def denies_of_versions(stored: bytes, bucket: str) -> list[Row]:
-    """In MinIO, a Deny also covers versions. Spell that out where an Allow would open them."""
+    """Return the extra Denies that a policy from MinIO needs for old versions.
+
+    In MinIO, a Deny of an action also covers its counterpart for versions. SOS needs an explicit
+    statement wherever a public Allow would otherwise open the versions.
+    """
     statements = parse_bucket_policy(stored, bucket).statements
     public = [statement for statement in statements if statement.principals is None]
     allows = [statement for statement in public if statement.effect is Effect.ALLOW]
@@ -59,7 +63,10 @@ def denies_of_versions(stored: bytes, bucket: str) -> list[Row]:
 
 
 def without_limit(shown: bytes) -> bytes:
-    """Return the policy as MinIO showed it: `mc anonymous set` skips conditional statements."""
+    """Return the policy without the limit, as MinIO showed it.
+
+    `mc anonymous set` ignores statements that have a condition, so it could not change them.
+    """
     document = json.loads(shown) if _MARK.encode() in shown else {}
     if not _is_limited(rows := statements_of(document)):
         return shown

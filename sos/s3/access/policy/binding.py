@@ -72,7 +72,7 @@ def bind_principals(
 
 
 def _inherited(text: bytes, previous: bytes) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the notes that the policy ``text`` takes over, and its carried principals' ids."""
+    """Return the notes that ``text`` inherits, and the ids of its carried principals."""
     bindings = split_bindings(previous)[0] or {}
     old, new = (
         set(references(statements_of(json.loads(document)))) for document in (previous, text)
@@ -91,7 +91,7 @@ def _inherited(text: bytes, previous: bytes) -> tuple[dict[str, str], dict[str, 
 
 
 def shown_policy(view: RowReader, stored: str) -> str:
-    """Return a stored policy as its author wrote it, but for principals renamed or deleted."""
+    """Return a stored policy as its author wrote it, except for renamed or deleted principals."""
     kept, text = split_bindings(stored.encode())
     bindings = kept or {}
     by_name = Notes.among(bindings).names
@@ -115,7 +115,10 @@ def shown_policy(view: RowReader, stored: str) -> str:
 
 
 def with_statements(text: bytes, rows: list[Row]) -> bytes:
-    """Return the policy ``text`` with changed statements. Equal ones leave its layout as it is."""
+    """Return the policy ``text`` with the statements ``rows``.
+
+    If they are equal, keep its layout.
+    """
     document = json.loads(text)
     if rows == statements_of(document):
         return text

@@ -65,7 +65,7 @@ _HEADERS: Final = {
     "if-match": "s3:if-match",
     "if-none-match": "s3:if-none-match",
 }
-_GROUPS_BYTES_MAX: Final = 2048  # More would crowd the session token.
+_GROUPS_BYTES_MAX: Final = 2048  # Longer lists would take too much of the session token.
 _LISTING_PARAMETERS: Final = ("prefix", "delimiter", "max-keys")
 _CREATING: Final = (
     ops.PutObject,
@@ -151,10 +151,12 @@ def context_of_time(now_ms: int) -> dict[str, str]:
 
 
 def context_of_signature(head: RequestHead, *, is_form: bool, now_ms: int) -> dict[str, str]:
-    """``s3:signatureversion`` and ``s3:signatureAge``. A form's head has its fields as headers.
+    """Return ``s3:signatureversion`` and ``s3:signatureAge``.
 
-    A Version 2 URL or form does not say when it was signed. Its age counts from the epoch, so
-    that it cannot bypass a policy that limits the age of signatures.
+    For a form, ``head`` has the form's fields as headers.
+
+    A Version 2 URL or form does not say when it was signed. Its age counts from the epoch, so that
+    it cannot bypass a policy that limits the age of signatures.
     """
     headers = head.headers
     is_v2 = "x-amz-algorithm" not in headers if is_form else sigv2.is_used(head)

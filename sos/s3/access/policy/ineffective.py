@@ -84,8 +84,9 @@ def refuse_mistakes(
 ) -> None:
     """Refuse an ineffective Deny, an ambiguity or a wide trust, unless ``previous`` is the same.
 
-    ``policy`` is the parsed ``text``. A working Deny may have extras, which are only reported: an
-    impossible bucket, or an action that misnames S3 or fits no resource. Raises: MalformedPolicy.
+    ``policy`` is the parsed ``text``. A Deny that works may also have ineffective parts, which are
+    reported but not refused: an impossible bucket, or an action that misnames S3 or fits no
+    resource. Raises: MalformedPolicy.
     """
     mistakes = _describe_mistakes(policy, text, allows_extras=True)
     mistake = next(mistakes, None) or _ambiguous_time(policy)
@@ -98,7 +99,10 @@ def refuse_mistakes(
 
 
 def _repeated_sid(text: str | bytes) -> str | None:
-    """IAM requires the Sids of an identity policy to differ. MinIO does not."""
+    """Describe a repeated Sid, if there is one.
+
+    IAM refuses it in an identity policy, unlike MinIO.
+    """
     document = json.loads(text)
     rows = [] if DIALECT_FIELD in document else statements_of(document)
     sids = [row.get("Sid") for row in rows if row.keys().isdisjoint(("Principal", "NotPrincipal"))]

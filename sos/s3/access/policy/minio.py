@@ -74,7 +74,10 @@ def in_aws_terms(statement: Statement, buckets: Iterable[Resource]) -> Iterator[
 
 
 def _for_other_services(statement: Statement) -> Iterator[Statement]:
-    """MinIO has no IAM API, so only a statement that names it allows it."""
+    """Yield the parts of a statement that concern services other than S3.
+
+    MinIO has no IAM API, so a statement allows IAM actions only if it names them explicitly.
+    """
     is_deny = statement.effect is Effect.DENY
     if is_deny and not statement.is_not_resources and any(map(_is_all, statement.resources)):
         statement = replace(statement, resources=(*statement.resources, _ADMIN_RESOURCE))
@@ -107,7 +110,10 @@ def _without_implied_iam(actions: Iterable[Pattern]) -> Iterator[Pattern]:
 
 
 def covers_in_minio(statement: Statement, action: str) -> bool:
-    """An action, such as s3:GetObject, includes its counterpart for versions."""
+    """Whether ``statement`` covers ``action`` by MinIO's rules.
+
+    In MinIO, an action such as s3:GetObject includes its counterpart for versions.
+    """
     other = action.replace("objectversion", "object").replace("bucketversions", "bucket")
     if action == "s3:getobject":  # For reads, the reverse holds too.
         other = "s3:getobjectversion"

@@ -60,7 +60,10 @@ def _has_no_effect(action: str, row: Row) -> bool:
 
 
 def _with_users(row: Row, account_number: str, ignored: list[str]) -> Row | None:
-    """A Deny applies to the users that it names in MinIO's way. An Allow gives them nothing."""
+    """Translate the principals that name users in MinIO's form.
+
+    In a Deny, each becomes a user's ARN. In an Allow, each is dropped and added to ``ignored``.
+    """
     principal = row.get("Principal")
     if not isinstance(principal, dict) or principal.keys() != {"AWS"}:
         return row

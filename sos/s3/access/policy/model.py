@@ -55,7 +55,7 @@ class PolicyRequest(NamedTuple):
     context: Mapping[str, str]  # the condition keys
     identity_id: str = ""  # the unique id of the user, role or OIDC provider
     scope: str = S3_SCOPE  # the first five fields of the ARN
-    restricting: Mapping[str, str] | None = None  # keys that can take rights away, but add none
+    restricting: Mapping[str, str] | None = None  # keys that can restrict, but never grant
 
 
 def split_arn(arn: str) -> tuple[str, str]:
@@ -110,13 +110,16 @@ class Statement:
         return any(pattern.matches(action) for pattern in self.actions) is not self.is_not_actions
 
     def _covers_sos_action(self, action: str) -> bool:
-        """A statement that was written for S3 can deny access to the past, but cannot grant it."""
+        """Whether the statement covers an ``sos:`` action, such as reading a snapshot.
+
+        A statement that was written for S3 can deny such an action, but cannot grant it.
+        """
         matching = [pattern.text for pattern in self.actions if pattern.matches(action)]
         if self.is_not_actions:
             return self.effect is Effect.DENY and not matching
         if self.effect is Effect.DENY:
             return bool(matching) or any(pattern.text == "s3:*" for pattern in self.actions)
-        # These reach or publish every object, so no wildcard grants them.
+        # These actions read or publish every object, so no wildcard grants them.
         if action == MIRROR_BUCKET or action in EXPLICIT_ACTIONS:
             return action in matching
         return any(text.startswith(SOS_SERVICE) or not self.is_of_bucket for text in matching)
@@ -138,7 +141,8 @@ class Statement:
             return False
         for condition in self.conditions:
             if condition.is_undecided(request.context):
-                if self.effect is Effect.ALLOW:  # In doubt, only a Deny applies.
+                # An undecided condition holds for a Deny, and fails for an Allow.
+                if self.effect is Effect.ALLOW:
                     return False
             elif not condition.holds(request.context):
                 return False
@@ -182,9 +186,7 @@ class Statement:
 
     @property
     def is_public(self) -> bool:
-        """Whether the statement is public as the S3 User Guide defines it for Block Public
-        Access.
-        """
+        """Whether the statement is public (S3 User Guide, Block Public Access)."""
         return (
             self.effect is Effect.ALLOW
             and (self.principals is None or self.is_not_principals)
@@ -204,7 +206,7 @@ class Policy:
     )
 
     def deciding_statement(self, request: PolicyRequest) -> Statement | None:
-        """Return a matching Deny, or else a matching Allow, if possible one not delegated."""
+        """Return a matching Deny, or else a matching Allow, preferably not a delegated one."""
         delegated = None
         for statement in self.covering(request.action):
             if not statement.applies(request):

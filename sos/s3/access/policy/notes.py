@@ -28,17 +28,18 @@ def predates_aws_audience(bindings: Mapping[str, str]) -> bool:
 
 @dataclass(slots=True, kw_only=True)
 class Notes:
-    """What a policy from another cluster knows beyond its text."""
+    """The facts that a policy from another cluster needs besides its text."""
 
-    # For a reference, the ``names_of`` that it restricts, joined by spaces.
+    # Maps a reference to the ``names_of`` that it restricts, joined by spaces.
     names: dict[str, str] = field(default_factory=dict)
-    # For a canonical id that the cluster lacks, the account's name.
+    # Maps the canonical id of an account that this cluster lacks to the account's name.
     accounts: dict[str, str] = field(default_factory=dict)
-    # For a unique id that the cluster lacks, the ARN, or "" if it was deleted.
+    # Maps a unique id that this cluster lacks to its ARN, or to "" if the identity was deleted.
     identities: dict[str, str] = field(default_factory=dict)
-    # For a confirmed grant, the one that it replaced. Each is a unique id, a space and a reference.
+    # Maps a confirmed grant to the grant that it replaced. Both are a unique id, a space and a
+    # reference.
     originals: dict[str, str] = field(default_factory=dict)
-    first_owner: str | None = None  # The canonical id of the bucket's owner before that changed.
+    first_owner: str | None = None  # The canonical id of the bucket's first owner, if it changed.
 
     @classmethod
     def among(cls, bindings: Mapping[str, str]) -> Notes:

@@ -224,8 +224,9 @@ def load_policy_json(data: bytes) -> dict[str, Any]:
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Build a JSON object. Reject a repeated name, which its author and SOS may read
-    differently.
+    """Build a JSON object.
+
+    Reject a repeated name, which its author and SOS may read differently.
     """
     found: dict[str, Any] = {}
     for name, value in pairs:
@@ -468,8 +469,6 @@ def _check_action_exists(text: str, known: Collection[str]) -> None:
 
 
 def _actions_of(text: str, known: Collection[str]) -> Iterator[str]:
-    """Yield the actions that match a pattern. This is lazy, because callers mostly need only
-    one.
-    """
+    """Yield the actions that match a pattern. Most callers need only the first."""
     pattern = Pattern(text.lower())
     return (action for action in known if pattern.matches(action))

@@ -24,7 +24,7 @@ class Reference(NamedTuple):
 
     text: str
     key: str  # The condition key in lower case, or "" for a principal.
-    is_grant: bool  # Whether matching helps a caller: an Allow, or an exemption from a Deny.
+    is_grant: bool  # Whether a caller gains by matching: in an Allow, or exempt from a Deny.
     is_in_deny: bool
 
 

@@ -58,7 +58,7 @@ _OTHER_S3_SERVICES: Final = (
 
 
 def intended_action(action: str) -> str | None:
-    """Return what ``action``, which is in lower case, is a misspelling of."""
+    """Return the action that the lower-case ``action`` is a misspelling of, or None."""
     service, _, name = action.partition(":")
     if action in RESOURCE_TYPES or service in ("s3", "*"):
         return None

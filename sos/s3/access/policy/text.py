@@ -112,7 +112,10 @@ def is_same_policy(first: str | bytes, second: str | bytes) -> bool:
 
 
 def _canonical(value: object) -> frozenset[object]:
-    """Clients such as MinIO's write single values as lists, and lists in a random order."""
+    """Return a form of a JSON value that ignores the order and the nesting of lists.
+
+    Clients such as MinIO's write single values as lists, and lists in a random order.
+    """
     if isinstance(value, list):
         return frozenset().union(*map(_canonical, value))
     if isinstance(value, dict):

@@ -73,7 +73,7 @@ def check_trust_statement(statement: Statement, principals: Iterable[str]) -> No
 
 
 def with_aws_audience(statement: Statement) -> Statement:
-    """Beside a required ``:oaud``, make ``:aud`` mean the token's ``azp``, as at AWS."""
+    """If a statement requires ``:oaud``, make ``:aud`` test the token's ``azp``, as at AWS."""
     starts = [
         condition.key.removesuffix("oaud")
         for condition in statement.conditions
@@ -88,7 +88,10 @@ def with_aws_audience(statement: Statement) -> Statement:
 
 
 def without_oaud(statement: Statement) -> Statement:
-    """Below level 16 no token had ``:oaud``, and an upgrade must not open a role."""
+    """Disable the conditions on ``:oaud`` in a trust policy that was stored below level 16.
+
+    No token had that key then, so the conditions never matched. An upgrade must not open the role.
+    """
     conditions = [
         replace(condition, key=f"{condition.key} (store the trust policy again to enable this key)")
         if condition.key.endswith(":oaud")

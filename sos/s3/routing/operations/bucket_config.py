@@ -48,7 +48,7 @@ _SETTINGS: Final = {
     "encryption": (BucketSetting.ENCRYPTION, "encryptionconfiguration"),
     "notification": (BucketSetting.NOTIFICATION, "bucketnotification"),
     "website": (BucketSetting.WEBSITE, "bucketwebsite"),
-    # It decides which statements of a policy a request matches.
+    # This setting changes which statements a request matches, so it needs the policy's actions.
     "sos-leading-slash": (BucketSetting.LEADING_SLASH, "bucketpolicy"),
 }
 _SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.items()}
@@ -67,8 +67,9 @@ class SettingOperation(BucketOperation):
 
 @value()
 class GetBucketSetting(SettingOperation):
-    wants_protection: bool = False  # `sos import` asks for the policy with what else protects.
-    # `sos bucket website` asks why a site is not public, and `drop-leading-slash` what it voids.
+    wants_protection: bool = False  # `sos import` asks for the bucket's whole protection.
+    # `sos bucket website` asks why a site is not public, and `drop-leading-slash` asks which grants
+    # would stop working.
     wants_status: bool = False
 
 

@@ -29,7 +29,10 @@ _NUMBER_MAX: Final = 2**63 - 1
 
 @value()
 class SnapshotOperation(BucketOperation):
-    """A request in Tigris's form has no ``selector``, and may have the body of a CreateBucket."""
+    """An operation on snapshots.
+
+    A request in Tigris's form has no ``selector``, and may have the body of a CreateBucket.
+    """
 
     selector: str = ""
     body: BodyPlan | None = None

@@ -27,7 +27,7 @@ _DOCUMENT_BYTES_MAX: Final = MIB
 _TOKEN_HEADER: Final = "x-amz-client-token"  # noqa: S105 - the name of a header
 _CLIENT_TOKEN: Final = re.compile(r"[!-~]{1,64}")
 _TESTS: Final = ("if-match", "if-none-match", "if-modified-since", "if-unmodified-since")
-# These would have no effect, but could satisfy a condition of a bucket policy.
+# These headers would have no effect here, but could satisfy a condition of a bucket policy.
 _OBJECT_HEADERS: Final = (
     *("x-amz-copy-source", "x-amz-meta-", "x-amz-metadata-directive"),
     *("x-amz-storage-class", "x-amz-tagging-directive"),
