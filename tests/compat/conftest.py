@@ -12,13 +12,9 @@ Several URLs are used round-robin: each new raw client and each boto3 call takes
 
 from __future__ import annotations
 
-import itertools
 import os
 import ssl
-import threading
-import urllib.parse
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -32,45 +28,11 @@ from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.platforms.macos import MacOs
 from tests.support.s3 import endpoint as s3_single
-from tests.support.s3.raw_client import Credentials, RawClient
+from tests.support.s3.compat_site import RoundRobinClient, Site
+from tests.support.s3.raw_client import Credentials
 from tests.support.s3.tls import make_certificate
 
 ENDPOINTS = os.environ.get("SOS_COMPAT_ENDPOINTS", "")
-
-
-@dataclass
-class Site:
-    """An S3 service under test. ``inside`` is set only for an in-process endpoint."""
-
-    urls: list[str]
-    credentials: Credentials
-    client_tls: ssl.SSLContext | None = None
-    certificate: Path | None = None
-    inside: s3_single.Endpoint | None = None
-    _rotation: Iterator[str] = field(init=False)
-    _names: Iterator[int] = field(default_factory=itertools.count)
-
-    def __post_init__(self) -> None:
-        self._rotation = itertools.cycle(self.urls)
-
-    def url(self) -> str:
-        return next(self._rotation)
-
-    def client(self) -> RawClient:
-        """Return a new client for the next endpoint."""
-        parts = urllib.parse.urlsplit(self.url())
-        assert parts.hostname is not None
-        assert parts.port is not None
-        tls = self.client_tls if parts.scheme == "https" else None
-        return RawClient(parts.hostname, parts.port, self.credentials, tls=tls)
-
-    def new_bucket(self) -> str:
-        """Create a bucket that no other test uses, and return its name."""
-        name = f"compat-{os.getpid()}-{next(self._names)}"
-        with self.client() as client:
-            response = client.request("PUT", f"/{name}")
-        assert response.status == 200, response
-        return name
 
 
 def _modes() -> list[str]:
@@ -158,19 +120,6 @@ def boto3_clients(site: Site) -> Iterator[list[Any]]:
     yield clients
     for client in clients:
         client.close()
-
-
-class RoundRobinClient:
-    """Passes each call to the next boto3 client."""
-
-    def __init__(self, clients: list[Any]) -> None:
-        self.clients = clients
-        self._rotation = itertools.cycle(self.clients)
-        self._lock = threading.Lock()
-
-    def __getattr__(self, name: str) -> Any:
-        with self._lock:
-            return getattr(next(self._rotation), name)
 
 
 @pytest.fixture

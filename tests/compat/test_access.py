@@ -5,45 +5,17 @@ anonymous requests.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
 import pytest
 
-from tests.compat.conftest import Site
-from tests.compat.test_multipart import refused
-from tests.support.s3.raw_client import RawResponse, crc32_base64
+from tests.support.s3.boto3_calls import refused
+from tests.support.s3.bucket_settings import ENFORCED, WRITER, policy
+from tests.support.s3.compat_site import Site, anonymous
+from tests.support.s3.raw_client import crc32_base64
 
 ALL_USERS = "http://acs.amazonaws.com/groups/global/AllUsers"
-ENFORCED = {"Rules": [{"ObjectOwnership": "BucketOwnerEnforced"}]}
-WRITER = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
-
-
-def anonymous(
-    site: Site,
-    method: str,
-    path: str,
-    headers: Mapping[str, str] | None = None,
-    body: bytes = b"",
-) -> RawResponse:
-    """Send an anonymous request."""
-    with site.client() as client:
-        length = {"Content-Length": str(len(body))} if method in ("PUT", "POST") else {}
-        lines = [f"{name}: {value}" for name, value in ({**(headers or {}), **length}).items()]
-        head = [f"{method} {path} HTTP/1.1", f"Host: {client.authority}", *lines]
-        client.send("\r\n".join([*head, "", ""]).encode() + body)
-        return client.receive(method)
-
-
-def policy(bucket: str, *actions: str, **more: Any) -> str:
-    statement = {
-        "Effect": "Allow",
-        "Principal": "*",
-        "Action": actions or "s3:GetObject",
-        "Resource": [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"],
-    }
-    return json.dumps({"Version": "2012-10-17", "Statement": [statement | more]})
 
 
 # --- policies -------------------------------------------------------------------------------------

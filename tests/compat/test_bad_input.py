@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.compat.conftest import Site
 from tests.support.s3.bad_input import CONTENT, GROUPS, KEY, Case, Context
+from tests.support.s3.compat_site import Site
 
 CASES = [
     pytest.param(case, id=f"{group.topic}-{case.name}") for group in GROUPS for case in group.cases

@@ -15,8 +15,8 @@ from boto3.s3.transfer import TransferConfig
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-from tests.compat.conftest import Site
-from tests.compat.test_multipart import HASHES
+from tests.support.s3.compat_site import Site
+from tests.support.s3.multipart import HASHES
 
 CONFIGS: dict[str, Any] = {
     "defaults": {},

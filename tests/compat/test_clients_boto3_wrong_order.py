@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.compat.conftest import RoundRobinClient, Site
+from tests.support.s3.compat_site import RoundRobinClient, Site
 
 ODD_KEYS = (
     "ünïcode/日本語", "emoji😀", "a b+c", "a%2Fb", "%", "a//b", "//", "/", "/lead", "trail/", ".",

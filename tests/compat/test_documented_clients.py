@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.compat.conftest import Site
+from tests.support.s3.compat_site import Site
 from tests.support.s3.raw_client import Mode, RawClient, RawResponse
 
 DIGITS = b"123456789"

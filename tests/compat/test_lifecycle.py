@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.compat.test_multipart import complete, create, put_part, refused
+from tests.support.s3.boto3_calls import refused
+from tests.support.s3.multipart import complete, create, put_part
 
 RULES = [
     {

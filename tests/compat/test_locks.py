@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.compat.test_multipart import complete, create, put_part, refused
+from tests.support.s3.boto3_calls import refused
+from tests.support.s3.multipart import complete, create, put_part
 
 ENABLED = {"ObjectLockEnabled": "Enabled"}
 DAILY = ENABLED | {"Rule": {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": 1}}}

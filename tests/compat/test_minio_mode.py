@@ -14,11 +14,11 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from sos.s3.settings import S3Settings
-from tests.compat.conftest import Site
-from tests.compat.test_access import ENFORCED, WRITER, anonymous, policy
-from tests.compat.test_multipart import refused
-from tests.integration.encryption.test_sse_api import sse_c
+from tests.support.cluster.encryption import sse_c
 from tests.support.s3 import endpoint as s3_single
+from tests.support.s3.boto3_calls import refused
+from tests.support.s3.bucket_settings import ENFORCED, WRITER, policy
+from tests.support.s3.compat_site import Site, anonymous
 from tests.support.s3.raw_client import Credentials
 
 AWS = S3Settings()

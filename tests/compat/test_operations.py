@@ -11,7 +11,7 @@ from urllib.parse import unquote, unquote_plus
 
 import pytest
 
-from tests.compat.conftest import Site
+from tests.support.s3.compat_site import Site
 from tests.support.s3.raw_client import (
     Credentials,
     Mode,

@@ -8,17 +8,16 @@ import hashlib
 import hmac
 import http.client
 import json
-from collections.abc import Mapping
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 from xml.etree import ElementTree
 
 import pytest
 
-from tests.compat.conftest import Site
-from tests.compat.test_multipart import data_of, read
-
-BOUNDARY = "----sos-form-7MA4YWxkTrZu0gW"
+from tests.support.s3.boto3_calls import read
+from tests.support.s3.compat_site import Site
+from tests.support.s3.multipart import data_of
+from tests.support.s3.raw_requests import BOUNDARY, form
 
 
 class FormResponse:
@@ -30,35 +29,6 @@ class FormResponse:
     @property
     def code(self) -> str:
         return (ElementTree.fromstring(self.body).findtext("Code") or "") if self.body else ""
-
-
-def form(
-    fields: Mapping[str, str],
-    file: bytes | None = b"content",
-    *,
-    name: str = "a file.txt",
-    end: bool = True,
-) -> bytes:
-    """Return the multipart/form-data body that a browser would send."""
-    parts = [
-        f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="{field}"\r\n\r\n'
-        f"{value}\r\n".encode()
-        for field, value in fields.items()
-    ]
-    if file is not None:
-        head = (
-            f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="file"; '
-            f'filename="{name}"\r\nContent-Type: text/plain\r\n\r\n'
-        )
-        parts.append(head.encode() + file + b"\r\n")
-        if end:
-            parts.append(
-                f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="submit"\r\n\r\n'
-                "Upload\r\n".encode()
-            )
-    if end:
-        parts.append(f"--{BOUNDARY}--\r\n".encode())
-    return b"".join(parts)
 
 
 def send(site: Site, bucket: str, body: bytes, content_type: str = "") -> FormResponse:

@@ -11,9 +11,10 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.compat.conftest import Site
-from tests.compat.test_multipart import PART, complete, create, data_of, put_part, refused
-from tests.compat.test_versioning import set_versioning
+from tests.support.s3.boto3_calls import refused
+from tests.support.s3.bucket_settings import set_versioning
+from tests.support.s3.compat_site import Site
+from tests.support.s3.multipart import PART, complete, create, data_of, put_part
 
 TAGS = [{"Key": "team", "Value": "a b"}, {"Key": "größe", "Value": ""}]
 MANY = [{"Key": f"k{number}", "Value": "v"} for number in range(11)]

@@ -17,9 +17,9 @@ from botocore.config import Config
 from sos.s3.auth.payload_hash import BUFFERED_BYTES_MAX
 from sos.s3.protocol.chunked import SMALL_CHUNKS_FREE
 from sos.s3.settings import S3Settings
-from tests.compat.test_post_form import BOUNDARY, form
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 from tests.support.s3.raw_client import Mode, Signer, crc32_base64, quote, sign_v2
+from tests.support.s3.raw_requests import BOUNDARY, form
 
 DOMAIN = "s3.test"
 ODD_KEY = "a b/ü+%2F?&=!(~)"

@@ -8,17 +8,15 @@ from typing import Any
 
 import pytest
 
-from tests.compat.test_multipart import complete, create, put_part, read, refused
+from tests.support.s3.boto3_calls import read, refused
+from tests.support.s3.bucket_settings import set_versioning
+from tests.support.s3.multipart import complete, create, put_part
 
 
 @pytest.fixture
 def versioned(s3: Any, bucket: str) -> str:
     set_versioning(s3, bucket, "Enabled")
     return bucket
-
-
-def set_versioning(s3: Any, bucket: str, status: str) -> None:
-    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": status})
 
 
 def put(s3: Any, bucket: str, body: bytes, key: str = "k") -> str:

@@ -3,10 +3,10 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.test_identities import card, submit
-from tests.console.test_keys import MARKUP, press, write_outcome
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.identity import allow, policy
+from tests.support.console.forms import MARKUP, card, press, submit
+from tests.support.console.keys import write_outcome
 from tests.support.console_client import ConsoleClient
 
 

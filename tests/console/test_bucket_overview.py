@@ -2,8 +2,9 @@
 
 from playwright.sync_api import expect
 
-from tests.console.test_keys import MARKUP, new_key, press
 from tests.support.browser import visit
+from tests.support.console.forms import MARKUP, press
+from tests.support.console.keys import new_key
 
 
 def test_overview_shows_settings_and_access(page, admin, bucket):

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.test_keys import press
 from tests.support.browser import Visitor, visit
 from tests.support.cluster.generated_https import generated_https_node
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY
+from tests.support.console.forms import press
 
 CLIENTS = REPOSITORY / ".clients"
 FOLDER = 'it\'s "$HOME" & é/'

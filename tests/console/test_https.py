@@ -2,10 +2,10 @@
 
 from playwright.sync_api import expect
 
-from tests.console.test_sign_in_page import sign_in
 from tests.support.browser import Visitor, visit
 from tests.support.cluster.admin_https import https_node
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
+from tests.support.console.keys import sign_in
 
 
 def test_sign_in_sets_a_secure_cookie_and_shows_the_cluster(browser, tmp_path):

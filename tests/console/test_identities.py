@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.test_keys import MARKUP, new_key, press, take_shown_pair, write_outcome
 from tests.support.browser import visit
 from tests.support.cluster.identity import allow, policy
+from tests.support.console.forms import MARKUP, card, press, submit
+from tests.support.console.keys import new_key, take_shown_pair, write_outcome
 
 
 @pytest.fixture
@@ -17,19 +18,6 @@ def run(admin):
         return admin("POST", "/iam", body)["results"][0]
 
     return run_action
-
-
-def submit(page, opener, verb, fields=None):
-    """Open a dialog, fill it in, and press its button."""
-    press(page, opener)
-    dialog = page.get_by_role("dialog")
-    for label, value in (fields or {}).items():
-        dialog.get_by_label(label, exact=True).fill(value)
-    press(dialog, verb)
-
-
-def card(page, title):
-    return page.get_by_role("region", name=title, exact=True)
 
 
 def test_user_is_created_restricted_explained_disabled_and_deleted(page, node, bucket):

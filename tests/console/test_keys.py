@@ -2,49 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import closing
-
-import boto3
-from botocore.exceptions import ClientError
 from playwright.sync_api import expect
 
 from tests.support.browser import visit
-
-MARKUP = "<img src=x onerror=alert(1)>"
-
-
-def write_outcome(node, keys, bucket, key="a"):
-    """Return "ok", or the error code of a PUT with this key pair."""
-    client = boto3.client(
-        "s3",
-        endpoint_url=node.endpoint,
-        aws_access_key_id=keys[0],
-        aws_secret_access_key=keys[1],
-        region_name="us-east-1",
-    )
-    with closing(client):
-        try:
-            client.put_object(Bucket=bucket, Key=key, Body=b"a")
-        except ClientError as error:
-            return error.response["Error"]["Code"]
-    return "ok"
-
-
-def new_key(admin, **limits):
-    pair = admin("POST", "/keys", limits)
-    return pair["access_key"], pair["secret_key"]
-
-
-def press(page, name):
-    page.get_by_role("button", name=name, exact=True).click()
-
-
-def take_shown_pair(page):
-    dialog = page.get_by_role("dialog", name="Your new key")
-    pair = tuple(dialog.get_by_label(label).input_value() for label in ("Access key", "Secret key"))
-    press(dialog, "Done")
-    expect(page.get_by_role("dialog")).to_have_count(0)
-    return pair
+from tests.support.console.forms import MARKUP, press
+from tests.support.console.keys import new_key, take_shown_pair, write_outcome
 
 
 def test_created_key_has_its_limits_and_its_secret_is_shown_once(page, node, admin, bucket):

@@ -10,27 +10,9 @@ from tests.console.objects_page import click
 from tests.support.browser import visit
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import DEADLINE_S, Receiver
-
-MARKUP = "<img src=x onerror=alert(1)>&"
-
-
-def open_card(page, bucket, title):
-    visit(page, f"/buckets/{bucket}/settings")
-    return page.get_by_role("region", name=title, exact=True)
-
-
-def submit(page, fields=(), *, button="Save", refusal=None):
-    """Fill in the open dialog. A bool sets a checkbox, and a list selects an option."""
-    dialog = page.get_by_role("dialog")
-    for label, value in dict(fields).items():
-        control = dialog.get_by_label(label, exact=True)
-        setters = {bool: control.set_checked, list: control.select_option, str: control.fill}
-        setters[type(value)](value)
-    click(dialog, button)
-    if refusal:
-        expect(dialog.get_by_role("alert")).to_contain_text(refusal)
-    else:
-        expect(dialog).to_have_count(0)
+from tests.support.console.forms import MARKUP_WITH_AMPERSAND as MARKUP
+from tests.support.console.forms import open_card
+from tests.support.console.forms import submit_open_dialog as submit
 
 
 def lifecycle(s3, bucket):

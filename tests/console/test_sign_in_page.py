@@ -6,13 +6,8 @@ from playwright.sync_api import expect
 
 from tests.console.objects_page import browse, click
 from tests.support.browser import visit
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
-
-
-def sign_in(page, secret_key):
-    page.get_by_label("Access key").fill(ROOT_ACCESS_KEY)
-    page.get_by_label("Secret key").fill(secret_key)
-    page.keyboard.press("Enter")
+from tests.support.cluster.nodes import ROOT_SECRET_KEY
+from tests.support.console.keys import sign_in
 
 
 def test_sign_in_leads_to_the_requested_page_and_stores_no_secret(open_console, bucket):

@@ -10,10 +10,10 @@ import pytest
 from botocore.exceptions import ClientError
 from playwright.sync_api import expect
 
-from tests.console.test_identities import card, submit
-from tests.console.test_keys import MARKUP, press, take_shown_pair, write_outcome
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.identity import allow, policy
+from tests.support.console.forms import MARKUP, card, press, submit
+from tests.support.console.keys import take_shown_pair, write_outcome
 
 
 def create_user(page, name, level, *options, **fields):

@@ -23,23 +23,17 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.schema.commands import Command
 from sos.catalog.store.catalog_store import CatalogStore
+from tests.support.catalog.writers import PAGE, SECTOR, workload
 from tests.support.samples.catalog import (
-    NODES,
     Entry,
     Log,
-    blob_body,
-    copy,
     create_bucket,
-    delete,
     formation,
     inline_body,
     put,
 )
 
-PAGE = 4096
-SECTOR = 512
 META_PAGES = (0, 1)
 COMMITS = 25
 TORN_STATES_PER_COMMIT = 12
@@ -74,21 +68,6 @@ class Recording:
             for page in range(len(after) // PAGE)
             if before[page * PAGE : (page + 1) * PAGE] != after[page * PAGE : (page + 1) * PAGE]
         }
-
-
-def workload(log: Log, generator: random.Random) -> Iterator[Command]:
-    """Yield inline and blob puts, copies and deletes, so that pages are freed and reused."""
-    for _ in range(generator.randrange(1, 5)):
-        number = generator.randrange(10_000_000)
-        key = f"key-{generator.randrange(12)}"
-        choices: list[Command] = [
-            put(key, inline_body(number, generator.randbytes(generator.randrange(9000)))),
-            put(key * 80, blob_body(number, NODES[:2])),
-            copy(f"key-{generator.randrange(12)}", key),
-            delete(key),
-            delete(key * 80),
-        ]
-        yield generator.choice(choices)
 
 
 @pytest.fixture(scope="module")

@@ -25,7 +25,7 @@ from sos.catalog.store.views import View
 from sos.host.filesystem import files
 from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members
-from tests.crash.test_catalog_states import PAGE, SECTOR, workload
+from tests.support.catalog.writers import PAGE, SECTOR, workload
 from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="commits sync on other systems")

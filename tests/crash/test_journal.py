@@ -12,13 +12,11 @@ from dataclasses import dataclass
 
 import pytest
 
-from sos.base.errors import JournalDamaged
 from sos.raft.log.format import Entry
-from sos.raft.log.journal import FileJournal, open_journal
+from sos.raft.log.journal import FileJournal
+from tests.support.crash.small_journal import DIRECTORY, open_small, recover
 from tests.support.faults.simdisk import SimDisk
 
-INCARNATION = "00112233445566ff"
-DIRECTORY = "/journal"
 Vote = tuple[int, str | None]
 
 
@@ -104,25 +102,6 @@ class Recorder:
     def progress(self) -> None:
         self.journal.setRaftCommitIndex(self.promised[-1][1])
         self.journal.onOneSecondTimer()
-
-
-def open_small(disk: SimDisk, segment_bytes: int = 1536) -> FileJournal:
-    return open_journal(
-        disk,
-        DIRECTORY,
-        incarnation=INCARNATION,
-        segment_bytes=segment_bytes,
-        kept_bytes_min=0,
-        cache_bytes=500,
-    )
-
-
-def recover(disk: SimDisk) -> FileJournal:
-    """Open the journal after a crash, which must never be reported as damage."""
-    try:
-        return open_small(disk)
-    except JournalDamaged as refusal:
-        raise AssertionError("a power loss was reported as damage") from refusal
 
 
 def is_valid_recovery(found: list[Entry], point: Point) -> bool:

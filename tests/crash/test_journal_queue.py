@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop
-from tests.crash.test_journal import DIRECTORY, open_small, recover
+from tests.support.crash.small_journal import DIRECTORY, open_small, recover
 from tests.support.faults.simdisk import SimDisk
 from tests.support.raft_sim.workers import ManualWorker
 

@@ -12,9 +12,9 @@ import pytest
 
 from sos.base.limits import INLINE_BYTES_MAX, KIB, MIB
 from sos.blob.store.layout import blob_id_of_name
-from tests.integration.s3.test_s3_connection import eventually
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Mode, RawClient
+from tests.support.waiting import eventually
 
 BUCKET = "disconnects"
 KEPT = f"/{BUCKET}/kept"

@@ -12,8 +12,8 @@ from sos.s3.access.permissions import find_grant, may
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.text import normalize_policy
 from sos.s3.access.principal import principal_of
-from tests.property.test_s3_policy import naive
 from tests.support.samples.policies import ANN, HOME, OTHER, S3, document, parsed, rules, user
+from tests.support.samples.policy_model import naive
 
 PERMISSIONS = [
     Permission("s3:listbucket", "buk"),

@@ -21,7 +21,9 @@ from sos.service.catalog_access.session import CatalogSession
 from sos.service.objects.requests import FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.faults import NETWORK_AND_PROCESS_FAULTS as FAULTS
 from tests.support.node_sim.faults import Fault, Injector
+from tests.support.node_sim.scenario import ANSWER_S
 from tests.support.node_sim.schedule import capturing_logs, draw_faults, run_plain
 from tests.support.node_sim.workloads.access_changes import REVOCATIONS
 from tests.support.node_sim.workloads.clients import BUCKET, Body
@@ -30,7 +32,6 @@ from tests.support.s3.requests import find_operation, make_head
 from tests.support.samples.catalog import PLAIN
 
 SECONDS: Final = 12.0  # duration of the faults, in virtual time
-ANSWER_S: Final = 40.0
 ROUNDS_MIN: Final = 5
 ANONYMOUS_KEY: Final = ANONYMOUS_CALLER.key
 OWNER: Final = AccessKeyRecord(
@@ -46,12 +47,6 @@ POLICY: Final = json.dumps(
         }
     }
 ).encode()
-FAULTS: Final = frozenset(
-    {
-        *("cut_one_way", "cut_link", "isolate", "reset", "pause_node", "pause_core"),
-        *("pause_gateway", "kill_node", "kill_core", "kill_gateway", "power_cut", "hand_over"),
-    }
-)
 Ask = Callable[[Services, CatalogSession], Coroutine[Any, Any, Any]]
 
 

@@ -7,9 +7,10 @@ import pytest
 from sos.catalog.schema.model import AccessKeyId, Stored, WriteCondition
 from sos.catalog.schema.results import Rejection
 from sos.service.objects.requests import FoundObject, Invocation, ObjectRef, PutRequest
-from tests.sim.test_access import ANSWER_S, FAULTS
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
+from tests.support.node_sim.faults import NETWORK_AND_PROCESS_FAULTS as FAULTS
 from tests.support.node_sim.faults import Injector
+from tests.support.node_sim.scenario import ANSWER_S
 from tests.support.node_sim.schedule import capturing_logs, draw_faults
 from tests.support.node_sim.workloads.clients import BUCKET, Body
 from tests.support.samples.catalog import PLAIN

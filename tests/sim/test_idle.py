@@ -9,8 +9,8 @@ from sos.base.limits import SCRUB_START_S
 from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasureAge
 from sos.config import model
-from tests.sim.replication.test_erasure_work import Coded
 from tests.support.node_sim.blob_disks import simulating_blob_disks
+from tests.support.node_sim.erasure_scenario import Coded
 from tests.support.node_sim.scenario import KEY
 from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.workloads.clients import BUCKET

@@ -9,11 +9,10 @@ from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.findings import Severity
 from sos.cluster.may_stop import StopChecks
-from tests.support.node_sim.scenario import Scenario, filled
-from tests.support.node_sim.status import ask_core, status
+from tests.support.node_sim.scenario import Scenario, filled, followers
+from tests.support.node_sim.status import ONE_SPARE, ask_core, status
 
 NO_SPARE = {"blobs": 0, "catalog": 0, "zones": None}
-ONE_SPARE = {"blobs": 1, "catalog": 1, "zones": None}
 
 
 @contextmanager
@@ -43,10 +42,6 @@ def hang(cluster, machine, seconds):
 
     machine.threads.hang(seconds)
     machine.member.storage.sync_times.waits.unfinished_s = unfinished_s
-
-
-def followers(cluster):
-    return [machine for machine in cluster.machines.values() if machine is not cluster.leader()]
 
 
 def start_a_write(cluster):

@@ -5,10 +5,9 @@ from math import inf
 import pytest
 
 from sos.cluster.doctor.diagnosis import diagnose
-from tests.sim.test_spares import ONE_SPARE, followers
 from tests.support.node_sim.blob_disks import simulating_blob_disks
-from tests.support.node_sim.scenario import Scenario, filled
-from tests.support.node_sim.status import status
+from tests.support.node_sim.scenario import Scenario, filled, followers
+from tests.support.node_sim.status import ONE_SPARE, status
 
 
 @pytest.fixture

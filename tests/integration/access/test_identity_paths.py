@@ -20,11 +20,11 @@ from tests.support.s3 import transactions as tx
 from tests.support.s3.endpoint import ACCESS_KEY, serve
 from tests.support.s3.identities import SEAL, Identities, with_statements
 from tests.support.s3.raw_client import crc32_base64
-from tests.support.s3.requests import find_operation
-from tests.support.s3.routes import BUCKET, FORMS, KEY, ROUTES
+from tests.support.s3.routes import BUCKET, FORMS, KEY, ROUTES, route_of
+from tests.support.s3.routes import OBJECT_PATH as SECRET
+from tests.support.waiting import wait_until
 
 ARN = f"arn:aws:s3:::{BUCKET}"
-SECRET = f"/{BUCKET}/{KEY}"
 EVERYTHING = allow("s3:*")
 IN_FOLDER = allow("s3:*", f"{ARN}/in/*")
 NOTHING = policy(allow("kms:Decrypt"))
@@ -58,29 +58,7 @@ def ids(endpoint):
         yield identities
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
-
-
 # --- every operation ------------------------------------------------------------------------------
-def route_of(declaration, bucket):
-    """Return a request for ``declaration``. A new operation fails here until it has a route."""
-    route = ROUTES[declaration.label]
-    headers = dict(route.headers)
-    headers.pop("x-amz-expected-bucket-owner", None)
-    if declaration.selector and declaration.selector not in dict(route.query):
-        route = replace(route, query=((declaration.selector, ""),))
-    if declaration.is_copy:
-        headers["x-amz-copy-source"] = SECRET
-        route = replace(route, body=b"")
-    if declaration.parse is not None:
-        length = {"content-length": str(len(route.body))}
-        found = find_operation(route.method, route.target, headers | length)
-        assert type(found) is declaration.operation
-    return replace(route, path=route.path.replace(BUCKET, bucket), headers=tuple(headers.items()))
 
 
 WITHOUT_RIGHTS = {

@@ -6,11 +6,11 @@ import pytest
 
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.explain import explain
-from tests.integration.access.test_access_races import add_guest
-from tests.integration.s3.test_snapshot_api import EVERYTHING, Past
 from tests.support.cluster.identity import allow
+from tests.support.s3.accounts import add_guest
 from tests.support.s3.endpoint import serve
 from tests.support.s3.identities import Identities
+from tests.support.s3.snapshots import EVERYTHING, Past
 
 SECRET = b"<Tagging><TagSet><Tag><Key>is</Key><Value>secret</Value></Tag></TagSet></Tagging>"
 NO_SECRETS = allow(

@@ -8,15 +8,12 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
-import boto3
 import pytest
-from botocore.config import Config
-from botocore.exceptions import ClientError
 
-from tests.integration.admin.test_cli import _sos as sos
+from tests.support.cluster.access_keys import ROOT, client, create_key, key_command
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-
-ROOT = {"SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
+from tests.support.cluster.operator import run_process as sos
+from tests.support.s3.boto3_calls import denied
 
 
 @pytest.fixture(scope="module")
@@ -29,39 +26,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             for key in ("in/a", "in/b", "out/a"):
                 root.put_object(Bucket=bucket, Key=key, Body=key.encode())
         yield running
-
-
-def client(cluster: Cluster, node: int, access: str, secret: str) -> Any:
-    return boto3.client(
-        "s3",
-        endpoint_url=cluster.nodes[node].endpoint,
-        aws_access_key_id=access,
-        aws_secret_access_key=secret,
-        region_name="us-east-1",
-        config=Config(
-            signature_version="s3v4",
-            s3={"addressing_style": "path"},
-            retries={"max_attempts": 0},
-        ),
-    )
-
-
-def key_command(cluster: Cluster, node: int, *arguments: str) -> Any:
-    admin = f"127.0.0.1:{cluster.nodes[node].admin_port}"
-    done = sos(["key", *arguments, "--admin", admin, "--json"], **ROOT)
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
-
-
-def create_key(cluster: Cluster, *arguments: str) -> tuple[str, str]:
-    document = key_command(cluster, 0, "create", *arguments)
-    return document["access_key"], document["secret_key"]
-
-
-def denied(call: Any, **arguments: Any) -> str:
-    with pytest.raises(ClientError) as caught:
-        call(**arguments)
-    return f"{caught.value.response['Error']['Code']}"
 
 
 def test_key_is_limited_to_its_bucket_and_prefix(cluster: Cluster) -> None:

@@ -1,37 +1,13 @@
 """Revoking and rotating the root key on real nodes."""
 
-import json
 import shutil
 
-from click.testing import CliRunner
-
-from sos.admin.client import send_request
-from sos.cli.commands import sos
 from sos.config import root_keys_file
-from sos.config.root_keys_file import RootPair
-from sos.net.address import Address
-from tests.integration.access.test_limited_keys import client, denied
-from tests.integration.admin.test_cli import _sos as run_process
-from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-
-FIRST = RootPair(ROOT_ACCESS_KEY, ROOT_SECRET_KEY)
-
-
-def run(node, words, **variables):
-    environment = dict.fromkeys(("SOS_ROOT_SECRET_KEY", "SOS_CLUSTER_KEY")) | variables
-    arguments = [*words.split(), "--admin", f"127.0.0.1:{node.admin_port}"]
-    return CliRunner().invoke(sos, arguments, env=environment)
-
-
-def rotate(node, flags="", **variables):
-    done = run(node, f"key rotate-root --json {flags}", **variables)
-    assert done.exit_code == 0, done.stderr
-    return RootPair(**json.loads(done.stdout))
-
-
-def post(node, path, pair, **body):
-    address = Address(host="127.0.0.1", port=node.admin_port)
-    return send_request(address, "POST", path, body=body, root_secret_key=pair.secret_key)
+from tests.support.cluster.access_keys import FIRST, client, rotate, run
+from tests.support.cluster.admin_requests import post
+from tests.support.cluster.nodes import CLUSTER_KEY, Cluster
+from tests.support.cluster.operator import run_process
+from tests.support.s3.boto3_calls import denied
 
 
 def give(node, pair):

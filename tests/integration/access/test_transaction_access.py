@@ -4,10 +4,10 @@ import pytest
 
 from sos.catalog.schema.commands import CreateAccessKey
 from sos.catalog.schema.model import AccessKeyId
-from tests.integration.access.test_access_races import Revoker, add_guest, create_public_bucket
-from tests.integration.access.test_cross_account import OWNED_BY_WRITERS, Bucket
+from tests.support.s3.accounts import OWNED_BY_WRITERS, Bucket, add_guest
 from tests.support.s3.endpoint import serve
 from tests.support.s3.raw_client import Credentials, RawClient
+from tests.support.s3.revocation import Revoker, create_public_bucket
 from tests.support.s3.transactions import (
     absent,
     copy,

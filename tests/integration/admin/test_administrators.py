@@ -13,21 +13,18 @@ import boto3
 import pytest
 from click.testing import CliRunner
 
-from sos.admin.client import send_request
-from sos.admin.endpoint import AdminEndpoint
 from sos.admin.routes import ROUTES
-from sos.admin.routing import Route
-from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
+from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.names.admin_actions import Admin
 from sos.cli.commands import sos
 from sos.console.app import Console
+from tests.support.cluster.admin_requests import SIGNED, send
 from tests.support.cluster.identity import allow, aws_client, create_role, policy, trust
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
 from tests.support.cluster.operator import run_json
 from tests.support.console_client import ConsoleClient
 from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
 
-SIGNED = [row for row in ROUTES.declared() if isinstance(row[2], Route)]
 GUARDED = [row for row in SIGNED if not row[2].operation.auth.accepts_any_key]
 TOKEN = "a-token-that-only-reads-the-state-0123456789"
 WILDCARDS = ["*", "iam:*", "admin:*", "sos:*"]
@@ -56,13 +53,6 @@ def administrator_role(root, name, document):
     }
     actions = [{"action": action, "arguments": values} for action, values in steps.items()]
     return root.admin("POST", "/iam", {"actions": actions}).json["results"][0]["Role"]["Arn"]
-
-
-def send(root, key, method="GET", path="/buckets", body=None):
-    secret = key["secret_key"]
-    signers = {secret: signer_headers(key["access_key"], key.get("token", ""))}
-    endpoint = AdminEndpoint(host=root.node.host, port=root.node.admin_port, signers=signers)
-    return send_request(endpoint, method, path, body=body, root_secret_key=secret)
 
 
 def session(root, key, call, **arguments):

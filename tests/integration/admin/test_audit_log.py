@@ -18,11 +18,11 @@ from sos.catalog.schema.model import BucketSetting
 from sos.s3.routing.registry import DECLARATIONS
 from sos.service.ingest.messages import NewVersion, Revision
 from sos.tools.transfer.ingest_client import receive_outcomes
-from tests.integration.admin.test_administrators import send as send_admin
-from tests.integration.transfer.test_ingest import Bucket
+from tests.support.cluster.admin_requests import send as send_admin
 from tests.support.cluster.audited import ADMIN_OPERATIONS, ROOT, LogTail
 from tests.support.cluster.bulk import client_of
 from tests.support.cluster.identity import allow
+from tests.support.cluster.ingest import Bucket
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.console_client import ConsoleClient

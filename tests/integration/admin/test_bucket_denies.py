@@ -12,7 +12,7 @@ from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.security.condition_keys import KEYS, LATER_KEYS
 from sos.cli.commands import sos
 from sos.s3.access.actions import IDENTITY_ACTIONS
-from tests.integration.admin.test_administrators import SIGNED, send
+from tests.support.cluster.admin_requests import SIGNED, send
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import run_json, s3_client

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from sos.config.addresses_file import read_addresses, write_addresses
-from tests.integration.admin.test_local_node import single_node
 from tests.support.cluster import shell
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, free_ports
+from tests.support.cluster.start_stop import single_node
 from tests.support.s3.tls import make_signed_certificate
 
 DELETE = "bucket delete photos --force"

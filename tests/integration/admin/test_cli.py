@@ -11,7 +11,7 @@ import sys
 import tempfile
 import urllib.error
 import urllib.request
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -23,7 +23,6 @@ from sos.base.errors import EXIT_FULL
 from sos.cli.trials import demo_cluster
 from sos.node.supervision.loop import SupervisorLoop
 from sos.node.supervision.processes import NodePhase
-from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import (
     REPOSITORY,
     ROOT_ACCESS_KEY,
@@ -35,6 +34,8 @@ from tests.support.cluster.nodes import (
     is_alive,
 )
 from tests.support.cluster.objects import until
+from tests.support.cluster.operator import clean_environment as _environment
+from tests.support.cluster.operator import run_process as _sos
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
 
@@ -44,14 +45,6 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("cluster")) as running:
         running.start()
         yield running
-
-
-def _environment(**more: str) -> dict[str, str]:
-    return {**{k: v for k, v in os.environ.items() if not k.startswith("SOS_")}, **more}
-
-
-def _sos(arguments: Sequence[str], **environment: str) -> subprocess.CompletedProcess[str]:
-    return FORK_SERVERS.run(*arguments, variables=_environment(**environment))
 
 
 def test_status_as_json_is_one_object(cluster: Cluster) -> None:

@@ -13,15 +13,8 @@ from sos.config.addresses_file import read_addresses, write_addresses
 from sos.net.address import Address
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, free_ports
 from tests.support.cluster.objects import until
+from tests.support.cluster.start_stop import single_node
 from tests.support.s3.tls import make_signed_certificate
-
-
-def single_node(directory, bucket, **variables):
-    with Cluster(directory, count=1, environment={"SOS_BUCKETS": bucket, **variables}) as cluster:
-        (node,) = cluster.nodes
-        cluster.start_node(node)
-        until(lambda: '"core.ready"' in node.log_path.read_text(), "the node is ready", 60)
-        yield node
 
 
 @pytest.fixture(scope="module")

@@ -10,8 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from sos.base.limits import MIB
-from tests.integration.disks.test_drives import wait_for_replication, wait_in_sync
-from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.drives import WAIT_S, Machine, wait_for_replication, wait_in_sync
 from tests.support.cluster.objects import until
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs

@@ -6,8 +6,7 @@ import pytest
 
 from sos.host.filesystem.anchor import anchor_directory
 from sos.host.storage.disk import SystemDisk
-from tests.integration.disks.test_drives import check, write
-from tests.support.cluster.drives import Machine
+from tests.support.cluster.drives import Machine, check, write
 from tests.support.faults.capabilities import needs
 
 CHANGE = re.compile(r"O_WRONLY|O_RDWR|O_CREAT| (unlink|rename|mkdir|rmdir|link|f?chmod|utime)\w*\(")

@@ -15,38 +15,15 @@ from sos.blob.ids import is_fragment_id
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Drive, Layout, Mount, Record
 from tests.support.cluster import shell
-from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.drives import (
+    WAIT_S,
+    Machine,
+    check,
+    wait_for_replication,
+    wait_in_sync,
+    write,
+)
 from tests.support.cluster.objects import until
-
-BODIES = {"small": b"in the catalog", "large": os.urandom(1_500_000)}
-
-
-def write(machine, **options):
-    client = machine.client(attempts=10, **options)
-    client.create_bucket(Bucket="photos")
-    for key, body in BODIES.items():
-        client.put_object(Bucket="photos", Key=key, Body=body)
-
-
-def check(machine, **options):
-    client = machine.client(attempts=10, **options)
-    for key, body in BODIES.items():
-        assert client.get_object(Bucket="photos", Key=key)["Body"].read() == body
-    client.put_object(Bucket="photos", Key="new", Body=bytes(20_000))
-
-
-def wait_for_replication(machine, **wanted):
-    def matches():
-        return wanted.items() <= (machine.status().get("replication") or {}).items()
-
-    until(matches, str(wanted), WAIT_S)
-
-
-def wait_in_sync(machine, count):
-    def in_sync():
-        return [one["in_sync"] for one in machine.status().get("members", ())] == [True] * count
-
-    until(in_sync, f"{count} drives in sync", WAIT_S)
 
 
 def test_store_starts_without_its_first_drive_and_rebuilds_it(tmp_path):

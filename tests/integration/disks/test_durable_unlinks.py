@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from sos.host.filesystem.files import sync_path
-from tests.integration.disks.test_idle import assert_writes_end
+from tests.support.cluster.disks import assert_writes_end
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (

@@ -3,14 +3,20 @@
 import os
 import shutil
 import signal
-import subprocess
-import sys
 from contextlib import ExitStack, chdir
 
 import pytest
 
-from tests.integration.disks.test_drives import check, wait_for_replication, wait_in_sync, write
-from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.drives import (
+    WAIT_S,
+    Machine,
+    check,
+    failed_start,
+    voters,
+    wait_for_replication,
+    wait_in_sync,
+    write,
+)
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
@@ -24,20 +30,6 @@ def empty_drives(directory, count):
     for drive in machine.drives:
         drive.mkdir()
     return machine
-
-
-def failed_start(machine, *words, **variables):
-    command = [sys.executable, "-m", "sos", "serve", *words]
-    done = subprocess.run(
-        command, env=machine.variables | variables, capture_output=True, text=True, timeout=WAIT_S
-    )
-    assert done.returncode
-    assert "Traceback" not in done.stderr
-    return done
-
-
-def voters(machine):
-    return sorted(one["name"] for one in machine.status()["members"] if one["voter"])
 
 
 def test_growth_survives_a_crash_at_each_step_and_then_the_loss_of_the_first_drive(tmp_path):

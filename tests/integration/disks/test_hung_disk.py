@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.disks.test_idle import assert_writes_end
+from tests.support.cluster.disks import assert_writes_end
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import get_settled, make_bucket, put_ok, until

@@ -5,39 +5,15 @@ import os
 import re
 import subprocess
 import time
-from contextlib import suppress
 from pathlib import Path
 from urllib.request import urlopen
 
 from sos.base.errors import EXIT_DISK
-from tests.integration.disks.test_drives import check, wait_for_replication, write
-from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.disks import QUIET_S, assert_writes_end
+from tests.support.cluster.drives import WAIT_S, Machine, check, wait_for_replication, write
 from tests.support.cluster.objects import until
 from tests.support.faults.capabilities import needs, run_in_jail
 from tests.support.faults.drives import Condition, drive_supply
-
-QUIET_S = 11  # Longer than two disk probes.
-
-
-def change_times(directories):
-    """Sync each file first, because a write to a mapped page shows only if the page was clean."""
-    times = {}
-    for path in (path for one in directories for path in (one, *one.rglob("*"))):
-        with suppress(FileNotFoundError):
-            if path.is_file():
-                with path.open("rb") as file:
-                    os.fsync(file)
-            times[str(path)] = path.stat().st_ctime_ns
-    return times
-
-
-def assert_writes_end(directories):
-    for _ in range(5):
-        before = change_times(directories)
-        time.sleep(QUIET_S)
-        if not (written := dict(before.items() ^ change_times(directories).items())):
-            break
-    assert not written
 
 
 def test_idle_node_writes_neither_to_its_directory_nor_to_its_blob_disk(tmp_path):

@@ -11,9 +11,8 @@ import pytest
 from sos.cluster.disks import device_read
 from sos.cluster.disks.device_read import PROBE_FILE, read_from_device
 from sos.host.storage.volumes import volume_of
-from tests.integration.disks.test_drives import check, write
-from tests.integration.disks.test_idle import assert_writes_end
-from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.disks import assert_writes_end
+from tests.support.cluster.drives import WAIT_S, Machine, check, write
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.faults.capabilities import needs, run_in_jail

@@ -6,9 +6,7 @@ from contextlib import chdir, contextmanager
 
 import pytest
 
-from tests.integration.disks.test_drives import check, write
-from tests.integration.disks.test_growth import failed_start
-from tests.support.cluster.drives import Machine
+from tests.support.cluster.drives import Machine, check, failed_start, write
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.faults.capabilities import needs
 

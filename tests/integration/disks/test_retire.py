@@ -7,9 +7,14 @@ import pytest
 from click.testing import CliRunner
 
 from sos.cli.operations import retire as command
-from tests.integration.disks.test_drives import check, wait_for_replication, wait_in_sync, write
-from tests.integration.disks.test_growth import voters
-from tests.support.cluster.drives import Machine
+from tests.support.cluster.drives import (
+    Machine,
+    check,
+    voters,
+    wait_for_replication,
+    wait_in_sync,
+    write,
+)
 
 
 def fill(machine, scheme):

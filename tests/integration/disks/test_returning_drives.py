@@ -5,8 +5,14 @@ import shutil
 
 import pytest
 
-from tests.integration.disks.test_drives import check, wait_for_replication, wait_in_sync, write
-from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.drives import (
+    WAIT_S,
+    Machine,
+    check,
+    wait_for_replication,
+    wait_in_sync,
+    write,
+)
 from tests.support.cluster.objects import until
 
 

@@ -11,8 +11,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import DRAIN_S_MAX
 from sos.net.address import Address
-from tests.integration.disks.test_drives import write
-from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.drives import WAIT_S, Machine, write
 from tests.support.cluster.helm import job_script
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import get_settled, make_bucket, put_ok, until

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.integration.access.test_root_rotation import run
 from tests.support.cluster import operator
+from tests.support.cluster.access_keys import run
 from tests.support.cluster.membership import Load, join
 from tests.support.cluster.node_tls import exit_of, restart, tls_of, wait_required
 from tests.support.cluster.nodes import CLUSTER_KEY, Cluster

@@ -8,28 +8,22 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
-from sos.config.master_key import MasterKeys
-from tests.integration.access.test_limited_keys import client
-from tests.integration.access.test_root_rotation import FIRST, post, rotate, run
-from tests.integration.admin.test_cli import _sos as run_process
+from tests.support.cluster.access_keys import FIRST, client, rotate, run
+from tests.support.cluster.admin_requests import post
+from tests.support.cluster.master_keys import (
+    NEW_ID,
+    NEW_KEY,
+    OLD_ID,
+    files_with,
+    give_keys,
+    keys_of,
+)
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.cluster.operator import run_process
 from tests.support.console_client import ConsoleClient
 
-NEW_KEY = "cd" * 32
-OLD_ID, NEW_ID = MasterKeys(f"{MASTER_KEY},{NEW_KEY}").key_ids()
 ROOT = {"SOS_ROOT_SECRET_KEY": FIRST.secret_key}
 SSE = {"Bucket": "bucket", "ServerSideEncryption": "AES256"}
-
-
-def give_keys(node, *keys):
-    path = node.data.with_name(f"{node.name}.key")
-    path.with_suffix(".new").write_text("".join(f"{key}\n" for key in keys))
-    path.with_suffix(".new").rename(path)
-    node.flags = ["--master-key-file", str(path)] if keys else []
-
-
-def keys_of(node):
-    return (node.status() or {}).get("master_key") or {}
 
 
 def root_client(cluster, number=0):
@@ -43,12 +37,6 @@ def refused_start(cluster, node):
     assert node.process.wait(timeout=60) == 2
     node.process = None
     return node.log_path.read_text()[before:]
-
-
-def files_with(node, secret):
-    data = secret.encode() if isinstance(secret, str) else secret
-    files = [path for path in (*node.data.rglob("*"), node.log_path) if path.is_file()]
-    return [path.name for path in files if data in path.read_bytes()]
 
 
 def test_new_cluster_stores_no_secret_and_starts_only_with_its_key(tmp_path):

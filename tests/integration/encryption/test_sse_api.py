@@ -1,6 +1,5 @@
 """SSE-S3, SSE-C and default encryption as boto3 sees them, on real nodes."""
 
-import base64
 import hashlib
 import itertools
 import json
@@ -15,6 +14,7 @@ import urllib3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
+from tests.support.cluster.encryption import KEY, OTHER_KEY, SSE, b64, key_headers, sse_c
 from tests.support.cluster.nodes import (
     MASTER_KEY,
     REPOSITORY,
@@ -28,30 +28,10 @@ from tests.support.s3.raw_client import Credentials, RawClient, Signer
 from tests.support.s3.tls import make_certificate
 
 MIB = 1 << 20
-SSE = "x-amz-server-side-encryption"
-KEY, OTHER_KEY = b"k" * 16 + bytes(range(16)), b"o" * 32
 SSE_S3 = {"ServerSideEncryption": "AES256"}
 DEFAULT_RULE = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
 CREDENTIALS = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 NAMES = itertools.count()
-
-
-def b64(data):
-    return base64.b64encode(data).decode()
-
-
-def sse_c(key):
-    """boto3 encodes a raw key for only some operations, and for none if the MD5 is given."""
-    names = ("SSECustomerAlgorithm", "SSECustomerKey", "SSECustomerKeyMD5")
-    return dict(zip(names, key_headers(key).values(), strict=True))
-
-
-def key_headers(key=KEY):
-    return {
-        f"{SSE}-customer-algorithm": "AES256",
-        f"{SSE}-customer-key": b64(key),
-        f"{SSE}-customer-key-md5": b64(hashlib.md5(key).digest()),
-    }
 
 
 WRITE = {"clear": {}, "sse-s3": SSE_S3, "sse-c": sse_c(KEY)}

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.integration.encryption.test_master_key import keys_of
 from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.fragments import (
     QUICK_UNLINKS,
@@ -12,6 +11,7 @@ from tests.support.cluster.fragments import (
     start_encoding,
     wait_encoded,
 )
+from tests.support.cluster.master_keys import keys_of
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.objects import BUCKET, MIB, content, get_settled, make_bucket, until
 from tests.support.cluster.operator import run, run_json, s3_client

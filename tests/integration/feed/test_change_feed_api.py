@@ -1,27 +1,23 @@
 """``?sos-changes`` and ListenBucketNotification, on the leader and on followers."""
 
-import hashlib
-import http.client
 import itertools
 import json
 import re
 import resource
-import socket
 import urllib.request
 from contextlib import ExitStack, closing
-from urllib.parse import quote
 
 import pytest
 
-from tests.integration.access.test_limited_keys import ROOT as ROOT_ENVIRONMENT
-from tests.integration.access.test_limited_keys import client, create_key
-from tests.integration.admin.test_cli import _sos as sos
+from tests.support.cluster.access_keys import ROOT as ROOT_ENVIRONMENT
+from tests.support.cluster.access_keys import client, create_key
+from tests.support.cluster.feed_consumers import ALL_EVENTS, Call
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import ROOT
-from tests.support.s3.load_client import Credentials, signed_head
+from tests.support.cluster.operator import run_process as sos
+from tests.support.s3.load_client import Credentials
 
 _NUMBERS = itertools.count()
-ALL_EVENTS = (("events", "s3:ObjectCreated:*"), ("events", "s3:ObjectRemoved:*"))
 
 
 @pytest.fixture(scope="module")
@@ -64,43 +60,6 @@ def operate(cluster, *words):
 
 def set_feed(cluster, verb, bucket):
     operate(cluster, "bucket", "changes", verb, bucket)
-
-
-class Call:
-    """A GET of a bucket that has been sent. Its response is read later."""
-
-    def __init__(self, node, bucket, pairs, credentials=ROOT):
-        head = signed_head(
-            credentials,
-            method="GET",
-            host=f"{node.host}:{node.s3_port}",
-            path=f"/{bucket}",
-            query="&".join(f"{name}={quote(str(text), safe='')}" for name, text in sorted(pairs)),
-            headers=(),
-            payload=hashlib.sha256(b"").hexdigest(),
-            content_length=None,
-        )
-        with socket.create_connection((node.host, node.s3_port), timeout=50) as connection:
-            connection.sendall(head)
-            self.response = http.client.HTTPResponse(connection)  # It keeps the socket open.
-
-    def close(self):
-        self.response.close()
-
-    def result(self):
-        """Return the page, or the status and the code of an error."""
-        with closing(self):
-            self.response.begin()
-            body = self.response.read()
-        if self.response.status == 200:
-            return json.loads(body)
-        return self.response.status, re.search(rb"<Code>(.*?)</Code>", body)[1].decode()
-
-    def records(self):
-        """Start reading a listener's stream, and return an iterator over its records."""
-        self.response.begin()
-        assert self.response.status == 200
-        return (record for line in self.response for record in json.loads(line)["Records"])
 
 
 def poll(node, bucket, credentials=ROOT, **parameters):

@@ -7,7 +7,7 @@ import urllib.request
 
 import pytest
 
-from tests.integration.encryption.test_master_key import give_keys
+from tests.support.cluster.master_keys import give_keys
 from tests.support.cluster.membership import address_of
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.operator import error_code, refusal, run, run_json, s3_client

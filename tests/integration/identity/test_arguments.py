@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.integration.identity.test_commands import credentials
+from tests.support.cluster.identity import credentials
 from tests.support.cluster.operator import error_code, run
 
 

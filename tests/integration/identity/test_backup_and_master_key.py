@@ -6,9 +6,9 @@ import pytest
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.config.master_key import MasterKeys
-from tests.integration.encryption.test_master_key import NEW_KEY, files_with, give_keys
 from tests.support.cluster import backups
 from tests.support.cluster.identity import allow, aws_client, policy
+from tests.support.cluster.master_keys import NEW_KEY, files_with, give_keys
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.objects import catalog_view
 from tests.support.cluster.operator import error_code, run, run_json

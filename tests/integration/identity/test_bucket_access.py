@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.integration.identity.test_commands import credentials
-from tests.support.cluster.identity import allow, policy
+from tests.support.cluster.identity import allow, credentials, policy
 from tests.support.cluster.operator import error_code
 
 

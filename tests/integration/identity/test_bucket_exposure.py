@@ -6,17 +6,18 @@ import urllib.request
 import pytest
 
 from sos.admin.stores.object_acls import QUICK_ROWS
-from tests.integration.identity.test_bucket_overview import who
-from tests.integration.identity.test_commands import credentials
-from tests.integration.identity.test_rights import node, statement  # noqa: F401
-from tests.support.cluster.identity import policy
+from tests.support.cluster import reported_rights
+from tests.support.cluster.identity import credentials, policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, run
+from tests.support.cluster.reported_rights import statement, who
 from tests.support.console_client import ConsoleClient
 from tests.support.rights.lists import public_in_note
 
+node = reported_rights.node
 
-def anonymous(node, path, method="GET", **headers):  # noqa: F811
+
+def anonymous(node, path, method="GET", **headers):
     request = urllib.request.Request(
         f"http://127.0.0.1:{node.s3_port}/{path}", method=method, headers=headers
     )
@@ -45,7 +46,7 @@ def exposure(sos, bucket):
     return kind
 
 
-def test_object_with_a_public_acl_is_named(sos, s3, node, bucket):  # noqa: F811
+def test_object_with_a_public_acl_is_named(sos, s3, node, bucket):
     assert "access       private\n" in sos(f"bucket show {bucket}")
     s3.put_object(Bucket=bucket, Key="open", ACL="public-read")
 
@@ -67,7 +68,7 @@ def test_object_with_a_public_acl_is_named(sos, s3, node, bucket):  # noqa: F811
     assert (anonymous(node, f"{bucket}/open"), exposure(sos, bucket)) == (403, "private")
 
 
-def test_old_version_with_a_public_acl_counts(sos, s3, node, bucket):  # noqa: F811
+def test_old_version_with_a_public_acl_counts(sos, s3, node, bucket):
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
     version = s3.put_object(Bucket=bucket, Key="a", ACL="public-read")["VersionId"]
     for _ in range(260):  # The search pauses within the versions of this key.
@@ -79,7 +80,7 @@ def test_old_version_with_a_public_acl_counts(sos, s3, node, bucket):  # noqa: F
     assert exposure(sos, bucket) == "private"
 
 
-def test_anonymous_upload_stays_readable_despite_the_block(sos, s3, node, bucket):  # noqa: F811
+def test_anonymous_upload_stays_readable_despite_the_block(sos, s3, node, bucket):
     s3.put_bucket_acl(Bucket=bucket, ACL="public-read-write")
     assert anonymous(node, f"{bucket}/dropped", "PUT") == 200
     block = {"IgnorePublicAcls": True}
@@ -113,7 +114,7 @@ def test_large_bucket_is_not_called_private_unexamined(sos, s3, bucket):
         ("Deny", None, "private", 403),
     ],
 )
-def test_policy_is_reported_by_its_effect(sos, s3, node, bucket, effect, condition, kind, status):  # noqa: F811
+def test_policy_is_reported_by_its_effect(sos, s3, node, bucket, effect, condition, kind, status):
     more = {"Condition": condition} if condition else {}
     row = statement("s3:GetObject", f"{bucket}/*", effect=effect, Principal="*", **more)
     s3.put_bucket_policy(Bucket=bucket, Policy=policy(row))
@@ -215,7 +216,7 @@ def test_account_that_an_object_acl_names_is_listed(sos, s3, connect, bucket):
 
 
 @pytest.mark.parametrize("position", ["key:AKIA", "a", "!!!!"])
-def test_invalid_position_is_refused(node, bucket, position):  # noqa: F811
+def test_invalid_position_is_refused(node, bucket, position):
     root = ConsoleClient(node).sign_in()
     reply = root.admin("GET", "/buckets/access", {"name": bucket, "after": position})
     assert reply.status == 400

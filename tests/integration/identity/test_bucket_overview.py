@@ -3,11 +3,14 @@
 import pytest
 
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
-from tests.integration.identity.test_commands import credentials
-from tests.integration.identity.test_rights import GET, as_user, node, statement  # noqa: F401
-from tests.support.cluster.identity import policy
+from tests.support.cluster import reported_rights
+from tests.support.cluster.identity import credentials, policy
 from tests.support.cluster.objects import until
+from tests.support.cluster.reported_rights import GET, statement, who
 from tests.support.console_client import ConsoleClient
+
+as_user = reported_rights.as_user
+node = reported_rights.node
 
 # These aspects are contents or identities. Every other one is a setting.
 NOT_SETTINGS = {
@@ -21,13 +24,8 @@ NOT_SETTINGS = {
 
 
 @pytest.fixture
-def root(node):  # noqa: F811
+def root(node):
     return ConsoleClient(node).sign_in()
-
-
-def who(sos, bucket):
-    rows = sos(f"bucket show {bucket} --json")["access"]
-    return {row["name"] or row["kind"]: row["may"] for row in rows}
 
 
 def test_every_declared_setting_is_shown(sos, root, s3, name):
@@ -104,7 +102,7 @@ def test_access_spans_several_pages(sos, root, name):
     assert "and 240 more (see --json): list, read\n" in sos(f"bucket show {name}")
 
 
-def test_administrator_sees_only_what_they_may_know(sos, as_user, name):  # noqa: F811
+def test_administrator_sees_only_what_they_may_know(sos, as_user, name):
     sos(f"bucket create {name}")
     sos(f"bucket expiry set {name} --prefix private/ --objects 9d --yes")
     deny = statement("s3:GetLifecycleConfiguration", name, effect="Deny")
@@ -138,7 +136,7 @@ def test_key_list_is_true_beside_a_public_bucket(sos, name):
     assert tenant["access_key"] not in who(sos, f"{name}-site")
 
 
-def test_keys_name_their_creator_after_the_creator_has_left(sos, as_user, connect, name):  # noqa: F811
+def test_keys_name_their_creator_after_the_creator_has_left(sos, as_user, connect, name):
     leaver = sos(f"user create {name} --policy SOSAdministrator --json")
     first = sos("key create --expires 1d --json")["access_key"]
     commands = (

@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 
 from sos.admin.client import send_request
 from sos.net.address import Address
-from tests.support.cluster.identity import allow, policy
+from tests.support.cluster.identity import allow, credentials, policy
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 
 GUIDES = Path(__file__).parents[3] / "docs/guides"
@@ -22,10 +22,6 @@ def post(node):
     return lambda *actions, secret=ROOT_SECRET_KEY: send_request(
         address, "POST", "/iam", body={"actions": actions}, root_secret_key=secret
     )
-
-
-def credentials(pair):
-    return {"AccessKeyId": pair["access_key"], "SecretAccessKey": pair["secret_key"]}
 
 
 def can_list(client):

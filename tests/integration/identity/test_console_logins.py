@@ -1,6 +1,5 @@
 """The console's API for users' keys, and for people who sign in through an issuer."""
 
-import itertools
 import json
 import time
 from contextlib import closing
@@ -12,9 +11,8 @@ import pytest
 
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.console_client import ConsoleClient
+from tests.support.oidc.console_sign_in import SOURCES, refusal, register, sign_in, start
 from tests.support.oidc.issuer import LoopbackIssuer
-
-SOURCES = (f"127.0.1.{number}" for number in itertools.count(1))  # each has its own rate limit
 
 
 @pytest.fixture(scope="module")
@@ -52,42 +50,8 @@ def issuer(root):
         root.iam("DeleteOpenIDConnectProvider", OpenIDConnectProviderArn=started.url)
 
 
-def register(root, issuer):
-    root.iam("CreateOpenIDConnectProvider", Url=issuer.url, ClientIDList=["sos"])
-    client = {"ClientID": "console", "ClientSecret": "client secret"}
-    root.iam("EnableSignIn", OpenIDConnectProviderArn=issuer.url, **client)
-
-
 def allow(action, resource="*", **more):
     return {"Effect": "Allow", "Action": action, "Resource": f"arn:aws:s3:::{resource}", **more}
-
-
-def start(root, issuer, **claims):
-    """Start a sign-in in a new browser. Return the browser, and the issuer's answer to it."""
-    client = ConsoleClient(root.node, source=next(SOURCES))
-    [provider] = client.api("GET", "sso").json["providers"]
-    reply = client.api("POST", "sso/start", {"provider": provider["id"]})
-    client.keep_cookie(reply)
-    query = dict(parse_qsl(urlsplit(reply.json["url"]).query))
-    usual = {"aud": "console", "nonce": query["nonce"], "policy": "unknown, read-write"}
-    tokens = {"id_token": issuer.token(**usual | claims), "access_token": "opaque"}
-    issuer.responses["/token"] = (200, {}, json.dumps(tokens).encode())
-    return client, {"state": query["state"], "code": "code"}
-
-
-def sign_in(root, issuer, **claims):
-    client, answer = start(root, issuer, **claims)
-    reply = client.api("POST", "sso/finish", answer)
-    assert reply.status == 200, reply.body
-    client.keep_cookie(reply)
-    client.headers["X-CSRF-Token"] = client.api("GET", "session").json["csrf_token"]
-    return client
-
-
-def refusal(client, answer):
-    reply = client.api("POST", "sso/finish", answer)
-    assert "Set-Cookie" not in reply.headers
-    return reply.json["error"]
 
 
 def share(client):

@@ -4,9 +4,8 @@ import os
 
 import pytest
 
-from tests.integration.identity.test_commands import credentials
 from tests.support.cluster.fork_server import FORK_SERVERS
-from tests.support.cluster.identity import allow, policy
+from tests.support.cluster.identity import allow, credentials, policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, http_status
 

@@ -1,6 +1,6 @@
 """`sos policy explain` knows that a bucket's ACL does not cover the objects of other accounts."""
 
-from tests.integration.identity.test_commands import credentials
+from tests.support.cluster.identity import credentials
 from tests.support.cluster.operator import error_code
 
 

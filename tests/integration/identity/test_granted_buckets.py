@@ -2,10 +2,9 @@
 
 import pytest
 
-from tests.integration.identity.test_commands import credentials
-from tests.integration.identity.test_rights import statement
-from tests.support.cluster.identity import policy
+from tests.support.cluster.identity import credentials, policy
 from tests.support.cluster.operator import error_code
+from tests.support.cluster.reported_rights import statement
 from tests.support.console_client import ConsoleClient
 
 

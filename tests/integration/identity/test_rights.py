@@ -2,37 +2,15 @@
 
 import pytest
 
-from tests.integration.identity.test_commands import credentials
-from tests.support.cluster.identity import policy
+from tests.support.cluster import reported_rights
+from tests.support.cluster.identity import credentials, policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, run
+from tests.support.cluster.reported_rights import GET, statement
 from tests.support.console_client import ConsoleClient
 
-
-def statement(action, *paths, effect="Allow", **more):
-    resources = [f"arn:aws:s3:::{path}" for path in paths] or "*"
-    return {"Effect": effect, "Action": action, "Resource": resources, **more}
-
-
-@pytest.fixture
-def as_user(sos, monkeypatch):
-    def command(pair, line, **options):
-        with monkeypatch.context() as patch:
-            patch.delenv("SOS_ROOT_SECRET_KEY")
-            patch.setenv("AWS_ACCESS_KEY_ID", pair["access_key"])
-            patch.setenv("AWS_SECRET_ACCESS_KEY", pair["secret_key"])
-            patch.setenv("AWS_SESSION_TOKEN", pair.get("token", ""))
-            return sos(line, **options)
-
-    return command
-
-
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    """The public buckets of other modules would appear in everyone's rights."""
-    with Cluster(tmp_path_factory.mktemp("rights"), count=1) as cluster:
-        cluster.start()
-        yield cluster.nodes[0]
+as_user = reported_rights.as_user
+node = reported_rights.node
 
 
 def own(console, action, **arguments):
@@ -104,7 +82,6 @@ def test_bad_access_flags_create_nothing(sos, name, flags, code):
     assert sos(f"user list --prefix {name} --json") == []
 
 
-GET = "s3:GetObject"
 OFFICE = {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}
 SELF = "arn:aws:iam::*:user/${aws:username}"
 SUMMARIES = {

@@ -4,14 +4,13 @@ import json
 import re
 import time
 from datetime import UTC, datetime, timedelta
-from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from tests.integration.identity.test_console_logins import refusal, sign_in, start
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.operator import error_code
 from tests.support.console_client import ConsoleClient
+from tests.support.oidc.console_sign_in import refusal, scopes_of, sign_in, start
 from tests.support.oidc.issuer import LoopbackIssuer
 
 BUCKET = "sign-on"
@@ -48,12 +47,6 @@ def key_of(person, **arguments):
     reply = ask_for_key(person, **arguments)
     assert reply.status == 200, reply.body
     return reply.json["results"][0]["AccessKey"]
-
-
-def scopes_of(client):
-    [provider] = client.api("GET", "sso").json["providers"]
-    url = client.api("POST", "sso/start", {"provider": provider["id"]}).json["url"]
-    return dict(parse_qsl(urlsplit(url).query))["scope"]
 
 
 def test_key_has_at_most_the_rights_and_lifetime_of_its_sign_in(root, issuer, sos, connect):

@@ -4,15 +4,10 @@ import shutil
 
 import pytest
 
-from tests.integration.membership.test_storage_nodes import (
-    start,
-    start_storage_node,
-    stop,
-    wait_roles,
-)
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import get_settled, make_bucket, put_ok
+from tests.support.cluster.start_stop import start, start_storage_node, stop, wait_roles
 
 
 @pytest.fixture

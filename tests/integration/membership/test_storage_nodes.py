@@ -19,37 +19,9 @@ from tests.support.cluster.objects import (
     put_ok,
 )
 from tests.support.cluster.releases import RELEASE_0_4_0, checkout
+from tests.support.cluster.start_stop import rows_of, start, start_storage_node, stop, wait_roles
 
 LARGE = content("large", 70 * KIB)
-
-
-def start_storage_node(cluster, name, *flags):
-    node = cluster.new_node(name, join=cluster.nodes)
-    node.flags = list(flags or ("--role", "storage"))
-    cluster.start_node(node)
-    return node
-
-
-def rows_of(node):
-    return {row["name"]: row for row in (node.status() or {}).get("members") or ()}
-
-
-def wait_roles(cluster, node, **roles):
-    def has_roles():
-        return {name: row["role"] for name, row in rows_of(node).items()} == roles
-
-    cluster.wait(has_roles, f"the roles are {roles}", deadline_s=READY_S)
-
-
-def stop(cluster, *nodes):
-    for node in nodes:
-        assert cluster.stop_node(node) == 0
-
-
-def start(cluster, *nodes):
-    for node in nodes:
-        cluster.start_node(node)
-    cluster.wait_ready(nodes)
 
 
 @pytest.fixture

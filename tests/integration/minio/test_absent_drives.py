@@ -5,7 +5,6 @@ import shutil
 import subprocess
 from contextlib import contextmanager
 
-from tests.integration.minio.test_cleanup import cleanup, converted, remaining
 from tests.support.cluster.objects import until
 from tests.support.faults.capabilities import needs
 from tests.support.s3.conversion import (
@@ -16,6 +15,7 @@ from tests.support.s3.conversion import (
     sos,
     stopped_volume,
 )
+from tests.support.s3.minio_cleanup import cleanup, converted, remaining
 
 
 @contextmanager

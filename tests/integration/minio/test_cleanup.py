@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import RELEASE_0_7_0, checkout
+from tests.support.cluster.releases import RELEASE_0_7_0
 from tests.support.faults.points import armed
 from tests.support.s3.conversion import (
     Server,
@@ -20,6 +20,12 @@ from tests.support.s3.conversion import (
     write_dog,
 )
 from tests.support.s3.minio import serve_minio
+from tests.support.s3.minio_cleanup import (
+    assert_import_deletes_nothing,
+    cleanup,
+    converted,
+    remaining,
+)
 from tests.support.s3.minio_volumes import content, fill_rich
 
 FOREIGN = (
@@ -29,29 +35,9 @@ FOREIGN = (
 )
 
 
-def cleanup(*arguments, code=0, **variables):
-    done = sos("minio", "cleanup", *arguments, **variables)
-    assert done.returncode == code, done.stdout + done.stderr
-    assert "Traceback" not in done.stderr
-    return done.stdout + done.stderr
-
-
 def killed_cleanup(data, deletions):
     point = armed(f"cleanup.deleted=kill:{deletions}")
     cleanup(data, code=-9, SOS_TEST_MODE="1", SOS_FAILPOINTS=point)
-
-
-def remaining(data):
-    return {str(path.relative_to(data)) for path in minio_files([data]) if not path.is_dir()}
-
-
-def converted(tmp_path, fill=fill_small, release=None):
-    (data,) = stopped_volume(tmp_path, fill).drives
-    server = Server(tmp_path, [data])
-    server.tree = checkout(release, tmp_path) if release else REPOSITORY
-    with server.serving():
-        server.tree = REPOSITORY
-    return server, data
 
 
 def test_foreign_files_are_named_and_survive_an_interrupted_cleanup(tmp_path):
@@ -105,25 +91,6 @@ def test_later_writes_of_minio_are_kept_and_minio_still_serves_them(tmp_path):
         assert keys(s3) == ["cat", "cat"]
     stopped_volume(tmp_path, write_dog)
     assert "`mv" not in server.refusal()
-
-
-def assert_import_deletes_nothing(directory, s3, data):
-    """This MinIO has an empty drive, as after a cleanup."""
-    directory.mkdir()
-    with serve_minio(directory) as minio:
-        for bucket in ("photos", "later"):
-            minio.client().create_bucket(Bucket=bucket)
-        command = ("import", "--from", minio.endpoint, "--data", data, "--delete", "--yes")
-        login = {
-            "AWS_ACCESS_KEY_ID": minio.access_key,
-            "AWS_SECRET_ACCESS_KEY": minio.secret_key,
-        }
-        refused = sos(*command, **login)
-        assert keys(s3) == ["cat", "cat"]
-        assert refused.returncode == 1
-        assert "Leave out --delete" in refused.stderr
-        done = sos(*command, "--bucket", "later", **login)
-        assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("release", [None, RELEASE_0_7_0], ids=["current", "0.7.0"])

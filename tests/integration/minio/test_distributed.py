@@ -15,14 +15,13 @@ from botocore.exceptions import ClientError
 from click.testing import CliRunner
 
 from sos.cli.commands import sos
-from tests.integration.minio.test_events import MC
-from tests.integration.minio.test_server import KMS_KEY
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 from tests.support.faults.points import armed
-from tests.support.s3.minio import request
+from tests.support.s3.minio import MC, request
+from tests.support.s3.minio_container import KMS_KEY
 
 pytestmark = pytest.mark.timeout(600)
 FIRST, SECOND, THIRD = "first-password", "second-password", "third-password"

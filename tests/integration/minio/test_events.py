@@ -9,17 +9,16 @@ from contextlib import closing
 
 import pytest
 
-from tests.integration.encryption.test_master_key import NEW_KEY, give_keys
-from tests.integration.feed.test_change_feed_api import ALL_EVENTS, Call
+from tests.support.cluster.feed_consumers import ALL_EVENTS, Call
+from tests.support.cluster.master_keys import NEW_KEY, give_keys
 from tests.support.cluster.membership import address_of
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import refusal, run, run_json, s3_client
 from tests.support.cluster.restores import back_up, sos_json
 from tests.support.cluster.webhooks import DEADLINE_S, Receiver, notify, wait_for_status
-from tests.support.s3.minio import PROGRAM, serve_minio
+from tests.support.s3.minio import MC, serve_minio
 
-MC = PROGRAM.with_name("mc")
 NUMBERS = itertools.count()
 TOKEN = "hidden-token"
 

@@ -4,13 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.integration.identity.test_console_logins import sign_in
-from tests.integration.identity.test_sign_on import scopes_of
-from tests.integration.minio.test_server import Container
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.objects import until
 from tests.support.console_client import ConsoleClient
+from tests.support.oidc.console_sign_in import scopes_of, sign_in
 from tests.support.oidc.issuer import LoopbackIssuer
+from tests.support.s3.minio_container import Container
 
 ROOT = ("minio", "minio-secret")
 

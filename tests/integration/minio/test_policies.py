@@ -1,32 +1,27 @@
 """Sends the same policies and requests to real MinIO and to SOS, and compares the answers."""
 
-import http.client
 import json
 import os
 import random
-from contextlib import closing
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import NamedTuple
 from urllib.parse import quote
 
 import pytest
-from botocore.auth import S3SigV4Auth
-from botocore.awsrequest import AWSRequest
-from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
 from sos.tools.movers.importer.minio_policy import translate_policy
-from tests.integration.minio import test_admin
-from tests.integration.minio.test_admin import ARN, SECRET, call, grant, new_user, signed_by, status
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.operator import run
+from tests.support.s3 import minio_admin
 from tests.support.s3.imports import import_report, versioned_bucket
 from tests.support.s3.minio import outcome, run_script
+from tests.support.s3.minio_admin import ARN, SECRET, call, grant, new_user, send, signed_by, status
 from tests.support.s3.source_proxy import source_proxy, with_headers
 
-node, root = test_admin.node, test_admin.root
+node, root = minio_admin.node, minio_admin.root
 
 SEED = int(os.environ.get("SOS_POLICY_SEED", "1"))
 ROUNDS = 40
@@ -63,18 +58,6 @@ REQUESTS = {
     "list": ("ListBucket", "GET ?list-type=2&prefix=c", {}),
     "list versions": ("ListBucketVersions", "GET ?prefix=c&versions=", {}),
 }
-
-
-def send(store, bucket, line, headers=None, *, is_signed=True):
-    """Return the status of an S3 request."""
-    method, path = line.split()
-    request = AWSRequest(method, f"{store.endpoint}/{bucket}{path}", headers, b"")
-    if is_signed:
-        keys = Credentials(store.access_key, store.secret_key)
-        S3SigV4Auth(keys, "s3", "us-east-1").add_auth(request)
-    with closing(http.client.HTTPConnection("127.0.0.1", store.port, timeout=60)) as connection:
-        connection.request(method, f"/{bucket}{path}", b"", dict(request.headers))
-        return connection.getresponse().status
 
 
 def statements(rng, **more):

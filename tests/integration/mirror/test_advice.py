@@ -5,19 +5,13 @@ import re
 import pytest
 
 from sos.client import Client
-from tests.integration.mirror.test_commands import follow, new_key, put, rows
-from tests.integration.mirror.test_protection import (
-    EXPIRY,
-    User,
-    differences,
-    info,
-    put_policy,
-    statement,
-)
+from tests.support.cluster.mirror_commands import differences, follow, info, new_key, put, rows
+from tests.support.cluster.mirror_rights import User
 from tests.support.cluster.mirrors import put_read_policy, two_sites
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import run, run_json, s3_client
 from tests.support.cluster.restores import admin_of, sos_json
+from tests.support.s3.bucket_settings import EXPIRY, put_policy, statement
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,6 @@ import pytest
 from click.testing import CliRunner
 
 from sos.base.crypto.key_wrapping import WrappedKey
-from sos.base.errors import SosError
 from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.mirroring.mirrors import MirrorSource
 from sos.cli.commands import sos
@@ -21,6 +20,7 @@ from sos.cli.mirror.verification import is_changing
 from sos.config.master_key import MasterKeys
 from sos.mirror.client import SourceClient
 from sos.service.mirror.messages import Mismatch, Round
+from tests.support.cluster.mirror_commands import failure, follow, new_key, prefix_key, put, rows
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
 from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.objects import blob_file, blobs_on_disk
@@ -68,44 +68,6 @@ def bucket(sites, clock):
     sites.link.delay_s = 0
     clock.write_text("0")
     sites.mirror("remove", "--all", "--yes")
-
-
-def rows(sites, *words, exit_code=0, **options):
-    done = sites.mirror(*words, "--json", **options)
-    assert done.exit_code == exit_code, (done.output, done.exception)
-    return json.loads(done.stdout)
-
-
-def failure(sites, *words, **options):
-    done = sites.mirror(*words, **options)
-    assert isinstance(done.exception, SystemExit | SosError), (done.output, done.exception)
-    return f"{done.output}{done.exception}"
-
-
-def put(sites, bucket, key, body=b"x", **options):
-    sites.source_s3.put_object(Bucket=bucket, Key=key, Body=body, **options)
-
-
-def follow(sites, bucket, **options):
-    sites.add(bucket, **options)
-    rows(sites, "wait", bucket)
-
-
-def new_key(sites, *grants):
-    pair = run_json(sites.source.nodes[0], "user", "create", uuid.uuid4().hex, *grants)
-    return pair["access_key"], pair["secret_key"]
-
-
-def prefix_key(node, prefix, directory):
-    """Return a key that may mirror the buckets whose names start with ``prefix``."""
-    allowed = {
-        "Effect": "Allow",
-        "Action": "sos:MirrorBucket",
-        "Resource": f"arn:aws:s3:::{prefix}*",
-    }
-    (directory / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
-    pair = run_json(node, "user", "create", prefix, "--policy-file", f"{directory}/policy")
-    return pair["access_key"], pair["secret_key"]
 
 
 def problems(report):

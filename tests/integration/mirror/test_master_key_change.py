@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.integration.encryption.test_master_key import NEW_KEY, give_keys
+from tests.support.cluster.master_keys import NEW_KEY, give_keys
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.restores import admin_of, sos

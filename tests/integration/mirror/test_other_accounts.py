@@ -1,7 +1,6 @@
 """A failover reports those whom only the bucket's ACL admits."""
 
-from tests.integration.mirror.test_commands import rows
-from tests.integration.mirror.test_protection import differences
+from tests.support.cluster.mirror_commands import differences, rows
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.operator import run_json, s3_client
 

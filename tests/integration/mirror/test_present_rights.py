@@ -3,22 +3,20 @@
 import pytest
 
 from sos.base.limits import KIB, MIB
-from tests.integration.mirror.test_commands import follow, new_key, put, rows
-from tests.integration.mirror.test_protection import differences, planned, put_policy
-from tests.integration.mirror.test_rights import (
+from tests.support.cluster.mirror_commands import differences, follow, new_key, planned, put, rows
+from tests.support.cluster.mirror_rights import (
     BUCKET,
+    DRY_RUN,
     NOTE,
     OPEN,
+    OUTDATED,
     create_writer,
     deny_agent,
     named,
-    succeed,
 )
 from tests.support.cluster.mirrors import listing, two_sites
-from tests.support.cluster.operator import error_code, run_json
-
-OUTDATED = ("outdated_rights", "other")
-DRY_RUN = ("promote", BUCKET, "--dry-run", "--strict", "--timeout", "1s")
+from tests.support.cluster.operator import error_code, run_json, succeed
+from tests.support.s3.bucket_settings import put_policy
 
 
 @pytest.fixture

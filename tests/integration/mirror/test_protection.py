@@ -1,24 +1,30 @@
 """A bucket keeps its protection on its mirror, after a promotion, and on the way back."""
 
 import json
-import re
 import uuid
 from datetime import UTC, datetime
 from functools import partial
 
 import pytest
 
-from sos.admin.client import request_json
 from sos.client import Client
-from sos.net.address import Address
-from tests.integration.mirror.test_commands import failure, follow, put, rows
-from tests.integration.mirror.test_pull import put_public_acl
 from tests.support.cluster.encryption import BUCKET_DEFAULT
+from tests.support.cluster.mirror_commands import (
+    differences,
+    failure,
+    follow,
+    info,
+    planned,
+    promote_without_source,
+    put,
+    rows,
+    switch_back,
+)
+from tests.support.cluster.mirror_rights import User, reads
 from tests.support.cluster.mirrors import listing, two_sites
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import error_code, http_status, run, run_json, s3_client
-
-EXPIRY = {"Rules": [{"ID": "r", "Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}]}
+from tests.support.s3.bucket_settings import EXPIRY, put_policy, put_public_acl, statement
 
 
 @pytest.fixture(scope="module")
@@ -35,76 +41,6 @@ def bucket(sites):
     yield name
     sites.link.heal()
     sites.mirror("remove", "--all", "--yes")
-
-
-class User:
-    """A user with a key, who may read ``bucket``."""
-
-    def __init__(self, cluster, name, bucket="another"):
-        node = cluster.nodes[0]
-        file = node.data.parent / "policy.json"
-        allowed = {"Effect": "Allow", "Action": "s3:*", "Resource": f"arn:aws:s3:::{bucket}/*"}
-        file.write_text(json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
-        made = run_json(node, "user", "create", name, "--policy-file", str(file))
-        self.key = made["access_key"], made["secret_key"]
-        self.arn = {one["UserName"]: one["Arn"] for one in run_json(node, "user", "list")}[name]
-        self.s3 = s3_client(node, *self.key)
-
-    def reads(self, bucket):
-        return reads(self.s3, bucket)
-
-
-def reads(s3, bucket):
-    try:
-        return s3.get_object(Bucket=bucket, Key="key")["Body"].read() == b"x"
-    except s3.exceptions.ClientError as error:
-        if error.response["Error"]["Code"] != "AccessDenied":
-            raise
-        return False
-
-
-def statement(effect, arn="*", **more):
-    return {"Effect": effect, "Principal": {"AWS": arn}, "Action": "s3:GetObject", **more}
-
-
-def put_policy(s3, bucket, *statements):
-    scoped = [one | {"Resource": f"arn:aws:s3:::{bucket}/*"} for one in statements]
-    policy = {"Version": "2012-10-17", "Statement": scoped}
-    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
-
-
-def differences(sites, *words, **options):
-    """Return the messages by aspect and consequence."""
-    (row,), found = rows(sites, *words, **options), {}
-    for one in row["protection_differences"]:
-        kind = one["aspect"], one["consequence"]
-        found[kind] = found.get(kind, "") + one["message"]
-    return found
-
-
-def promote_without_source(sites, bucket, *flags):
-    sites.link.cut()
-    return without_age(differences(sites, "promote", bucket, "--yes", "--timeout", "1s", *flags))
-
-
-def without_age(found):
-    """Require the note that the source's rights could not be fetched, and return all else."""
-    note = ("uncompared_rights", "other")
-    rest, count = re.subn(r"The last known rights .*? may still work here\.", "", found.pop(note))
-    assert count == 1
-    return found | {note: rest} if rest else found
-
-
-def switch_back(sites, bucket):
-    (source,), (target,) = sites.source.nodes, sites.target.nodes
-    root = ROOT_ACCESS_KEY, ROOT_SECRET_KEY
-    rows(sites, "add", bucket, "--adopt", "--from", target.endpoint, node=source, key=root)
-    rows(sites, "wait", bucket, node=source)
-    return differences(sites, "promote", bucket, "--yes", node=source)
-
-
-def info(cluster, bucket):
-    return run_json(cluster.nodes[0], "bucket", "info", bucket)
 
 
 def test_a_plain_bucket_passes_every_strict_command(sites, bucket):
@@ -132,15 +68,6 @@ def test_a_promotion_without_the_source_keeps_pause_quota_and_encryption(sites, 
     assert info(sites.target, bucket)["lifecycle_paused"]
     assert s3.put_object(Bucket=bucket, Key="new")["ServerSideEncryption"] == "AES256"
     assert error_code(s3.put_object, Bucket=bucket, Key="third") == "QuotaExceeded"
-
-
-def planned(sites, bucket):
-    node = sites.target.nodes[0]
-    admin, body = Address(host=node.host, port=node.admin_port), {"bucket": bucket}
-    found = request_json(
-        admin, "GET", "/mirrors/protection", body=body, root_secret_key=ROOT_SECRET_KEY
-    )
-    return found["mirrors"][0]
 
 
 def test_the_denies_of_the_source_apply_on_the_mirror_as_they_change(sites, bucket):

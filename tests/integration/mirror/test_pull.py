@@ -20,6 +20,7 @@ from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
 from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.objects import content
 from tests.support.cluster.operator import error_code, http_status, run, run_json, s3_client
+from tests.support.s3.bucket_settings import put_public_acl
 from tests.support.s3.tls import make_certificate
 
 
@@ -258,12 +259,6 @@ def put_policy(s3, bucket, effect, principal="*", **more):
     policy = {"Version": "2012-10-17", "Statement": [statement]}
     s3.delete_public_access_block(Bucket=bucket)
     s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
-
-
-def put_public_acl(s3, bucket):
-    s3.delete_public_access_block(Bucket=bucket)
-    s3.delete_bucket_ownership_controls(Bucket=bucket)
-    s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
 
 
 def promote(sites, bucket):

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from sos.cli.commands import sos
-from tests.integration.mirror.test_commands import new_key, prefix_key
+from tests.support.cluster.mirror_commands import new_key, prefix_key
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, Sites, put_read_policy, two_sites
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
 from tests.support.cluster.operator import run, run_json

@@ -1,72 +1,42 @@
 """A failover names the keys that would come back, and revives no Deny that the source replaced."""
 
-import json
 import re
 import shlex
 
 import pytest
 
-from tests.integration.mirror.test_commands import follow, put, rows
-from tests.integration.mirror.test_protection import (
-    User,
+from tests.support.cluster import mirror_rights
+from tests.support.cluster.identity import allow, aws_client, policy
+from tests.support.cluster.mirror_commands import (
     differences,
+    follow,
     promote_without_source,
-    put_policy,
-    statement,
+    put,
+    rows,
     switch_back,
     without_age,
 )
-from tests.support.cluster.identity import allow, aws_client, policy
-from tests.support.cluster.mirrors import two_sites
-from tests.support.cluster.operator import error_code, run, run_json, s3_client
+from tests.support.cluster.mirror_rights import (
+    BUCKET,
+    NOTE,
+    OPEN,
+    READ,
+    SECRET,
+    WRITE,
+    User,
+    account_arn,
+    create_with,
+    create_writer,
+    deny_agent,
+    deny_with_slash,
+    import_key,
+    named,
+    sids,
+)
+from tests.support.cluster.operator import error_code, run, run_json, s3_client, succeed
+from tests.support.s3.bucket_settings import put_policy, statement
 
-BUCKET = "data"
-SECRET = "the-secret-of-both-sites"
-OPEN = ("identities", "more_open")
-NOTE = ("uncompared_rights", "other")
-WRITE = ("--bucket", BUCKET, "--access", "write")
-READ = ("--bucket", BUCKET, "--access", "read")
-
-
-@pytest.fixture
-def sites(tmp_path):
-    with two_sites(tmp_path) as started:
-        started.source_s3.create_bucket(Bucket=BUCKET)
-        put(started, BUCKET, "key")
-        yield started
-
-
-def succeed(node, *words):
-    done = run(node, *words)
-    assert done.exit_code == 0, (words, done.output)
-
-
-def import_key(node, access_key, *words):
-    file = node.data.parent / "secret"
-    file.write_text(SECRET)
-    succeed(node, *words, "--access-key", access_key, "--secret-key-file", str(file))
-
-
-def create_writer(node, name):
-    iam = aws_client(node, "iam")
-    iam.create_user(UserName=name)
-    succeed(node, "user", "set-access", name, *WRITE)
-    import_key(node, f"KEYOF{name.upper()}", "user", "key", "create", name)
-
-
-def create_with(node, name, *statements):
-    iam = aws_client(node, "iam")
-    iam.create_user(UserName=name)
-    iam.put_user_policy(UserName=name, PolicyName="own", PolicyDocument=policy(*statements))
-    import_key(node, f"KEYOF{name.upper()}", "user", "key", "create", name)
-
-
-def account_arn(node):
-    return "arn:aws:iam::" + aws_client(node, "sts").get_caller_identity()["Account"]
-
-
-def named(text):
-    return set(re.findall(r"The (?:user|role|key) (\S+)", text))
+sites = mirror_rights.sites
 
 
 def test_every_check_names_what_was_revoked_and_its_commands_correct_it(sites):
@@ -197,15 +167,6 @@ def test_rights_are_compared_by_effect_in_both_directions(sites):
     assert not any(text.encode() in b"".join(received) for text in (SECRET, "elsewhere"))
 
 
-def sids(s3):
-    stored = json.loads(s3.get_bucket_policy(Bucket=BUCKET)["Policy"])
-    return sorted(row["Sid"] for row in stored["Statement"])
-
-
-def deny_agent(name):
-    return statement("Deny", Sid=name, Condition={"StringEquals": {"aws:UserAgent": name}})
-
-
 @pytest.mark.parametrize("is_edited_first", [False, True])
 def test_a_shared_deny_follows_the_source_at_the_next_failover(sites, is_edited_first):
     (old, new), (far_old, far_new) = (
@@ -285,14 +246,6 @@ def test_correction_of_a_narrowed_user_leaves_what_the_source_allows(sites):
         s3.put_object(Bucket="other", Key="new")
         assert error_code(s3.put_object, Bucket=BUCKET, Key="new") == "AccessDenied"
     s3_client(target, "KEYOFFOLDER", SECRET).put_object(Bucket=BUCKET, Key="my files/new")
-
-
-def deny_with_slash(node, name):
-    """Create a writer with a Deny on `/private/`, and return its client."""
-    create_writer(node, name)
-    document = policy(allow("s3:*", f"arn:aws:s3:::{BUCKET}//private/*", Effect="Deny"))
-    aws_client(node, "iam").put_user_policy(UserName=name, PolicyName="p", PolicyDocument=document)
-    return s3_client(node, f"KEYOF{name.upper()}", SECRET)
 
 
 def test_deny_with_a_leading_slash_applies_as_at_the_source(sites):

@@ -2,15 +2,14 @@
 
 import re
 import shlex
-from contextlib import contextmanager
 from functools import partial
 
 import pytest
 
-from tests.integration.identity import test_console_logins as logins
-from tests.integration.mirror.test_commands import follow, rows
-from tests.integration.mirror.test_protection import differences
-from tests.integration.mirror.test_rights import (  # noqa: F401 - the fixture `sites`
+from tests.support.cluster import mirror_rights
+from tests.support.cluster.identity import allow, aws_client, create_role, policy, trust
+from tests.support.cluster.mirror_commands import differences, follow, rows
+from tests.support.cluster.mirror_rights import (
     BUCKET,
     NOTE,
     OPEN,
@@ -18,38 +17,23 @@ from tests.integration.mirror.test_rights import (  # noqa: F401 - the fixture `
     SECRET,
     account_arn,
     import_key,
-    sites,
-    succeed,
 )
-from tests.support.cluster.identity import allow, aws_client, create_role, policy, trust
-from tests.support.cluster.operator import error_code
+from tests.support.cluster.operator import error_code, succeed
 from tests.support.console_client import ConsoleClient
-from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
+from tests.support.oidc import console_sign_in as logins
+from tests.support.oidc.console_sign_in import map_group, sign_on
+from tests.support.oidc.issuer import AUDIENCE
+
+sites = mirror_rights.sites
 
 DRY_RUN = ("promote", BUCKET, "--dry-run", "--strict")
 OBJECTS = f"arn:aws:s3:::{BUCKET}/*"
 
 
-@contextmanager
-def sign_on(*nodes):
-    """Provide an issuer through which people sign in at each of the nodes."""
-    with LoopbackIssuer(algorithm="ES256") as started:
-        for name in ("authorization", "token", "userinfo"):
-            started.discovery[f"{name}_endpoint"] = f"{started.url}/{name}"
-        started.discovery["token_endpoint_auth_methods_supported"] = ["client_secret_post"]
-        for node in nodes:
-            logins.register(ConsoleClient(node).sign_in(), started)
-        yield started
-
-
 @pytest.fixture
-def issuer(sites):  # noqa: F811
+def issuer(sites):
     with sign_on(*sites.source.nodes, *sites.target.nodes) as started:
         yield started
-
-
-def map_group(node, issuer, group, name):
-    succeed(node, "issuer", "map", issuer.url, "--group", group, "--policy", name)
 
 
 def person_may(node, issuer, *groups):
@@ -70,7 +54,7 @@ def correct(node, message):
         succeed(node, *shlex.split(line))
 
 
-def test_groups_that_the_source_unmapped_or_narrowed_are_more_open(sites, issuer):  # noqa: F811
+def test_groups_that_the_source_unmapped_or_narrowed_are_more_open(sites, issuer):
     (source,), (target,) = sites.source.nodes, sites.target.nodes
     no_writes = policy(allow("s3:PutObject", OBJECTS, Effect="Deny"))
     for node in (source, target):
@@ -103,7 +87,7 @@ def test_groups_that_the_source_unmapped_or_narrowed_are_more_open(sites, issuer
             assert person_may(node, issuer, *claim) == set(expected.split()), claim
 
 
-def test_issuer_that_the_source_closed_is_more_open_and_this_sites_own_is_a_note(sites, issuer):  # noqa: F811
+def test_issuer_that_the_source_closed_is_more_open_and_this_sites_own_is_a_note(sites, issuer):
     (source,), (target,) = sites.source.nodes, sites.target.nodes
     succeed(source, "issuer", "enable-sign-in", issuer.url, "--policy-claim", "roles")
     follow(sites, BUCKET)
@@ -123,7 +107,7 @@ def test_issuer_that_the_source_closed_is_more_open_and_this_sites_own_is_a_note
     assert f"{own.url} can" not in found[OPEN]
 
 
-def test_callers_that_lost_a_role_at_the_source_are_more_open(sites, issuer):  # noqa: F811
+def test_callers_that_lost_a_role_at_the_source_are_more_open(sites, issuer):
     (source,), (target,) = sites.source.nodes, sites.target.nodes
     roles, providers = {}, {}
 
@@ -170,7 +154,7 @@ def test_callers_that_lost_a_role_at_the_source_are_more_open(sites, issuer):  #
 
 
 @pytest.mark.parametrize("through_role", [False, True])
-def test_keys_are_judged_alike_with_a_grant_and_with_a_role(sites, through_role):  # noqa: F811
+def test_keys_are_judged_alike_with_a_grant_and_with_a_role(sites, through_role):
     (source,), (target,) = sites.source.nodes, sites.target.nodes
     create_key = ("user", "key", "create", "bob")
     for node in (source, target):
@@ -198,7 +182,7 @@ def test_keys_are_judged_alike_with_a_grant_and_with_a_role(sites, through_role)
     assert "key EXPIRINGKEY" in differences(sites, *DRY_RUN, exit_code=1)[OPEN]
 
 
-def test_groups_that_do_not_fit_into_a_round_are_unknown(sites, issuer):  # noqa: F811
+def test_groups_that_do_not_fit_into_a_round_are_unknown(sites, issuer):
     (source,) = sites.source.nodes
     folders = [f"arn:aws:s3:::{BUCKET}/{number}{'x' * 900}/*" for number in range(6)]
     document = policy(allow("s3:GetObject", folders))

@@ -1,9 +1,9 @@
 """A move carries the dropping of leading slashes, unless a key or a Deny begins with one."""
 
-from tests.integration.moves.test_pinned_website import mirror_and_promote
 from tests.support.cluster.identity import allow, create_user
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
-from tests.support.moves.callers import boto_client, key_of
+from tests.support.moves.callers import boto_client
+from tests.support.moves.moves import import_bucket, mirror_and_promote
 from tests.support.moves.store import run_as
 
 
@@ -16,11 +16,6 @@ def source_with(sites, *buckets):
         run_as(site, "root", "bucket", "drop-leading-slash", "enable", bucket)
         s3.put_object(Bucket=bucket, Key="/a")
     return site
-
-
-def import_bucket(source, target, bucket):
-    words = ("import", "--from", source.node.endpoint, "--bucket", bucket)
-    return target.run(*words, key=key_of("root"), exit_codes=(0, 1))
 
 
 def test_each_move_carries_the_setting_or_reports_it(sites):

@@ -2,6 +2,7 @@
 
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.moves.callers import Connection, boto_client, key_of
+from tests.support.moves.moves import mirror_and_promote
 from tests.support.moves.store import run_as
 
 PINNED = (
@@ -27,12 +28,6 @@ def is_off(site, bucket):
         document = root.succeed("GET", bucket, query="website").xml()
     assert document.findtext("Snapshot") == "v1"
     return document.findtext("SnapshotMissing") == "true"
-
-
-def mirror_and_promote(source, target, bucket):
-    target.run("mirror", "add", bucket, "--from", source.node.endpoint, key=key_of("root"))
-    target.run("mirror", "wait", bucket)
-    return target.run("mirror", "promote", bucket, "--yes")[0]
 
 
 def test_site_is_off_after_each_move_without_snapshots(sites):

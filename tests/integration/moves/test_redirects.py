@@ -2,9 +2,9 @@
 
 from sos.admin.client import request_json
 from sos.tools.movers.importer import run
-from tests.integration.moves.test_leading_slash import import_bucket
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.moves.callers import boto_client, key_of
+from tests.support.moves.moves import import_bucket
 
 PAGE = {"Bucket": "site", "Key": "page"}
 

@@ -2,14 +2,13 @@
 
 import pytest
 
-from tests.integration.identity.test_console_logins import sign_in
-from tests.integration.releases.test_level_notices import start_release
-from tests.integration.releases.test_upgrade_from_0_6_0 import start_upgraded, stop
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import run, run_json
 from tests.support.cluster.releases import RELEASE_0_8_0
 from tests.support.console_client import ConsoleClient
+from tests.support.oidc.console_sign_in import sign_in
 from tests.support.oidc.issuer import LoopbackIssuer
+from tests.support.release.upgrades import start_release, start_upgraded, stop
 
 pytestmark = pytest.mark.timeout(300)
 

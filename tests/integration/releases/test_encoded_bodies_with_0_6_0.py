@@ -2,20 +2,14 @@
 
 import pytest
 
-from tests.integration.releases.test_erasure_drill import fragments_of
-from tests.integration.releases.test_upgrade_all_features import check_digests
-from tests.integration.releases.test_upgrade_from_0_6_0 import (
-    running_cluster,
-    running_drives,
-    start_upgraded,
-    stop,
-)
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.fragments import WAIT_S
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY
-from tests.support.cluster.objects import MIB, content, until
+from tests.support.cluster.objects import MIB, check_digests, content, until
 from tests.support.cluster.operator import refusal, run, run_json, s3_client
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.release.erasure_drills import fragments_of
+from tests.support.release.upgrades import running_cluster, running_drives, start_upgraded, stop
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -2,8 +2,24 @@
 
 import pytest
 
-from tests.integration.encryption.test_master_key import NEW_KEY, keys_of
-from tests.integration.releases.test_snapshot_drill import (
+from tests.support.cluster.backups import unstarted_node
+from tests.support.cluster.balancing import set_replicas
+from tests.support.cluster.disks import blob_names, disk_ok, unmount, wait_state
+from tests.support.cluster.fragments import (
+    QUICK_UNLINKS,
+    WAIT_S,
+    files_of,
+    start_encoding,
+    wait_encoded,
+)
+from tests.support.cluster.master_keys import NEW_KEY, keys_of
+from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.cluster.objects import have_equal_digests, referenced_blobs, until
+from tests.support.cluster.operator import refusal, run_json, s3_client
+from tests.support.cluster.past_states import run_task, take_snapshot
+from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.restores import admin_of, back_up, sos_json
+from tests.support.release.drills import (
     BUCKETS,
     check,
     check_rollbacks,
@@ -14,46 +30,13 @@ from tests.integration.releases.test_snapshot_drill import (
     restart,
     rotate,
 )
-from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
-from tests.support.cluster.backups import unstarted_node
-from tests.support.cluster.balancing import set_replicas
-from tests.support.cluster.disks import blob_names, disk_ok, unmount, wait_state
-from tests.support.cluster.encryption import SSE_S3
-from tests.support.cluster.fragments import (
-    QUICK_UNLINKS,
-    WAIT_S,
-    files_of,
-    start_encoding,
-    wait_encoded,
+from tests.support.release.erasure_drills import (
+    PLAINTEXT,
+    fill,
+    fragments_of,
+    fullest_disk,
+    stop_and_verify,
 )
-from tests.support.cluster.nodes import MASTER_KEY, Cluster
-from tests.support.cluster.objects import MIB, content, referenced_blobs, until
-from tests.support.cluster.operator import refusal, run_json, s3_client
-from tests.support.cluster.past_states import run_task, state_of, take_snapshot, write_generation
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
-from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
-
-PLAINTEXT = b"no fragment may contain this text"
-
-
-def fill(s3, bucket, seed):
-    """Write encrypted objects of every kind, with three blobs to encode. Return their state."""
-    write_generation(s3, bucket, seed, **SSE_S3)
-    body = PLAINTEXT + content(f"{bucket} {seed}", 6 * MIB)
-    s3.put_object(Bucket=bucket, Key="whole", Body=body[: 2 * MIB + 1], **SSE_S3)
-    where = {"Bucket": bucket, "Key": "joined"}
-    where["UploadId"] = s3.create_multipart_upload(**where, **SSE_S3)["UploadId"]
-    parts = [
-        {
-            "PartNumber": number,
-            "ETag": s3.upload_part(**where, PartNumber=number, Body=part)["ETag"],
-        }
-        for number, part in enumerate((body[: 5 * MIB], body[5 * MIB :]), start=1)
-    ]
-    s3.complete_multipart_upload(**where, MultipartUpload={"Parts": parts})
-    state = state_of(s3, bucket)
-    assert (state["joined"][0], state["whole"][0]) == (body, body[: 2 * MIB + 1])
-    return state
 
 
 def upgrade(cluster):
@@ -84,15 +67,6 @@ def make_history(node, released):
     return expected | {"fork": expected["plain"]}
 
 
-def fragments_of(node):
-    return {one.blob for one in referenced_blobs(node) if one.parent is not None}
-
-
-def fullest_disk(node):
-    names = {blob.hex() for blob in fragments_of(node)}
-    return max(node.blob_disks, key=lambda disk: len(names.intersection(blob_names(disk))))
-
-
 def drain_one_disk_and_lose_another(cluster, expected):
     first, second, third = cluster.nodes
     before, disk = fragments_of(first), fullest_disk(second)
@@ -118,13 +92,6 @@ def lose_and_restore_a_snapshots_blob(cluster, backup):
     assert "plain/whole (in the snapshot" in problems[0]
     assert sos_json("restore", backup, "--missing", *admin_of(node))["restored_count"] == 1
     wait_encoded(cluster, "2+1")
-
-
-def stop_and_verify(cluster):
-    for node in cluster.nodes:
-        cluster.stop_node(node, deadline_s=WAIT_S)
-        done = sos("verify", node.data)
-        assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.long

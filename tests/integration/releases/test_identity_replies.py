@@ -3,10 +3,10 @@
 import pytest
 
 from sos.cli.identity.client import Client
-from tests.integration.releases.test_upgrade_from_0_6_0 import running_cluster
 from tests.support.cluster.identity import trust
 from tests.support.cluster.operator import refusal, run, run_json
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.release.upgrades import running_cluster
 
 ISSUER = "https://127.0.0.1/issuer"  # It is never contacted.
 

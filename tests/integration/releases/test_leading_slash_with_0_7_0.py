@@ -3,12 +3,12 @@
 import pytest
 
 from sos.s3.documents.leading_slash import DROP, SELECTOR, render_leading_slash
-from tests.integration.releases.test_upgrade_from_0_6_0 import start_upgraded, stop
-from tests.integration.s3.test_leading_slash import ROOT
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
+from tests.support.release.upgrades import start_upgraded, stop
 from tests.support.s3.raw_client import RawClient
+from tests.support.s3.raw_requests import ROOT
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -6,27 +6,15 @@ import pytest
 
 from sos.base.features import LEVEL
 from sos.base.reporting import level_notice
-from sos.base.reporting.level_notice import RELEASE_LEVELS
-from tests.integration.releases.test_upgrade_from_0_6_0 import start_upgraded, stop
-from tests.integration.releases.test_upgrade_from_0_8_0 import wait_level
 from tests.support.cluster import backups
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import refusal, run, run_json, s3_client
-from tests.support.cluster.releases import RELEASE_0_7_0, RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import RELEASE_0_7_0, RELEASE_0_8_0
 from tests.support.release.features import run_sos
+from tests.support.release.upgrades import start_release, start_upgraded, stop, wait_level
 
 pytestmark = pytest.mark.timeout(300)
-
-
-def start_release(cluster, commit, release, tmp_path):
-    (tmp_path / "old").mkdir()
-    [node] = cluster.nodes
-    node.program = checkout(commit, tmp_path / "old")
-    cluster.start()
-    wait_level(node, RELEASE_LEVELS[release])
-    s3_client(node).create_bucket(Bucket="site")
-    return node
 
 
 def notice(before, after):

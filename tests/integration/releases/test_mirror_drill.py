@@ -4,18 +4,15 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.integration.encryption.test_master_key import NEW_KEY, keys_of
-from tests.integration.releases.test_erasure_drill import fill, fullest_disk, stop_and_verify
-from tests.integration.releases.test_snapshot_drill import BUCKETS, check, configure, restart
-from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.support.cluster.backups import unstarted_node
 from tests.support.cluster.balancing import set_replicas
 from tests.support.cluster.disks import unmount, wait_state
 from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.fragments import QUICK_UNLINKS, WAIT_S, start_encoding, wait_encoded
-from tests.support.cluster.mirrors import TARGET_MASTER_KEY, Sites
+from tests.support.cluster.master_keys import NEW_KEY, keys_of
+from tests.support.cluster.mirrors import TARGET_MASTER_KEY, Sites, no_large_body_is_sent
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
-from tests.support.cluster.objects import MIB, until
+from tests.support.cluster.objects import have_equal_digests, until
 from tests.support.cluster.operator import run, run_json, s3_client
 from tests.support.cluster.past_states import (
     call,
@@ -27,6 +24,8 @@ from tests.support.cluster.past_states import (
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 from tests.support.cluster.restores import back_up, sos_json
 from tests.support.faults.site_link import SiteLink
+from tests.support.release.drills import BUCKETS, check, configure, restart
+from tests.support.release.erasure_drills import fill, fullest_disk, stop_and_verify
 
 NEW_TARGET_KEY = "ef" * 32
 
@@ -54,13 +53,6 @@ def restored_site(backup, master_key):
         sos_json("restore", backup, "--data", node.data, *node.flags)
         cluster.start(ready_s=WAIT_S)
         yield cluster
-
-
-@contextmanager
-def no_large_body_is_sent(link):
-    before = link.received_bytes
-    yield
-    assert link.received_bytes - before < MIB
 
 
 def states(cluster):

@@ -4,22 +4,22 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.integration.mirror.test_commands import follow, put, rows
-from tests.integration.mirror.test_protection import (
-    EXPIRY,
-    User,
+from tests.support.cluster.mirror_commands import (
     differences,
+    follow,
     info,
     promote_without_source,
-    put_policy,
-    statement,
+    put,
+    rows,
     switch_back,
 )
+from tests.support.cluster.mirror_rights import User
 from tests.support.cluster.mirrors import Sites, listing
-from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import run_json
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.faults.site_link import SiteLink
+from tests.support.release.upgrades import site
+from tests.support.s3.bucket_settings import EXPIRY, put_policy, statement
 
 pytestmark = pytest.mark.timeout(600)
 BUCKET = "data"
@@ -28,15 +28,6 @@ BUCKET = "data"
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     return checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("old"))
-
-
-@contextmanager
-def site(directory, release=None, count=1):
-    """Start a cluster whose last node runs ``release``."""
-    with Cluster(directory, count=count) as cluster:
-        cluster.nodes[-1].program = release or cluster.nodes[-1].program
-        cluster.start()
-        yield cluster
 
 
 @contextmanager

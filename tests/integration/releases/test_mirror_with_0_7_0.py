@@ -2,9 +2,8 @@
 
 import pytest
 
-from tests.integration.mirror.test_commands import follow, put, rows
-from tests.integration.mirror.test_protection import differences, put_policy, switch_back
-from tests.integration.mirror.test_rights import (
+from tests.support.cluster.mirror_commands import differences, follow, put, rows, switch_back
+from tests.support.cluster.mirror_rights import (
     BUCKET,
     NOTE,
     OPEN,
@@ -12,13 +11,14 @@ from tests.integration.mirror.test_rights import (
     deny_agent,
     named,
     sids,
-    succeed,
 )
-from tests.integration.releases.test_mirror_with_0_6_0 import site
 from tests.support.cluster.mirrors import Sites
 from tests.support.cluster.nodes import REPOSITORY
+from tests.support.cluster.operator import succeed
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.faults.site_link import SiteLink
+from tests.support.release.upgrades import site
+from tests.support.s3.bucket_settings import put_policy
 
 pytestmark = pytest.mark.timeout(600)
 

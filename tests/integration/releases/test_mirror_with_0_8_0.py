@@ -2,27 +2,26 @@
 
 import pytest
 
-from tests.integration.mirror.test_commands import follow, put, rows
-from tests.integration.mirror.test_present_rights import DRY_RUN, OUTDATED
-from tests.integration.mirror.test_protection import differences
-from tests.integration.mirror.test_rights import (
+from tests.support.cluster.identity import allow
+from tests.support.cluster.mirror_commands import differences, follow, put, rows
+from tests.support.cluster.mirror_rights import (
     BUCKET,
+    DRY_RUN,
     NOTE,
     OPEN,
+    OUTDATED,
     create_with,
     create_writer,
     deny_with_slash,
     named,
-    succeed,
 )
-from tests.integration.mirror.test_sessions import map_group, sign_on
-from tests.integration.releases.test_mirror_with_0_6_0 import site
-from tests.support.cluster.identity import allow
 from tests.support.cluster.mirrors import Sites
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.operator import error_code, run_json
+from tests.support.cluster.operator import error_code, run_json, succeed
 from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.faults.site_link import SiteLink
+from tests.support.oidc.console_sign_in import map_group, sign_on
+from tests.support.release.upgrades import site
 
 pytestmark = pytest.mark.timeout(600)
 

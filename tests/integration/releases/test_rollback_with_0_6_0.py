@@ -2,12 +2,11 @@
 
 import pytest
 
-from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
-from tests.integration.tools.test_snapshot_commands import output, refusal
-from tests.integration.tools.test_task_commands import spoil
 from tests.support.cluster.nodes import REPOSITORY, Cluster
-from tests.support.cluster.objects import catalog_view
+from tests.support.cluster.objects import catalog_view, have_equal_digests
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.cluster.shell import output, refusal
+from tests.support.cluster.stalled_tasks import spoil
 
 DUE = {"Rules": [{"Status": "Enabled", "Filter": {}, "Expiration": {"Date": "2001-01-01T00:00Z"}}]}
 

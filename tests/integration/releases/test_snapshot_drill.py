@@ -2,17 +2,15 @@
 
 import pytest
 
-from tests.integration.encryption.test_master_key import NEW_ID, NEW_KEY, give_keys, keys_of
-from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.support.cluster.backups import unstarted_node
 from tests.support.cluster.balancing import set_replicas
-from tests.support.cluster.disks import WAIT_S, blob_names, disk_flags, unmount, wait_state
+from tests.support.cluster.disks import WAIT_S, blob_names, unmount, wait_state
 from tests.support.cluster.encryption import SSE_S3
-from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, Cluster
-from tests.support.cluster.objects import referenced_blobs, request, until
-from tests.support.cluster.operator import run, s3_client
+from tests.support.cluster.master_keys import NEW_ID, NEW_KEY, keys_of
+from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.cluster.objects import have_equal_digests, request, until
+from tests.support.cluster.operator import s3_client
 from tests.support.cluster.past_states import (
-    call,
     run_task,
     state_of,
     take_snapshot,
@@ -20,31 +18,17 @@ from tests.support.cluster.past_states import (
 )
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
-
-BUCKETS = ("plain", "versioned")
-
-
-def configure(node, *master_keys):
-    """Give a node two disks and a file with these keys."""
-    disks = [node.data.with_name(f"{node.name}-disk{number}") for number in (1, 2)]
-    for disk in disks:
-        disk.mkdir(exist_ok=True)
-    give_keys(node, *master_keys)
-    node.flags += disk_flags(*disks)
-
-
-def restart(cluster, node):
-    assert cluster.stop_node(node, deadline_s=WAIT_S) == 0
-    node.program = REPOSITORY
-    cluster.start_node(node)
-    cluster.wait_ready(deadline_s=WAIT_S)
-    cluster.wait_in_sync(deadline_s=WAIT_S)
-
-
-def check(node, expected):
-    s3 = s3_client(node)
-    for bucket, state in expected.items():
-        assert state_of(s3, bucket) == state, bucket
+from tests.support.release.drills import (
+    BUCKETS,
+    check,
+    check_rollbacks,
+    configure,
+    delete_everything,
+    delete_versions,
+    recover_without,
+    restart,
+    rotate,
+)
 
 
 def upgrade(cluster):
@@ -71,11 +55,6 @@ def upgrade(cluster):
             assert request(cluster.nodes[-1], method, "/plain", query=query).status in (412, 501)
         assert node.status()["level"] == 9
     restart(cluster, cluster.nodes[-1])
-
-
-def delete_versions(s3, bucket):
-    for row in s3.list_object_versions(Bucket=bucket)["Versions"]:
-        s3.delete_object(Bucket=bucket, Key=row["Key"], VersionId=row["VersionId"])
 
 
 def make_history(node):
@@ -105,47 +84,6 @@ def lose_a_disk(cluster):
 
     until(is_repaired, "the disk's blobs are back", WAIT_S)
     return node
-
-
-def rotate(cluster):
-    """Change the master key, and restart every node without the old key."""
-    for node in cluster.nodes:
-        configure(node, MASTER_KEY, NEW_KEY)
-    done = run(cluster.leader(), "master-key", "rotate")
-    assert "can be removed" in done.stdout, (done.output, done.exception)
-    for node in cluster.nodes:
-        configure(node, NEW_KEY)
-        restart(cluster, node)
-
-
-def recover_without(cluster, lost):
-    for node in cluster.nodes:
-        cluster.stop_node(node, deadline_s=WAIT_S)
-    cluster.nodes.remove(lost)
-    survivors = ",".join(node.name for node in cluster.nodes)
-    for node in cluster.nodes:
-        done = sos("recover", node.data, "--only", survivors, "--yes")
-        assert done.returncode == 0, done.stderr
-    cluster.start(ready_s=WAIT_S)
-
-
-def check_rollbacks(node, before):
-    """Roll back across a recovery or a restore, each of which renumbers the log."""
-    expected = dict(before)
-    for bucket in BUCKETS:
-        run_task(node, bucket, "snapshot=first&sos-rollback=")
-        target, undo = call(node, "GET", bucket, "sos-snapshots=")["snapshots"]
-        expected |= {bucket: before[target["alias"]], undo["alias"]: before[bucket]}
-    check(node, expected)
-
-
-def delete_everything(node):
-    s3 = s3_client(node)
-    for bucket in (row["Name"] for row in s3.list_buckets()["Buckets"]):
-        delete_versions(s3, bucket)
-        for snapshot in call(node, "GET", bucket, "sos-snapshots=")["snapshots"]:
-            call(node, "DELETE", bucket, f"name={snapshot['name']}&sos-snapshots=")
-    until(lambda: not referenced_blobs(node), "no blob is referenced", WAIT_S)
 
 
 @pytest.mark.long

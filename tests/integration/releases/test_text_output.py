@@ -4,10 +4,10 @@ import re
 
 import pytest
 
-from tests.integration.releases.test_upgrade_from_0_6_0 import running_cluster
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.operator import run, s3_client
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.release.upgrades import running_cluster
 
 TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[+-]\d\d:\d\d"
 EXPECTED = {

@@ -6,15 +6,13 @@ The test sees only what users and other nodes see, so it does not depend on the 
 import json
 import re
 import sys
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pytest
-from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.objects import check_digests
 from tests.support.cluster.releases import (
     RELEASE_0_2_0,
     RELEASE_0_5_0,
@@ -23,47 +21,8 @@ from tests.support.cluster.releases import (
     RELEASE_0_8_0,
     checkout,
 )
-from tests.support.release.features import BLOB, INLINE, Clients, Dataset, admin, content, run_sos
-
-LOAD_BUCKET = "load"
-
-
-@contextmanager
-def under_load(clients, acknowledged):
-    """Write through ``clients`` in turn. A failed write is retried at the next node."""
-    stop = threading.Event()
-
-    def put(number, key, body):
-        for attempt in range(number, number + 100):
-            try:
-                return clients[attempt % len(clients)].put_object(
-                    Bucket=LOAD_BUCKET, Key=key, Body=body
-                )
-            except ClientError as error:
-                if error.response["ResponseMetadata"]["HTTPStatusCode"] < 500:
-                    raise
-            except BotoCoreError:
-                pass  # The node is restarting.
-            time.sleep(0.2)
-        raise AssertionError(f"no node accepted {key}")
-
-    def write():
-        while not stop.wait(0.1):
-            number = len(acknowledged)
-            key = f"load-{number}"
-            body = content(key, (INLINE, BLOB)[number % 2])
-            put(number, key, body)
-            acknowledged[key] = body
-
-    before = len(acknowledged)
-    with ThreadPoolExecutor(1) as pool:
-        writer = pool.submit(write)
-        try:
-            yield
-        finally:
-            stop.set()
-        writer.result()
-    assert len(acknowledged) > before
+from tests.support.release.features import Clients, Dataset, admin, run_sos
+from tests.support.release.load import LOAD_BUCKET, under_load
 
 
 def restart(cluster, node, tree):
@@ -73,19 +32,6 @@ def restart(cluster, node, tree):
     cluster.start_node(node)
     cluster.wait_ready()
     cluster.wait_in_sync()
-
-
-def check_digests(cluster):
-    def at_one_index():
-        digests = [node.status()["digest"] for node in cluster.nodes]
-        return digests if len({digest["index"] for digest in digests}) == 1 else None
-
-    digests = cluster.wait(at_one_index, "all nodes have applied the same entries")
-    assert len({digest["chain"] for digest in digests}) == 1, digests
-    for node in cluster.nodes:
-        # A node that differed from the majority may already have replaced its catalog.
-        assert not (node.data / "quarantine").exists(), node.name
-        assert "core.digests.differ" not in node.log_path.read_text(), node.name
 
 
 def check_answers(dataset, node, expected):

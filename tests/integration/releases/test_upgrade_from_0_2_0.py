@@ -1,22 +1,14 @@
 """The features of level 7 during and after a rolling upgrade from 0.2.0."""
 
 from sos.base.features import LEVEL
-from tests.integration.access.test_root_rotation import rotate, run
-from tests.integration.s3.test_sdk_retries import connect, error_of, retried
-from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.access_keys import rotate, run
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.releases import RELEASE_0_2_0, checkout
 from tests.support.faults.dropping_proxy import DroppingProxy
+from tests.support.release.upgrades import upgrade
+from tests.support.s3.boto3_calls import connect, error_of, retried
 
 BUCKET = "upgrade"
-
-
-def upgrade(cluster, node):
-    assert cluster.stop_node(node) == 0
-    node.program = REPOSITORY
-    node.environment["SOS_NODE_TLS"] = "off"  # Requiring TLS would raise the level.
-    cluster.start_node(node)
-    cluster.wait_ready()
-    cluster.wait_in_sync()
 
 
 def test_conditional_writes_and_storage_classes_wait_for_the_last_member(tmp_path):

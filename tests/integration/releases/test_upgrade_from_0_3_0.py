@@ -3,12 +3,12 @@
 import pytest
 
 from sos.admin.client import AdminRefused
-from tests.integration.releases.test_upgrade_from_0_2_0 import upgrade
-from tests.integration.s3.test_quotas import set_quota
-from tests.integration.s3.test_sdk_retries import connect, error_of
+from tests.support.cluster.admin_requests import set_quota
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.objects import catalog_view
+from tests.support.cluster.objects import catalog_view, have_equal_digests
 from tests.support.cluster.releases import RELEASE_0_3_0, checkout
+from tests.support.release.upgrades import upgrade
+from tests.support.s3.boto3_calls import connect, error_of
 
 BUCKET = "upgrade"
 UPLOADS = 70  # The backfill needs more than one log entry for these.
@@ -17,14 +17,6 @@ UPLOADS = 70  # The backfill needs more than one log entry for these.
 def usage_on(node):
     with catalog_view(node) as view:
         return view.usage(view.bucket(BUCKET))
-
-
-def have_equal_digests(cluster):
-    digests = set()
-    for node in cluster.nodes:
-        with catalog_view(node) as view:
-            digests.add(view.digests())
-    return len(digests) == 1
 
 
 def add_upload(s3):

@@ -6,12 +6,11 @@ import random
 
 import pytest
 
-from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
-from tests.integration.s3.test_sdk_retries import connect, error_of
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.support.cluster.objects import referenced_blobs
+from tests.support.cluster.objects import have_equal_digests, referenced_blobs
 from tests.support.cluster.operator import refusal, run_json
 from tests.support.cluster.releases import RELEASE_0_4_0, checkout
+from tests.support.s3.boto3_calls import connect, error_of
 from tests.support.s3.load_client import Connection, Credentials
 
 BUCKET = "upgrade"

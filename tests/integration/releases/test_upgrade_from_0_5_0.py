@@ -5,7 +5,6 @@ import compileall
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
 from tests.support.cluster.balancing import is_balanced, set_replicas
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import REPOSITORY, Cluster
@@ -16,6 +15,7 @@ from tests.support.cluster.objects import (
     catalog_view,
     check_all,
     content,
+    have_equal_digests,
     make_bucket,
     put_ok,
     referenced_blobs,

@@ -1,47 +1,46 @@
 """This build opens and keeps using what the nodes and commands of 0.6.0 stored."""
 
 import shutil
-from contextlib import ExitStack, chdir, contextmanager
-from types import SimpleNamespace
+from contextlib import ExitStack
 
 import pytest
 
-from sos import __version__
-from tests.integration.releases.test_erasure_drill import fragments_of
-from tests.integration.releases.test_mirror_drill import no_large_body_is_sent
-from tests.integration.releases.test_upgrade_all_features import (
-    LOAD_BUCKET,
-    check_digests,
-    under_load,
-)
 from tests.support.cluster import backups
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.fragments import (
-    QUICK_UNLINKS,
     WAIT_S,
     files_of,
     start_encoding,
     wait_encoded,
 )
-from tests.support.cluster.mirrors import TARGET_MASTER_KEY
+from tests.support.cluster.mirrors import TARGET_MASTER_KEY, no_large_body_is_sent
 from tests.support.cluster.nodes import (
     MASTER_KEY,
     REPOSITORY,
     ROOT_ACCESS_KEY,
     ROOT_SECRET_KEY,
-    Cluster,
-    TestNode,
 )
-from tests.support.cluster.objects import MIB, content, until
+from tests.support.cluster.objects import MIB, check_digests, content, until
 from tests.support.cluster.operator import error_code, run, run_json, s3_client
 from tests.support.cluster.past_states import state_of
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.faults.site_link import SiteLink
 from tests.support.oidc.issuer import LoopbackIssuer
+from tests.support.release.erasure_drills import fragments_of
 from tests.support.release.features import run_sos
 from tests.support.release.history import History, write_state
 from tests.support.release.identities import Identities
+from tests.support.release.load import LOAD_BUCKET, under_load
+from tests.support.release.upgrades import (
+    add_mirror,
+    running_cluster,
+    running_drives,
+    start_upgraded,
+    stop,
+    stop_and_verify,
+    wait_mirrored,
+)
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -55,43 +54,6 @@ def old(tmp_path_factory):
 def new_issuer():
     with ExitStack() as stack:
         yield lambda: stack.enter_context(LoopbackIssuer(algorithm="ES256"))
-
-
-def check_release(node, program):
-    status = until(node.status, f"{node.name} has a status", WAIT_S)
-    assert status["version"] == (__version__ if program == REPOSITORY else "0.6.0")
-
-
-@contextmanager
-def running_cluster(directory, program, *, count=1, master_key=MASTER_KEY):
-    environment = QUICK_UNLINKS | {"SOS_MASTER_KEY": master_key}
-    with Cluster(directory, count=count, environment=environment) as cluster:
-        for node in cluster.nodes:
-            node.program = program
-        cluster.start(ready_s=WAIT_S)
-        cluster.wait_in_sync(deadline_s=WAIT_S)
-        for node in cluster.nodes:
-            check_release(node, program)
-        yield cluster
-
-
-def stop(cluster, node):
-    assert cluster.stop_node(node, deadline_s=WAIT_S) == 0
-
-
-def stop_and_verify(cluster):
-    for node in cluster.nodes:
-        stop(cluster, node)
-    for node in cluster.nodes:
-        assert backups.succeed("verify", node.data)["clean"]
-
-
-def start_upgraded(cluster, node):
-    node.program = REPOSITORY
-    cluster.start_node(node)
-    cluster.wait_ready(deadline_s=WAIT_S)
-    cluster.wait_in_sync(deadline_s=WAIT_S)
-    check_release(node, REPOSITORY)
 
 
 def run_with_secrets(program, node, *words):
@@ -147,21 +109,6 @@ def test_identities_history_and_fragments_survive_a_rolling_upgrade(tmp_path, ol
         stop_and_verify(cluster)
 
 
-@contextmanager
-def running_drives(machine, program, *, ready=3):
-    """Yield the drives as a cluster. All its nodes have the machine's common addresses."""
-    machine.variables |= QUICK_UNLINKS
-    ports = {"s3_port": machine.s3_port, "admin_port": machine.s3_port + 1, "node_port": 0}
-    nodes = [TestNode(name=drive.name, data=drive, **ports) for drive in machine.drives]
-    with ExitStack() as stack:
-        with chdir(program):
-            prefix = () if program == REPOSITORY else ("env", "--unset=SOS_ALLOW_SHARED_DISKS")
-            stack.enter_context(machine.running(prefix=prefix))  # 0.6.0 lacks that setting.
-        machine.wait_ready(ready)
-        check_release(nodes[0], program)
-        yield SimpleNamespace(nodes=nodes)
-
-
 def may_stop(node):
     return run(node, "member", "may-stop", node.name).exit_code == 0
 
@@ -192,10 +139,6 @@ def test_drives_open_without_one_drive_and_rebuild_it(tmp_path, old):
     with running_drives(machine, REPOSITORY, ready=2):
         assert state_of(s3, "photos") == released
         assert state_of(s3, "later") == later
-
-
-def wait_mirrored(target, bucket):
-    run_json(target, "mirror", "wait", bucket, "--timeout", f"{WAIT_S:.0f}s")
 
 
 def check_mirror(source, target, bucket):
@@ -241,10 +184,6 @@ def test_mirror_continues_whichever_side_is_upgraded_first(tmp_path, old, first)
         target_s3.put_object(Bucket="photos", Key="small", Body=b"promoted")
         stop_and_verify(site_a)
         stop_and_verify(site_b)
-
-
-def add_mirror(target, bucket, url):
-    backups.succeed("mirror", "add", bucket, "--from", url, *backups.admin(target))
 
 
 def mirror_state(node):

@@ -4,24 +4,23 @@ from functools import partial
 
 import pytest
 
-from tests.integration.releases.test_erasure_drill import fragments_of
-from tests.integration.releases.test_upgrade_all_features import check_digests
-from tests.integration.releases.test_upgrade_from_0_6_0 import (
-    add_mirror,
-    start_upgraded,
-    stop_and_verify,
-    wait_mirrored,
-)
 from tests.support.cluster.fragments import WAIT_S
 from tests.support.cluster.identity import allow, aws_client, create_user, policy
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.objects import MIB, content, until
+from tests.support.cluster.objects import MIB, check_digests, content, until
 from tests.support.cluster.operator import refusal, run_json, s3_client
 from tests.support.cluster.past_states import call, state_of
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.cluster.sites import Site, serving_websites
 from tests.support.cluster.stalled_tasks import OLD, spoil, stalling_program
 from tests.support.oidc.issuer import LoopbackIssuer
+from tests.support.release.erasure_drills import fragments_of
+from tests.support.release.upgrades import (
+    add_mirror,
+    start_upgraded,
+    stop_and_verify,
+    wait_mirrored,
+)
 from tests.support.s3.minio import outcome
 
 pytestmark = pytest.mark.timeout(600)

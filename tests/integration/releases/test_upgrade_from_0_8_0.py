@@ -12,29 +12,24 @@ import pytest
 
 from sos.base.features import LEVEL, LEVEL_TEAMS, LIMITS_BELOW
 from sos.catalog.store.checkpoints import read_records
-from tests.integration.disks.test_checkpoints import ALWAYS_SLOW, Writer
-from tests.integration.minio.test_cleanup import assert_import_deletes_nothing
-from tests.integration.mirror.test_commands import follow, put, rows
-from tests.integration.mirror.test_protection import differences, put_policy, switch_back
-from tests.integration.mirror.test_rights import OPEN, create_writer, deny_agent, named, sids
-from tests.integration.releases.test_mirror_with_0_6_0 import site
-from tests.integration.releases.test_upgrade_all_features import (
-    LOAD_BUCKET,
-    check_digests,
-    under_load,
-)
-from tests.integration.releases.test_upgrade_from_0_6_0 import start_upgraded, stop, stop_and_verify
 from tests.support.cluster import backups
+from tests.support.cluster.checkpoints import ALWAYS_SLOW, Writer
 from tests.support.cluster.fragments import WAIT_S
+from tests.support.cluster.mirror_commands import differences, follow, put, rows, switch_back
+from tests.support.cluster.mirror_rights import OPEN, create_writer, deny_agent, named, sids
 from tests.support.cluster.mirrors import Sites
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.support.cluster.objects import check_all, make_bucket, until
+from tests.support.cluster.objects import check_all, check_digests, make_bucket, until
 from tests.support.cluster.operator import error_code, post, refusal, run, run_json, s3_client
 from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.cluster.sites import Site, serving_websites
 from tests.support.faults.site_link import SiteLink
 from tests.support.oidc.issuer import LoopbackIssuer
+from tests.support.release.load import LOAD_BUCKET, under_load
+from tests.support.release.upgrades import site, start_upgraded, stop, stop_and_verify, wait_level
+from tests.support.s3.bucket_settings import put_policy
 from tests.support.s3.conversion import Server, fill_small, keys, sos, stopped_volume
+from tests.support.s3.minio_cleanup import assert_import_deletes_nothing
 from tests.support.s3.raw_client import Credentials, RawClient
 
 pytestmark = pytest.mark.timeout(600)
@@ -57,10 +52,6 @@ def wait_released(cluster):
     for node in cluster.nodes:
         wait_level(node, LEVEL_TEAMS)
         assert node.status()["version"] == "0.8.0"
-
-
-def wait_level(node, level):
-    until(lambda: (node.status() or {}).get("level") == level, f"level {level}", WAIT_S)
 
 
 def reminder(node):

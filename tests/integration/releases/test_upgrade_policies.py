@@ -4,20 +4,14 @@ import json
 
 import pytest
 
-from tests.integration.minio.test_admin import grant, new_user, root_of
-from tests.integration.minio.test_policies import send
-from tests.integration.releases.test_upgrade_from_0_6_0 import (
-    running_cluster,
-    start_upgraded,
-    stop,
-    stop_and_verify,
-)
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import request
 from tests.support.cluster.operator import error_code, s3_client
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
+from tests.support.release.upgrades import running_cluster, start_upgraded, stop, stop_and_verify
+from tests.support.s3.minio_admin import grant, new_user, root_of, send
 
 MISTYPED = allow("s3:DeleteObject", "arn:aws:s3:::logs/", Effect="Deny", Principal="*")
 SECRET = {"StringEquals": {"s3:ExistingObjectTag/is": "secret"}}

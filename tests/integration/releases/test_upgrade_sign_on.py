@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.integration.releases.test_upgrade_from_0_6_0 import running_cluster, start_upgraded, stop
 from tests.support.cluster.identity import allow, aws_client, create_role, create_user, trust
 from tests.support.cluster.operator import error_code, run, run_json
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.console_client import ConsoleClient
 from tests.support.oidc.issuer import AUDIENCE, LoopbackIssuer
+from tests.support.release.upgrades import running_cluster, start_upgraded, stop
 
 
 @pytest.fixture(scope="module")

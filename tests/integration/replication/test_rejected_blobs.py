@@ -9,8 +9,7 @@ from sos.base.timing.clock import SystemIds
 from sos.blob.rpc.put_channel import PutReceiver
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.service.objects.bodies import BodyStore
-from tests.integration.replication.test_small_writes import stalled, write
-from tests.support.cluster.blob_nodes import blob, run, until
+from tests.support.cluster.blob_nodes import blob, run, stalled, until, write
 
 
 @pytest.fixture

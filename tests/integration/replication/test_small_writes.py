@@ -3,8 +3,6 @@
 import asyncio
 import errno
 import gc
-import threading
-from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
@@ -18,9 +16,18 @@ from sos.blob.store import group_commit
 from sos.blob.store.batch import SmallBlob
 from sos.blob.upload_memory import UploadMemory
 from sos.host.storage.disk import SystemFile
-from tests.support.cluster.blob_nodes import KEY, DeafPeer, blob, body, chunked, run, until
+from tests.support.cluster.blob_nodes import (
+    KEY,
+    SIZE,
+    DeafPeer,
+    blob,
+    body,
+    run,
+    stalled,
+    until,
+    write,
+)
 
-SIZE = 20 * KIB
 SIZES = (1, SIZE, 64 * KIB, MIB, SMALL_BLOB_BYTES_MAX, SMALL_BLOB_BYTES_MAX + 1)
 
 
@@ -30,38 +37,10 @@ def small(number, size=SIZE):
     return SmallBlob(blob_id=blob(number), data=data, crc=crc64nvme(data))
 
 
-def write(node, number, members, *, size=SIZE, quorum=None, chunks=None):
-    return node.writer.write(
-        chunks or chunked(body(size), 100_000),
-        blob_id=blob(number),
-        members=[member.address for member in members],
-        quorum=quorum or len(members),
-        size_bytes=size,
-    )
-
-
 async def put_all(sender, receiver, blobs):
     """Return the type of each blob's error, or None."""
     puts = (sender.peers.put_small(receiver.address, one) for one in blobs)
     return [error and type(error) for error in await asyncio.gather(*puts, return_exceptions=True)]
-
-
-@contextmanager
-def stalled(node, calls=1000):
-    """Block the first ``calls`` file creations on the node, and yield the list of their paths."""
-    gate, create, blocked = threading.Event(), node.disk.create, []
-
-    def create_later(path):
-        if len(blocked) < calls:
-            blocked.append(path)
-            gate.wait(60)
-        return create(path)
-
-    node.disk.create = create_later
-    try:
-        yield blocked
-    finally:
-        gate.set()
 
 
 def directory_syncs(node):

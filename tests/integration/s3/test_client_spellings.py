@@ -4,11 +4,10 @@ import pytest
 
 from sos.catalog.schema.commands import CreateAccessKey
 from sos.s3.settings import S3Settings
-from tests.integration.access.test_access_races import add_guest
-from tests.integration.access.test_cross_account import Bucket
-from tests.integration.s3.test_unknown_operations import pairs, presigned
+from tests.support.s3.accounts import Bucket, add_guest
 from tests.support.s3.endpoint import serve
 from tests.support.s3.raw_client import VERSIONING_ENABLED, Credentials, RawClient, crc32_base64
+from tests.support.s3.raw_requests import pairs, presigned
 
 BYPASS = {"x-amz-bypass-governance-retention": "true"}
 

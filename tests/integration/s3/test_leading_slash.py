@@ -24,8 +24,8 @@ from tests.support.s3 import transactions as steps
 from tests.support.s3.imports import import_report, problems
 from tests.support.s3.minio import outcome
 from tests.support.s3.raw_client import Credentials, RawClient
+from tests.support.s3.raw_requests import ROOT
 
-ROOT = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 COMMAND = ("bucket", "drop-leading-slash")
 
 

@@ -10,9 +10,9 @@ from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.catalog.schema.security.encryption import stored_size
 from sos.service.encryption.blocks import BodyCipher, Decryptor
 from sos.service.mirror.messages import sealing_key
-from tests.integration.s3.test_mirror_api import Source
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import post, run_json, s3_client
+from tests.support.s3.mirror_source import Source
 from tests.support.s3.raw_client import Credentials, RawClient
 
 SSE_S3 = {"ServerSideEncryption": "AES256"}

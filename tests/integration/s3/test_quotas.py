@@ -11,10 +11,11 @@ from botocore.exceptions import ClientError
 
 from sos.admin.client import request_json
 from sos.net.address import Address
-from tests.integration.s3.test_sdk_retries import connect, error_of, retried
+from tests.support.cluster.admin_requests import set_quota
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import blobs_on_disk, metric, referenced_blobs
 from tests.support.faults.dropping_proxy import DroppingProxy
+from tests.support.s3.boto3_calls import connect, error_of, retried
 from tests.support.s3.raw_client import Credentials, RawClient
 
 SIZE = 40_000  # A body of this size is stored as a blob.
@@ -44,12 +45,6 @@ def bucket(clients):
     name = f"quota-{next(_NUMBERS)}"
     clients[0].create_bucket(Bucket=name)
     return name
-
-
-def set_quota(node, bucket, **limits):
-    address = Address(host="127.0.0.1", port=node.admin_port)
-    body = {"name": bucket, **limits}
-    request_json(address, "POST", "/buckets/quota", body=body, root_secret_key=ROOT_SECRET_KEY)
 
 
 def test_concurrent_writers_on_all_nodes_cannot_exceed_the_quota(cluster, clients, bucket):

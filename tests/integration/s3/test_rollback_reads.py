@@ -5,9 +5,9 @@ import pytest
 from sos.catalog.rules.history import task_steps
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask
 from sos.service.buckets import snapshots as bucket_snapshots
-from tests.integration.access.test_access_races import add_guest
-from tests.integration.s3.test_snapshot_api import Past
+from tests.support.s3.accounts import add_guest
 from tests.support.s3.endpoint import serve
+from tests.support.s3.snapshots import Past
 
 ENABLED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 READS = (

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import gc
 import socket
-import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -15,6 +13,7 @@ from sos.base.limits import DRAIN_BYTES_MAX
 from sos.s3.request_log import RequestRecord
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Mode, RawClient
+from tests.support.waiting import eventually
 
 BUCKET = "connections"
 
@@ -32,14 +31,6 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Endpoint]:
 def client(endpoint: Endpoint) -> Iterator[RawClient]:
     with endpoint.client() as client:
         yield client
-
-
-def eventually(condition: Callable[[], bool], seconds: float = 10.0) -> None:
-    deadline = time.monotonic() + seconds
-    pause = threading.Event()
-    while not condition():
-        assert time.monotonic() < deadline, "the condition did not come true"
-        pause.wait(0.02)
 
 
 def test_continue_is_sent_only_after_the_early_checks_pass(client: RawClient) -> None:

@@ -13,9 +13,9 @@ from sos.base.errors import Corruption, OutcomeUnknown, Unavailable
 from sos.base.limits import INLINE_BYTES_MAX, MIB
 from sos.catalog.schema.commands import RevokeAccessKey
 from sos.catalog.schema.model import AccessKeyId
-from tests.integration.s3.test_s3_connection import eventually
 from tests.support.s3.endpoint import Endpoint, serve
 from tests.support.s3.raw_client import Credentials, Mode, RawClient, Signer
+from tests.support.waiting import eventually
 
 BUCKET = "failures"
 LARGE = hashlib.sha256(b"large").digest() * (3 * MIB // 32)

@@ -3,31 +3,16 @@
 import json
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 
-import boto3
 import pytest
-from botocore.config import Config
-from botocore.exceptions import ClientError
 
-from tests.integration.access.test_root_rotation import run
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.access_keys import run
+from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 from tests.support.faults.dropping_proxy import DroppingProxy
+from tests.support.s3.boto3_calls import connect, error_of, retried
 
 SMALL, LARGE = b"me", bytes(300_000)
-
-
-def connect(endpoint, access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY, **config):
-    return closing(
-        boto3.client(
-            "s3",
-            endpoint_url=endpoint,
-            aws_access_key_id=access_key,
-            aws_secret_access_key=secret_key,
-            region_name="us-east-1",
-            config=Config(**config),
-        )
-    )
 
 
 def fix_headers(client, **headers):
@@ -38,17 +23,6 @@ def fix_headers(client, **headers):
             request.headers[name.replace("_", "-")] = text
 
     client.meta.events.register("before-send.s3.*", replace)
-
-
-def error_of(call, **arguments):
-    with pytest.raises(ClientError) as caught:
-        call(**arguments)
-    return caught.value.response["Error"]
-
-
-def retried(answer):
-    assert answer["ResponseMetadata"]["RetryAttempts"] >= 1, "no response was lost"
-    return answer
 
 
 @pytest.fixture(scope="module")

@@ -8,14 +8,13 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.integration.releases.test_upgrade_from_0_3_0 import have_equal_digests
-from tests.integration.s3.test_quotas import set_quota
-from tests.integration.s3.test_sdk_retries import connect, error_of, retried
+from tests.support.cluster.admin_requests import set_quota
 from tests.support.cluster.encryption import BUCKET_DEFAULT, SSE_C
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.support.cluster.objects import blobs_on_disk, content
+from tests.support.cluster.objects import blobs_on_disk, content, have_equal_digests
 from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 from tests.support.faults.dropping_proxy import DroppingProxy
+from tests.support.s3.boto3_calls import connect, error_of, retried
 from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.s3.transactions import (
     absent,

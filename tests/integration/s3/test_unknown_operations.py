@@ -7,6 +7,7 @@ import pytest
 
 from sos.s3.settings import S3Settings
 from tests.support.s3.endpoint import serve
+from tests.support.s3.raw_requests import pairs, presigned
 
 _NUMBERS = itertools.count()
 
@@ -25,17 +26,6 @@ def bucket(client):
     public = {"x-amz-acl": "public-read"}
     assert client.request("PUT", f"{path}/k", body=b"old", headers=public).status == 200
     return path
-
-
-def pairs(query):
-    return [tuple(pair.partition("=")[::2]) for pair in query.split("&") if pair]
-
-
-def presigned(client, method, path, query, body=b""):
-    target = client.signer.presign(method, client.authority, path, query=pairs(query))
-    head = f"{method} {target} HTTP/1.1\r\nhost: {client.authority}\r\n"
-    client.send(f"{head}content-length: {len(body)}\r\n\r\n".encode() + body)
-    return client.receive(method)
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.integration.s3 import test_snapshot_api as snapshots
 from tests.support.cluster.identity import allow
+from tests.support.s3 import snapshots
 
 endpoint, ids, past = snapshots.endpoint, snapshots.ids, snapshots.past
 

@@ -1,9 +1,7 @@
 """The snapshot commands and their counterparts in ``sos.client``, against a real node."""
 
-import json
 import re
 import secrets
-import shlex
 import threading
 import time
 from datetime import UTC, datetime, timedelta
@@ -12,14 +10,14 @@ from types import SimpleNamespace
 
 import boto3
 import pytest
-from click.testing import CliRunner
 
-from sos.base.errors import SosError
-from sos.cli.commands import sos
 from sos.client import Client, Put, TaskRefused, UnexpectedResponse
 from tests.support.cluster import operator
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
+from tests.support.cluster.shell import output, refusal
+from tests.support.cluster.shell import snapshot_names as names
+from tests.support.s3.boto3_calls import contents
 
 FIRST = {"a b/changed": b"1", "deleted": b"1", "same": b"1"}
 SECOND = {"a b/changed": b"22", "added\x1b": b"333", "same": b"1"}
@@ -58,27 +56,6 @@ def bucket(s3, empty):
     Client(s3).transaction(empty, [Put(*pair) for pair in SECOND.items()])
     s3.delete_object(Bucket=empty, Key="deleted")
     return empty
-
-
-def output(line, stdin=None):
-    done = CliRunner().invoke(sos, shlex.split(line), input=stdin)
-    assert done.exit_code == 0, (done.stderr, done.exception)
-    return json.loads(done.stdout) if "--json" in line else done.stdout
-
-
-def refusal(line, stdin=None):
-    done = CliRunner().invoke(sos, shlex.split(line), input=stdin)
-    assert isinstance(done.exception, SystemExit | SosError), (done.stdout, done.exception)
-    return f"{done.stderr}{done.exception}"
-
-
-def contents(s3, bucket):
-    keys = [row["Key"] for row in s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
-    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
-
-
-def names(line):
-    return [row["name"] for row in output(f"{line} --json")["snapshots"]]
 
 
 def test_snapshots_are_listed_found_and_deleted(s3, bucket):

@@ -6,11 +6,13 @@ import pytest
 
 from sos.cli.buckets.snapshot_api import SnapshotApi
 from sos.client import Client
-from tests.integration.tools.test_snapshot_commands import contents, names, output, refusal
 from tests.support.cluster import operator, shell
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
+from tests.support.cluster.shell import output, refusal
+from tests.support.cluster.shell import snapshot_names as names
 from tests.support.cluster.stalled_tasks import NEW, OLD, spoil, stalling_program
+from tests.support.s3.boto3_calls import contents
 
 
 @pytest.fixture(scope="module")

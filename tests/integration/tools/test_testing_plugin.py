@@ -3,15 +3,14 @@
 import os
 import re
 import signal
-import subprocess
-import sys
-import time
 from pathlib import Path
 
 import pytest
 
-from sos.host.process.running import child_pids, is_alive
-from tests.support.cluster.nodes import REPOSITORY, free_ports, poll_intervals_s
+from sos.host.process.running import is_alive
+from tests.support.cluster.nodes import REPOSITORY, free_ports
+from tests.support.user_project import Project, descendants
+from tests.support.waiting import wait
 
 USER_VARIABLES = {
     "AWS_PROFILE": "missing",
@@ -185,53 +184,9 @@ def test_hangs(sos_s3):
 """
 
 
-class Project:
-    """A user's project, with its own temporary directory."""
-
-    def __init__(self, directory):
-        self.directory = directory
-        self.temporary = directory / "tmp"
-        self.temporary.mkdir()
-
-    def start(self, source, *arguments, **variables):
-        (self.directory / "test_app.py").write_text(source)
-        inherited = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST_", "AWS_"))}
-        plugins = ("-p", "no:hypothesispytest", "-p", "no:cacheprovider")
-        return subprocess.Popen(
-            [sys.executable, "-m", "pytest", "-q", "-Werror", *plugins, *arguments],
-            cwd=self.directory,
-            env={**inherited, "TMPDIR": str(self.temporary), **variables},
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            start_new_session=True,
-        )
-
-    def run(self, source, *arguments, **variables):
-        with self.start(source, *arguments, **variables) as process:
-            try:
-                return process.communicate()[0]
-            finally:
-                process.kill()
-
-    def leftovers(self):
-        return list(self.temporary.glob("sos-*"))
-
-
 @pytest.fixture
 def project(tmp_path):
     return Project(tmp_path)
-
-
-def descendants(pid):
-    return [found for child in child_pids(pid) for found in (child, *descendants(child))]
-
-
-def wait(condition):
-    end, intervals = time.monotonic() + 90, poll_intervals_s()
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(next(intervals))
 
 
 @pytest.mark.parametrize("arguments", [(), ("-n", "2")], ids=["serial", "xdist"])

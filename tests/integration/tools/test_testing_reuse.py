@@ -14,7 +14,7 @@ import pytest
 
 from sos.host.process.running import child_pids, is_alive
 from sos.testing import Cluster
-from tests.integration.tools.test_testing_plugin import wait
+from tests.support.waiting import wait
 
 FORKS = """
 import os, sys

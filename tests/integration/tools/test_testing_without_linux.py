@@ -8,9 +8,10 @@ import socket
 import pytest
 
 from sos.host.process.running import is_alive
-from tests.integration.tools.test_testing_plugin import Project, descendants, wait
 from tests.support.cluster.nodes import REPOSITORY, free_ports
 from tests.support.platforms.macos import MacOs
+from tests.support.user_project import Project, descendants
+from tests.support.waiting import wait
 
 ONE_NODE = """
 import pytest

@@ -3,9 +3,9 @@
 import pytest
 from botocore.exceptions import ClientError
 
-from tests.integration.encryption.test_master_key import NEW_KEY, give_keys
 from tests.support.cluster.backups import unstarted_node
 from tests.support.cluster.encryption import SSE_S3
+from tests.support.cluster.master_keys import NEW_KEY, give_keys
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.operator import run, s3_client

@@ -24,8 +24,8 @@ from sos.service.catalog_access.session import CatalogSession
 from sos.service.ingest.messages import NewVersion
 from sos.service.objects.bodies import StagedBlob
 from sos.service.objects.requests import ObjectRef, PutRequest
-from tests.sim.replication.test_erasure_work import Coded
 from tests.support.crash.calls import _read
+from tests.support.node_sim.erasure_scenario import Coded
 from tests.support.node_sim.placement_faults import _blobs_on
 from tests.support.node_sim.scenario import KEY
 from tests.support.node_sim.schedule import capturing_logs

@@ -8,15 +8,10 @@ import pytest
 from sos.catalog.schema.model import Scheme
 from sos.service.erasure import file_writer
 from sos.workers.erasure.recoder import Recoder
-from tests.sim.replication.test_erasure_work import BLOBS, started
+from tests.support.node_sim import erasure_scenario
+from tests.support.node_sim.erasure_scenario import BLOBS, started
 
-
-@pytest.fixture(autouse=True)
-def without_orphan_sweep(monkeypatch):
-    monkeypatch.setattr(
-        "sos.cluster.schedulers.gc_watermark.WatermarkSamples.floor", lambda _: None
-    )
-    monkeypatch.setattr("sos.workers.gc._may_abandon", lambda _: False)
+without_orphan_sweep = erasure_scenario.without_orphan_sweep
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from sos.catalog.schema.model import Scheme
-from tests.sim.replication.test_erasure_work import started
+from tests.support.node_sim.erasure_scenario import started
 from tests.support.node_sim.status import status
 
 

@@ -16,8 +16,10 @@ from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.workers.erasure.recoder import Recoder
 from sos.workers.repair.messages import Task
 from sos.workers.repair.orders import Orders
-from tests.sim.replication.test_erasure_waste import without_orphan_sweep  # noqa: F401
-from tests.sim.replication.test_erasure_work import BLOBS, started
+from tests.support.node_sim import erasure_scenario
+from tests.support.node_sim.erasure_scenario import BLOBS, started
+
+without_orphan_sweep = erasure_scenario.without_orphan_sweep
 
 
 def followers(cluster):

@@ -1,10 +1,27 @@
 """Fills a catalog with writes, for tests of its LMDB file."""
 
+import random
 import subprocess
 import sys
+from collections.abc import Iterator
 
+from sos.catalog.schema.commands import Command
 from sos.catalog.store.catalog_store import CatalogStore
-from tests.support.samples.catalog import Log, create_bucket, formation, inline_body, put, run
+from tests.support.samples.catalog import (
+    NODES,
+    Log,
+    blob_body,
+    copy,
+    create_bucket,
+    delete,
+    formation,
+    inline_body,
+    put,
+    run,
+)
+
+PAGE = 4096
+SECTOR = 512
 
 
 def puts(log, count):
@@ -29,3 +46,18 @@ def write_in_another_process(path, count):
         "store.apply(puts(log, int(sys.argv[2]))); store.close(); print(log.index)\n"
     )
     return int(subprocess.check_output([sys.executable, "-c", script, path, str(count)]))
+
+
+def workload(log: Log, generator: random.Random) -> Iterator[Command]:
+    """Yield inline and blob puts, copies and deletes, so that pages are freed and reused."""
+    for _ in range(generator.randrange(1, 5)):
+        number = generator.randrange(10_000_000)
+        key = f"key-{generator.randrange(12)}"
+        choices: list[Command] = [
+            put(key, inline_body(number, generator.randbytes(generator.randrange(9000)))),
+            put(key * 80, blob_body(number, NODES[:2])),
+            copy(f"key-{generator.randrange(12)}", key),
+            delete(key),
+            delete(key * 80),
+        ]
+        yield generator.choice(choices)

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import random
 import socket
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
 from sos.base.errors import FatalStop
+from sos.base.limits import KIB
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
 from sos.blob.fanout import WrittenBlob
@@ -32,6 +34,7 @@ from tests.support.ports import own_ports
 
 CLUSTER = b"cluster-id-16byt"
 KEY = b"a cluster key of 32 bytes length"
+SIZE = 20 * KIB
 
 
 def listener() -> socket.socket:
@@ -302,3 +305,31 @@ class DeafPeer:
             task.cancel()
         for writer in self._writers:
             writer.close()
+
+
+def write(node, number, members, *, size=SIZE, quorum=None, chunks=None):
+    return node.writer.write(
+        chunks or chunked(body(size), 100_000),
+        blob_id=blob(number),
+        members=[member.address for member in members],
+        quorum=quorum or len(members),
+        size_bytes=size,
+    )
+
+
+@contextmanager
+def stalled(node, calls=1000):
+    """Block the first ``calls`` file creations on the node, and yield the list of their paths."""
+    gate, create, blocked = threading.Event(), node.disk.create, []
+
+    def create_later(path):
+        if len(blocked) < calls:
+            blocked.append(path)
+            gate.wait(60)
+        return create(path)
+
+    node.disk.create = create_later
+    try:
+        yield blocked
+    finally:
+        gate.set()

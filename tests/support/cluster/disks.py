@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
+import time
+from contextlib import suppress
 
 from sos.blob.store.layout import FAN_OUT
 from tests.support.cluster.fork_server import FORK_SERVERS
@@ -16,6 +19,7 @@ from tests.support.cluster.objects import (
 )
 
 WAIT_S = 90.0
+QUIET_S = 11  # Longer than two disk probes.
 
 
 def blob_names(*directories):
@@ -77,3 +81,24 @@ def wait_readable(node, objects):
         return all(get(node, key).body == body for key, body in objects.items())
 
     until(reads_all, "every object is read", WAIT_S)
+
+
+def change_times(directories):
+    """Sync each file first, because a write to a mapped page shows only if the page was clean."""
+    times = {}
+    for path in (path for one in directories for path in (one, *one.rglob("*"))):
+        with suppress(FileNotFoundError):
+            if path.is_file():
+                with path.open("rb") as file:
+                    os.fsync(file)
+            times[str(path)] = path.stat().st_ctime_ns
+    return times
+
+
+def assert_writes_end(directories):
+    for _ in range(5):
+        before = change_times(directories)
+        time.sleep(QUIET_S)
+        if not (written := dict(before.items() ^ change_times(directories).items())):
+            break
+    assert not written

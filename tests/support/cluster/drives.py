@@ -1,4 +1,4 @@
-"""`sos serve` with several drives."""
+"""Runs `sos serve` with several drives, and checks its objects and its status."""
 
 import json
 import os
@@ -16,6 +16,7 @@ from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
 
 WAIT_S = 180
+BODIES = {"small": b"in the catalog", "large": os.urandom(1_500_000)}
 
 
 class Machine:
@@ -89,3 +90,45 @@ class Machine:
 def children(pid):
     ids = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     return {Path(f"/proc/{child}/comm").read_text().strip(): int(child) for child in ids}
+
+
+def write(machine, **options):
+    client = machine.client(attempts=10, **options)
+    client.create_bucket(Bucket="photos")
+    for key, body in BODIES.items():
+        client.put_object(Bucket="photos", Key=key, Body=body)
+
+
+def check(machine, **options):
+    client = machine.client(attempts=10, **options)
+    for key, body in BODIES.items():
+        assert client.get_object(Bucket="photos", Key=key)["Body"].read() == body
+    client.put_object(Bucket="photos", Key="new", Body=bytes(20_000))
+
+
+def wait_for_replication(machine, **wanted):
+    def matches():
+        return wanted.items() <= (machine.status().get("replication") or {}).items()
+
+    until(matches, str(wanted), WAIT_S)
+
+
+def wait_in_sync(machine, count):
+    def in_sync():
+        return [one["in_sync"] for one in machine.status().get("members", ())] == [True] * count
+
+    until(in_sync, f"{count} drives in sync", WAIT_S)
+
+
+def failed_start(machine, *words, **variables):
+    command = [sys.executable, "-m", "sos", "serve", *words]
+    done = subprocess.run(
+        command, env=machine.variables | variables, capture_output=True, text=True, timeout=WAIT_S
+    )
+    assert done.returncode
+    assert "Traceback" not in done.stderr
+    return done
+
+
+def voters(machine):
+    return sorted(one["name"] for one in machine.status()["members"] if one["voter"])

@@ -1,12 +1,22 @@
 """Buckets with a change feed, and the programs that follow them."""
 
+import hashlib
+import http.client
+import json
 import os
+import re
 import secrets
+import socket
 import subprocess
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from urllib.parse import quote
 
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY
+from tests.support.cluster.objects import ROOT
 from tests.support.cluster.operator import run_json
+from tests.support.s3.load_client import signed_head
+
+ALL_EVENTS = (("events", "s3:ObjectCreated:*"), ("events", "s3:ObjectRemoved:*"))
 
 
 def feed_bucket(node, name=None):
@@ -44,3 +54,40 @@ def program(node, *command, cwd=None, **variables):
             yield process
         finally:
             process.kill()
+
+
+class Call:
+    """A GET of a bucket that has been sent. Its response is read later."""
+
+    def __init__(self, node, bucket, pairs, credentials=ROOT):
+        head = signed_head(
+            credentials,
+            method="GET",
+            host=f"{node.host}:{node.s3_port}",
+            path=f"/{bucket}",
+            query="&".join(f"{name}={quote(str(text), safe='')}" for name, text in sorted(pairs)),
+            headers=(),
+            payload=hashlib.sha256(b"").hexdigest(),
+            content_length=None,
+        )
+        with socket.create_connection((node.host, node.s3_port), timeout=50) as connection:
+            connection.sendall(head)
+            self.response = http.client.HTTPResponse(connection)  # It keeps the socket open.
+
+    def close(self):
+        self.response.close()
+
+    def result(self):
+        """Return the page, or the status and the code of an error."""
+        with closing(self):
+            self.response.begin()
+            body = self.response.read()
+        if self.response.status == 200:
+            return json.loads(body)
+        return self.response.status, re.search(rb"<Code>(.*?)</Code>", body)[1].decode()
+
+    def records(self):
+        """Start reading a listener's stream, and return an iterator over its records."""
+        self.response.begin()
+        assert self.response.status == 200
+        return (record for line in self.response for record in json.loads(line)["Records"])

@@ -53,3 +53,7 @@ def create_role(iam, name, trust_policy, *statements):
     if statements:
         iam.put_role_policy(RoleName=name, PolicyName="own", PolicyDocument=policy(*statements))
     return arn
+
+
+def credentials(pair):
+    return {"AccessKeyId": pair["access_key"], "SecretAccessKey": pair["secret_key"]}

@@ -8,6 +8,7 @@ from click.testing import CliRunner
 
 from sos.cli.commands import sos
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.objects import MIB
 from tests.support.cluster.operator import s3_client
 from tests.support.faults.site_link import SiteLink
 
@@ -83,3 +84,10 @@ def two_sites(
         ):
             target.start()
             yield Sites(source, target, link)
+
+
+@contextmanager
+def no_large_body_is_sent(link):
+    before = link.received_bytes
+    yield
+    assert link.received_bytes - before < MIB

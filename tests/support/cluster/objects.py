@@ -335,3 +335,24 @@ def until(condition: Callable[[], Found | None], what: str, deadline_s: float) -
         if time.monotonic() >= end:
             raise Unreached(f"not within {deadline_s} s: {what}")
         time.sleep(next(intervals))
+
+
+def check_digests(cluster):
+    def at_one_index():
+        digests = [node.status()["digest"] for node in cluster.nodes]
+        return digests if len({digest["index"] for digest in digests}) == 1 else None
+
+    digests = cluster.wait(at_one_index, "all nodes have applied the same entries")
+    assert len({digest["chain"] for digest in digests}) == 1, digests
+    for node in cluster.nodes:
+        # A node that differed from the majority may already have replaced its catalog.
+        assert not (node.data / "quarantine").exists(), node.name
+        assert "core.digests.differ" not in node.log_path.read_text(), node.name
+
+
+def have_equal_digests(cluster):
+    digests = set()
+    for node in cluster.nodes:
+        with catalog_view(node) as view:
+            digests.add(view.digests())
+    return len(digests) == 1

@@ -1,8 +1,11 @@
 """Runs admin commands and S3 clients against real nodes, as an operator would."""
 
 import json
+import os
+import subprocess
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 
 import boto3
 import pytest
@@ -14,6 +17,7 @@ from sos.admin.client import send_request
 from sos.base.errors import SosError
 from sos.cli.commands import sos
 from sos.net.address import Address
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 
 
@@ -65,3 +69,16 @@ def http_status(url, data=None, headers=None):
     except urllib.error.HTTPError as error:
         with error:
             return error.code
+
+
+def clean_environment(**more: str) -> dict[str, str]:
+    return {**{k: v for k, v in os.environ.items() if not k.startswith("SOS_")}, **more}
+
+
+def run_process(arguments: Sequence[str], **environment: str) -> subprocess.CompletedProcess[str]:
+    return FORK_SERVERS.run(*arguments, variables=clean_environment(**environment))
+
+
+def succeed(node, *words):
+    done = run(node, *words)
+    assert done.exit_code == 0, (words, done.output)

@@ -1,6 +1,7 @@
 """Runs `sos` in this process, as in a new shell whose streams may be terminals."""
 
 import io
+import json
 import os
 import pty
 import shlex
@@ -9,8 +10,11 @@ from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 import pytest
+from click.testing import CliRunner
 
+from sos.base.errors import SosError
 from sos.cli import commands
+from sos.cli.commands import sos
 from sos.net.address import Address
 
 
@@ -48,3 +52,19 @@ def run(line, *, default_port, terminals=(), typed="", **variables):
             while "stdout" in terminals and (shown := os.read(keyboard, 65536)):
                 streams["stdout"].write(shown.decode())
     return Done(ended.value.code, streams["stdout"].getvalue(), streams["stderr"].getvalue())
+
+
+def output(line, stdin=None):
+    done = CliRunner().invoke(sos, shlex.split(line), input=stdin)
+    assert done.exit_code == 0, (done.stderr, done.exception)
+    return json.loads(done.stdout) if "--json" in line else done.stdout
+
+
+def refusal(line, stdin=None):
+    done = CliRunner().invoke(sos, shlex.split(line), input=stdin)
+    assert isinstance(done.exception, SystemExit | SosError), (done.stdout, done.exception)
+    return f"{done.stderr}{done.exception}"
+
+
+def snapshot_names(line):
+    return [row["name"] for row in output(f"{line} --json")["snapshots"]]

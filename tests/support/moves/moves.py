@@ -287,3 +287,14 @@ def mirror_restore(chain):
     _on_mirrors(mirrors, "pause")
     carries = _BUCKET_RESTORE.carries & _PROMOTION.carries
     yield Result(target, replace(_BUCKET_RESTORE_ELSEWHERE, carries=carries), outputs)
+
+
+def import_bucket(source, target, bucket):
+    words = ("import", "--from", source.node.endpoint, "--bucket", bucket)
+    return target.run(*words, key=key_of("root"), exit_codes=(0, 1))
+
+
+def mirror_and_promote(source, target, bucket):
+    target.run("mirror", "add", bucket, "--from", source.node.endpoint, key=key_of("root"))
+    target.run("mirror", "wait", bucket)
+    return target.run("mirror", "promote", bucket, "--yes")[0]

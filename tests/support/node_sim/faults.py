@@ -15,6 +15,12 @@ if TYPE_CHECKING:
     from tests.support.node_sim.machine import Machine
 
 SLOW_SYNC_S: Final = (0.02, 0.4)
+NETWORK_AND_PROCESS_FAULTS: Final = frozenset(
+    {
+        *("cut_one_way", "cut_link", "isolate", "reset", "pause_node", "pause_core"),
+        *("pause_gateway", "kill_node", "kill_core", "kill_gateway", "power_cut", "hand_over"),
+    }
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,7 @@
 """A simulated cluster with two replicas of each blob, which a test drives step by step."""
 
 from contextlib import contextmanager
+from typing import Final
 
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
 from sos.catalog.store.rebalancing import current_pass
@@ -11,6 +12,7 @@ from tests.support.node_sim.schedule import capturing_logs
 from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of
 
 KEY = AccessKeyId(ACCESS_KEY)
+ANSWER_S: Final = 40.0
 
 
 class Scenario(PlacedCluster):
@@ -78,3 +80,7 @@ def filled(cluster, *, blob_count):
             cluster.watch.check()
     finally:
         cluster.close()
+
+
+def followers(cluster):
+    return [machine for machine in cluster.machines.values() if machine is not cluster.leader()]

@@ -8,6 +8,7 @@ from sos.cluster.reporting.status import formed_status
 from tests.support.node_sim.machine import Machine
 
 _ANSWER_S: Final = 3.0
+ONE_SPARE = {"blobs": 1, "catalog": 1, "zones": None}
 
 
 def status(machine: Machine) -> dict[str, Any]:

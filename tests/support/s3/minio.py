@@ -24,6 +24,7 @@ from tests.support.cluster.nodes import READY_S, REPOSITORY, free_ports
 from tests.support.cluster.objects import until
 
 PROGRAM: Final = REPOSITORY / ".clients" / "conda" / "bin" / "minio"
+MC = PROGRAM.with_name("mc")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -8,7 +8,7 @@ import hmac
 import json
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from urllib.parse import parse_qsl
 
 from tests.support.s3.raw_client import (
@@ -22,6 +22,7 @@ from tests.support.s3.raw_client import (
     sign_v2,
     string_to_sign_v2,
 )
+from tests.support.s3.requests import find_operation
 
 BUCKET = "guarded"
 KEY = "secret"
@@ -31,6 +32,7 @@ _TAGS = b"<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tag
 _DELETE = b"<Delete><Object><Key>scratch</Key></Object></Delete>"
 _TRANSACTION = b'{"operations": [{"op": "delete", "key": "scratch"}]}'
 _FORM = "multipart/form-data; boundary=x"
+OBJECT_PATH = f"/{BUCKET}/{KEY}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -335,3 +337,20 @@ CHUNKED = frozenset(name for name in FORMS if "chunks" in name)
 SIGV2 = tuple(name for name in FORMS if "SigV2" in name)
 POSTED = ("form", "SigV2 form")
 NEVER = {"header and query": "InvalidArgument"}
+
+
+def route_of(declaration, bucket):
+    """Return a request for ``declaration``. A new operation fails here until it has a route."""
+    route = ROUTES[declaration.label]
+    headers = dict(route.headers)
+    headers.pop("x-amz-expected-bucket-owner", None)
+    if declaration.selector and declaration.selector not in dict(route.query):
+        route = replace(route, query=((declaration.selector, ""),))
+    if declaration.is_copy:
+        headers["x-amz-copy-source"] = OBJECT_PATH
+        route = replace(route, body=b"")
+    if declaration.parse is not None:
+        length = {"content-length": str(len(route.body))}
+        found = find_operation(route.method, route.target, headers | length)
+        assert type(found) is declaration.operation
+    return replace(route, path=route.path.replace(BUCKET, bucket), headers=tuple(headers.items()))

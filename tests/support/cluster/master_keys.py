@@ -1,0 +1,24 @@
+"""Gives nodes their master keys, and searches their files for secrets."""
+
+from sos.config.master_key import MasterKeys
+from tests.support.cluster.nodes import MASTER_KEY
+
+NEW_KEY = "cd" * 32
+OLD_ID, NEW_ID = MasterKeys(f"{MASTER_KEY},{NEW_KEY}").key_ids()
+
+
+def give_keys(node, *keys):
+    path = node.data.with_name(f"{node.name}.key")
+    path.with_suffix(".new").write_text("".join(f"{key}\n" for key in keys))
+    path.with_suffix(".new").rename(path)
+    node.flags = ["--master-key-file", str(path)] if keys else []
+
+
+def keys_of(node):
+    return (node.status() or {}).get("master_key") or {}
+
+
+def files_with(node, secret):
+    data = secret.encode() if isinstance(secret, str) else secret
+    files = [path for path in (*node.data.rglob("*"), node.log_path) if path.is_file()]
+    return [path.name for path in files if data in path.read_bytes()]
