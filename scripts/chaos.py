@@ -26,7 +26,7 @@ from _environment import PYTHON, ROOT, run_inside
 def main() -> None:
     run_inside("dev")
     os.environ["PYTHONPATH"] = str(ROOT)
-    os.execv(str(PYTHON), [str(PYTHON), "-m", "tests.chaos", *sys.argv[1:]])
+    os.execv(str(PYTHON), [str(PYTHON), "-m", "tests.support.chaos", *sys.argv[1:]])
 
 
 if __name__ == "__main__":

@@ -588,8 +588,8 @@ def run_all(
     encrypts: bool,
 ) -> list[Outcome]:
     """Run each client against the cluster, then again while the nodes restart in turn."""
-    from tests.compat.clients.load_balancer import LoadBalancer
     from tests.support.cluster.encryption import encrypt_by_default
+    from tests.support.cluster.load_balancer import LoadBalancer
     from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
     from tests.support.s3.tls import make_signed_certificate
 

@@ -24,7 +24,7 @@ def main() -> int:
     ).parse_args()
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
-    from tests.chaos.containers import Project, live_through
+    from tests.support.chaos.containers import Project, live_through
 
     project = Project(say, os.environ)
     try:

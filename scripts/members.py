@@ -28,7 +28,7 @@ def main() -> int:
     arguments = parser.parse_args()
     run_inside("dev")
     sys.path.insert(0, str(ROOT))
-    from tests.chaos.operator import Operator
+    from tests.support.chaos.operator import Operator
 
     with tempfile.TemporaryDirectory(prefix="sos-members-") as directory:
         operator = Operator(Path(directory), seed=arguments.seed, say=say, faults=arguments.faults)

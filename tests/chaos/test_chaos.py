@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.chaos.nemeses import NEMESES
+from tests.support.chaos.nemeses import NEMESES
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.faults.capabilities import missing, needs
 from tests.support.seeds import seed_of
@@ -45,7 +45,15 @@ def _kinds() -> list[str]:
 def _run(directory: Path, *flags: str) -> tuple[int, str, dict[str, Any]]:
     """Run the chaos command and return its exit code, output and figures."""
     figures = directory / "figures.json"
-    command = [sys.executable, "-m", "tests.chaos", "--seed", str(SEED), "--json", str(figures)]
+    command = [
+        sys.executable,
+        "-m",
+        "tests.support.chaos",
+        "--seed",
+        str(SEED),
+        "--json",
+        str(figures),
+    ]
     done = subprocess.run(
         [*command, "--keep", str(directory / "run"), *flags],
         cwd=REPOSITORY,
@@ -178,7 +186,7 @@ def test_cluster_forms_despite_power_loss(tmp_path: Path) -> None:
     """
     flags = ("--births", str(BIRTHS), "--seed", str(SEED), "--keep", str(tmp_path))
     done = subprocess.run(
-        [sys.executable, "-m", "tests.chaos", *flags],
+        [sys.executable, "-m", "tests.support.chaos", *flags],
         cwd=REPOSITORY,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

@@ -11,8 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.chaos.availability import WriteProbe
-from tests.chaos.processes import was_dropped
+from tests.support.chaos.availability import WriteProbe
+from tests.support.chaos.processes import was_dropped
 from tests.support.s3.load_client import Credentials
 
 

@@ -12,7 +12,7 @@ from functools import wraps
 
 import pytest
 
-from tests.chaos.saturating_load import BUCKET, LARGE_BYTES, SaturatingLoad
+from tests.support.chaos.saturating_load import BUCKET, LARGE_BYTES, SaturatingLoad
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.cluster.objects import metric, request

@@ -16,7 +16,7 @@ import pytest
 from sos.base.limits import KIB, MIB
 from sos.catalog.integrity.probe import probe
 from sos.catalog.store.checkpoints import read_records
-from tests.chaos.cluster import CREDENTIALS
+from tests.support.chaos.cluster import CREDENTIALS
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import request

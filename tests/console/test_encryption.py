@@ -3,9 +3,9 @@
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import browse, click, confirm, open_object, stored_keys
 from tests.support.browser import visit
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
+from tests.support.console.objects_page import browse, click, confirm, open_object, stored_keys
 
 
 @pytest.fixture(scope="module")

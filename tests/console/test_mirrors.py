@@ -5,9 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import click
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.mirrors import put_read_policy, two_sites
+from tests.support.console.objects_page import click
 
 DEADLINE_MS = 90_000
 

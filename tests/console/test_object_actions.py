@@ -13,7 +13,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import (
+from tests.support.browser import visit
+from tests.support.console.objects_page import (
     browse,
     click,
     confirm,
@@ -24,7 +25,6 @@ from tests.console.objects_page import (
     put,
     stored_keys,
 )
-from tests.support.browser import visit
 from tests.support.console_client import ConsoleClient
 
 LONG = [f"event-{number:04}" for number in range(1010)]  # two pages of a listing

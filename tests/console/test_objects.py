@@ -8,7 +8,8 @@ import urllib.request
 
 from playwright.sync_api import expect
 
-from tests.console.objects_page import (
+from tests.support.browser import PHONE, overflows_sideways, visit
+from tests.support.console.objects_page import (
     browse,
     click,
     confirm,
@@ -19,7 +20,6 @@ from tests.console.objects_page import (
     read,
     stored_keys,
 )
-from tests.support.browser import PHONE, overflows_sideways, visit
 
 MARKUP = "<img src=x onerror=alert(1)>"
 # Maps each key to the name that the console shows.

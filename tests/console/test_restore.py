@@ -9,7 +9,9 @@ from datetime import timedelta
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import (
+from tests.support.browser import PHONE, overflows_sideways, visit
+from tests.support.cluster.objects import until
+from tests.support.console.objects_page import (
     browse,
     click,
     confirm,
@@ -20,8 +22,6 @@ from tests.console.objects_page import (
     put,
     read,
 )
-from tests.support.browser import PHONE, overflows_sideways, visit
-from tests.support.cluster.objects import until
 from tests.support.console_client import ConsoleClient
 
 ODD = "desk/deep/<b> +&%ü"

@@ -6,13 +6,13 @@ import pytest
 from botocore.exceptions import ClientError
 from playwright.sync_api import expect
 
-from tests.console.objects_page import click
 from tests.support.browser import visit
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import DEADLINE_S, Receiver
 from tests.support.console.forms import MARKUP_WITH_AMPERSAND as MARKUP
 from tests.support.console.forms import open_card
 from tests.support.console.forms import submit_open_dialog as submit
+from tests.support.console.objects_page import click
 
 
 def lifecycle(s3, bucket):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from playwright.sync_api import expect
 
-from tests.console.objects_page import browse, click
 from tests.support.browser import visit
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 from tests.support.console.keys import sign_in
+from tests.support.console.objects_page import browse, click
 
 
 def test_sign_in_leads_to_the_requested_page_and_stores_no_secret(open_console, bucket):

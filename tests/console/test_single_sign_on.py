@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import click
 from tests.support.browser import Visitor, visit
 from tests.support.cluster.nodes import Cluster
+from tests.support.console.objects_page import click
 from tests.support.console_client import ConsoleClient
 from tests.support.s3.aws_tools import aws_cli
 from tests.support.s3.tls import make_certificate

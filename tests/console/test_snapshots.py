@@ -8,9 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import click, confirm, contents, names, open_object, put
 from tests.support.browser import visit
 from tests.support.cluster.losses import lose_objects
+from tests.support.console.objects_page import click, confirm, contents, names, open_object, put
 from tests.support.console_client import ConsoleClient
 
 MARKUP = "desk/<img src=x> +&.txt"

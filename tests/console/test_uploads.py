@@ -8,9 +8,9 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.console.objects_page import browse, click, confirm, names, put, read, stored_keys
 from tests.support.browser import visit
 from tests.support.cluster.objects import until
+from tests.support.console.objects_page import browse, click, confirm, names, put, read, stored_keys
 
 SECOND_PART = re.compile("partNumber%3D2")
 

@@ -4,9 +4,9 @@ import json
 
 from playwright.sync_api import expect
 
-from tests.console.objects_page import click
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.webhooks import DEADLINE_S, Receiver, notify
+from tests.support.console.objects_page import click
 
 
 def test_page_follows_a_webhook_from_failure_to_recovery(page, s3, bucket):

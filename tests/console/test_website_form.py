@@ -2,10 +2,10 @@
 
 from playwright.sync_api import expect
 
-from tests.console.objects_page import click
 from tests.support.console.forms import MARKUP_WITH_AMPERSAND as MARKUP
 from tests.support.console.forms import open_card
 from tests.support.console.forms import submit_open_dialog as submit
+from tests.support.console.objects_page import click
 from tests.support.console_client import ConsoleClient
 
 

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.chaos.containers import Project, live_through
 from tests.deployed.docker_engine import SOCKET, running_engine
 from tests.deployed.sandbox import WAIT_S, installer, network_of, run
 from tests.deployed.stored import StoredObject, parse_root_keys
+from tests.support.chaos.containers import Project, live_through
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
 from tests.support.faults.capabilities import needs

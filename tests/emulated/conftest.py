@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.emulated.installation import FOLDER, Installation, copy_checkout, emulate
 from tests.support.cluster.nodes import REPOSITORY
+from tests.support.platforms.installation import FOLDER, Installation, copy_checkout, emulate
 
 
 @pytest.fixture(scope="session")

@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.emulated.installation import OBJECTS, Installation, emulated
 from tests.support.cluster.nodes import MASTER_KEY
+from tests.support.platforms.installation import OBJECTS, Installation, emulated
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

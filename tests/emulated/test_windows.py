@@ -16,7 +16,12 @@ from botocore.exceptions import BotoCoreError
 from sos.base.errors import EXIT_DAMAGE
 from sos.cli.commands import sos
 from sos.client import Client, ConditionFailed, IfAbsent, Move, Put
-from tests.emulated.installation import (
+from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, free_demo_ports, free_ports
+from tests.support.cluster.objects import until
+from tests.support.cluster.operator import error_code
+from tests.support.console_client import ConsoleClient
+from tests.support.manual import read_blocks
+from tests.support.platforms.installation import (
     FOLDER,
     OBJECTS,
     WAIT_S,
@@ -25,11 +30,6 @@ from tests.emulated.installation import (
     copy_checkout,
     emulated,
 )
-from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, free_demo_ports, free_ports
-from tests.support.cluster.objects import until
-from tests.support.cluster.operator import error_code
-from tests.support.console_client import ConsoleClient
-from tests.support.manual import read_blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

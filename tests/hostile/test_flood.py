@@ -19,7 +19,7 @@ from typing import Final
 import pytest
 
 from sos.base.limits import CLIENT_SLOW_S_MAX, HEADERS_S_MAX, MIB
-from tests.chaos.final_checks import usage
+from tests.support.chaos.final_checks import usage
 from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode
 from tests.support.cluster.objects import request, until
 from tests.support.s3.flood import BUCKET, CREDENTIALS, LARGE

@@ -15,7 +15,7 @@ import pytest
 
 from sos.base.limits import KIB, MIB
 from sos.host.resources import raise_open_files_limit
-from tests.chaos.final_checks import usage
+from tests.support.chaos.final_checks import usage
 from tests.support.cluster.nodes import Cluster, TestNode
 from tests.support.cluster.objects import (
     BUCKET,

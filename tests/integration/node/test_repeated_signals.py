@@ -6,7 +6,7 @@ import sys
 import time
 from pathlib import Path
 
-from tests.emulated.installation import Installation, emulate
+from tests.support.platforms.installation import Installation, emulate
 
 
 def test_signal_during_the_exit_keeps_the_exit_code(tmp_path, mode_flags):

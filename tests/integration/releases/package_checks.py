@@ -14,8 +14,8 @@ from urllib.request import urlopen
 import pytest
 
 from sos import __version__
-from tests.emulated.installation import OBJECTS, Installation, emulate
 from tests.support.manual import read_blocks
+from tests.support.platforms.installation import OBJECTS, Installation, emulate
 
 pytestmark = pytest.mark.timeout(900)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from playwright.sync_api import expect
 
-from tests.console.objects_page import click
 from tests.support.browser import visit
+from tests.support.console.objects_page import click
 
 MARKUP = "<img src=x onerror=alert(1)>"
 MARKUP_WITH_AMPERSAND = "<img src=x onerror=alert(1)>&"

@@ -1,1 +1,1 @@
-"""Checks on Linux that SOS can run on macOS and Windows."""
+"""Checks on Linux that SOS can run on other systems and processors."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.chaos.load import Recorder
-from tests.chaos.verdict import contradictions, extend, leaders_without_swaps
+from tests.support.chaos.load import Recorder
+from tests.support.chaos.verdict import contradictions, extend, leaders_without_swaps
 from tests.support.checkers.history import Kind, Op
 
 # The outcome of this write is unknown.

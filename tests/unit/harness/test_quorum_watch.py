@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from tests.chaos.quorum_watch import Sample, reductions
+from tests.support.chaos.quorum_watch import Sample, reductions
 
 BEFORE = Sample(
     index=10,

@@ -1,13 +1,13 @@
-"""Every scenario in ``tests.chaos.scenarios`` is covered, and the tests named there exist."""
+"""Every scenario in ``tests.support.chaos.scenarios`` is covered by a test that exists."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from tests.chaos.cluster import CRASH_POINTS, FaultRecord
-from tests.chaos.driver import ChaosReport
-from tests.chaos.nemeses import NEMESES
-from tests.chaos.scenarios import BY_HAND, ELSEWHERE, SIMULATED
+from tests.support.chaos.cluster import CRASH_POINTS, FaultRecord
+from tests.support.chaos.driver import ChaosReport
+from tests.support.chaos.nemeses import NEMESES
+from tests.support.chaos.scenarios import BY_HAND, ELSEWHERE, SIMULATED
 from tests.support.faults.plan import Fault
 
 REPOSITORY = Path(__file__).parents[3]

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.chaos.final_checks import Usage
-from tests.chaos.soak import drifts
+from tests.support.chaos.final_checks import Usage
+from tests.support.chaos.soak import drifts
 
 MIB = 1 << 20
 

@@ -19,15 +19,15 @@ from typing import Final
 from urllib.parse import quote
 
 from sos.catalog.schema.model import Scheme
-from tests.chaos import final_checks, replication, verdict
-from tests.chaos.availability import WriteProbe
-from tests.chaos.cluster import CREDENTIALS, ChaosCluster, FaultRecord, NotFired
-from tests.chaos.erasure import LargeObjects
-from tests.chaos.load import MixedLoad, Recorder, position_of
-from tests.chaos.multi_key_clients import MultiKeyClients
-from tests.chaos.nemeses import NEMESES, Nemesis
-from tests.chaos.proof import BackgroundProve, make_proof_bucket
-from tests.chaos.quorum_watch import QuorumWatch
+from tests.support.chaos import final_checks, replication, verdict
+from tests.support.chaos.availability import WriteProbe
+from tests.support.chaos.cluster import CREDENTIALS, ChaosCluster, FaultRecord, NotFired
+from tests.support.chaos.erasure import LargeObjects
+from tests.support.chaos.load import MixedLoad, Recorder, position_of
+from tests.support.chaos.multi_key_clients import MultiKeyClients
+from tests.support.chaos.nemeses import NEMESES, Nemesis
+from tests.support.chaos.proof import BackgroundProve, make_proof_bucket
+from tests.support.chaos.quorum_watch import QuorumWatch
 from tests.support.checkers.history import Kind, Op, groups, write_history
 from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.objects import metric

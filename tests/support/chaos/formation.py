@@ -10,8 +10,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from tests.chaos import final_checks
-from tests.chaos.cluster import ChaosCluster
+from tests.support.chaos import final_checks
+from tests.support.chaos.cluster import ChaosCluster
 from tests.support.cluster.objects import check_all, make_bucket, put_ok
 
 _FORMED_S: Final = 60.0

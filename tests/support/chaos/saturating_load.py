@@ -12,7 +12,7 @@ from itertools import count, pairwise
 from typing import Final
 
 from sos.base.limits import MIB
-from tests.chaos.cluster import CREDENTIALS
+from tests.support.chaos.cluster import CREDENTIALS
 from tests.support.cluster.nodes import TestNode
 from tests.support.s3.load_client import Connection, ConnectionLost
 

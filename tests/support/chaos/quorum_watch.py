@@ -15,7 +15,7 @@ from typing import Final
 from sos.base.errors import SosError
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.drop_tables import DROPPED
-from tests.chaos.cluster import ChaosCluster
+from tests.support.chaos.cluster import ChaosCluster
 from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.objects import catalog_view
 

@@ -12,8 +12,8 @@ from typing import Final
 
 from sos.base.errors import SosError
 from sos.catalog.schema.model import BlobRecord, Scheme
-from tests.chaos.cluster import CREDENTIALS, ERASURE_POINTS, ChaosCluster, FaultRecord
-from tests.chaos.processes import crashed_at_a_point
+from tests.support.chaos.cluster import CREDENTIALS, ERASURE_POINTS, ChaosCluster, FaultRecord
+from tests.support.chaos.processes import crashed_at_a_point
 from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.objects import MIB, catalog_view, referenced_blobs
 from tests.support.s3.load_client import Connection, ConnectionLost

@@ -14,12 +14,12 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
-from tests.chaos.driver import ChaosReport, ChaosRun
-from tests.chaos.erasure import SCHEMES
-from tests.chaos.formation import form_clusters
-from tests.chaos.nemeses import NEMESES
-from tests.chaos.soak import Soak
-from tests.chaos.verdict import contradictions
+from tests.support.chaos.driver import ChaosReport, ChaosRun
+from tests.support.chaos.erasure import SCHEMES
+from tests.support.chaos.formation import form_clusters
+from tests.support.chaos.nemeses import NEMESES
+from tests.support.chaos.soak import Soak
+from tests.support.chaos.verdict import contradictions
 from tests.support.faults.capabilities import CAPABILITIES, JAIL, missing, table
 from tests.support.faults.cpu_quota import CpuQuota, cpu_quota
 
@@ -114,7 +114,7 @@ def main() -> int:
     _check_hardware(parser, arguments)
     if _JAILED not in os.environ and missing("jail") is None:
         os.environ[_JAILED] = "1"
-        os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.chaos", *sys.argv[1:]])
+        os.execvp(JAIL[0], [*JAIL, sys.executable, "-m", "tests.support.chaos", *sys.argv[1:]])
     with tempfile.TemporaryDirectory(prefix="sos-chaos-") as temporary:
         directory = arguments.keep or Path(temporary)
         directory.mkdir(parents=True, exist_ok=True)

@@ -13,7 +13,7 @@ from typing import Final
 from urllib.parse import quote
 from xml.etree import ElementTree
 
-from tests.chaos.load import NAMESPACE, SIZES, Recorder, body_of, etag_of, position_of
+from tests.support.chaos.load import NAMESPACE, SIZES, Recorder, body_of, etag_of, position_of
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.walks import Page, disorder, reads
 from tests.support.s3.load_client import Connection, Credentials, HttpResponse

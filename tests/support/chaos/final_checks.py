@@ -23,7 +23,7 @@ from sos.host.storage.disk import SystemDisk
 from sos.raft.log.journal import open_journal
 from sos.tools.checkers.verify.directory import verify_directory
 from sos.tools.checkers.verify.readonly import ReadOnlyDisk
-from tests.chaos.cluster import ChaosCluster
+from tests.support.chaos.cluster import ChaosCluster
 from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.cluster.nodes import CLUSTER_KEY, MASTER_KEY, ROOT_SECRET_KEY, TestNode
 from tests.support.cluster.objects import (

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import EXIT_DISK
-from tests.chaos.cluster import ChaosCluster, FaultRecord, NotFired
-from tests.chaos.final_checks import replica_files
+from tests.support.chaos.cluster import ChaosCluster, FaultRecord, NotFired
+from tests.support.chaos.final_checks import replica_files
 from tests.support.cluster.nodes import TestNode
 from tests.support.faults import tmpfs
 from tests.support.faults.strace import Injection, injected

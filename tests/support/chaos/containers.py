@@ -14,7 +14,7 @@ from botocore.config import Config
 
 from sos.base.limits import KIB, MIB
 
-_FILE = Path(__file__).parents[2] / "deploy" / "compose.yaml"
+_FILE = Path(__file__).parents[3] / "deploy" / "compose.yaml"
 _PORTS = {"n1": 9000, "n2": 9001, "n3": 9002}
 _BUCKET = "containers"
 _SIZES = (100, 70 * KIB, 3 * MIB)

@@ -15,7 +15,7 @@ from pathlib import Path
 from time import monotonic, time
 from typing import Final
 
-from tests.chaos.cluster import CRASH_POINTS, ChaosCluster, FaultRecord, NotFired
+from tests.support.chaos.cluster import CRASH_POINTS, ChaosCluster, FaultRecord, NotFired
 from tests.support.cluster.nodes import TestNode, is_alive
 
 _SYNC_S: Final = 60.0

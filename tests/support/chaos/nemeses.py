@@ -7,8 +7,8 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Final
 
-from tests.chaos import disks, erasure, networks, processes, replication
-from tests.chaos.cluster import ChaosCluster, FaultRecord
+from tests.support.chaos import disks, erasure, networks, processes, replication
+from tests.support.chaos.cluster import ChaosCluster, FaultRecord
 from tests.support.faults.plan import Kind
 
 Act = Callable[[ChaosCluster, FaultRecord], AbstractAsyncContextManager[None]]

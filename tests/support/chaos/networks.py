@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 
-from tests.chaos.cluster import ChaosCluster, FaultRecord
+from tests.support.chaos.cluster import ChaosCluster, FaultRecord
 from tests.support.faults.links import (
     Direction,
     NetworkFault,

@@ -11,8 +11,8 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Final
 
-from tests.chaos import final_checks
-from tests.chaos.driver import ChaosRun
+from tests.support.chaos import final_checks
+from tests.support.chaos.driver import ChaosRun
 from tests.support.progress import Progress
 
 _SAMPLE_S: Final = 5.0

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager, nullcontext
 from typing import Final
 
 from sos.base.errors import EXIT_REMOVED
-from tests.chaos.cluster import ChaosCluster, FaultRecord, NotFired
-from tests.chaos.processes import empty_directory
+from tests.support.chaos.cluster import ChaosCluster, FaultRecord, NotFired
+from tests.support.chaos.processes import empty_directory
 from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.objects import referenced_blobs
 from tests.support.unreached import Unreached

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import Final
 
-from tests.chaos.load import Recorder
+from tests.support.chaos.load import Recorder
 from tests.support.checkers.history import Kind, Op
 from tests.support.checkers.judging import check_history
 

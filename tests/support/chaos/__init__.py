@@ -1,0 +1,1 @@
+"""Runs real nodes under load and faults, and checks the history. Read ``driver`` first."""
