@@ -103,14 +103,16 @@ class CatalogStore:
         self._generation = generation
         self._is_failed = False
         self._batch: Batch | None = None  # The open transaction.
-        # Its entries, which are applied again if the map is too small.
+        # The entries of the open transaction, which are applied again if the map is too small.
         self._held: list[Entry] = []
-        self.loss_index = 0  # The last loss of a listed replica that this process has applied.
+        # The index of the last entry, applied by this process, that reported a lost replica.
+        self.loss_index = 0
         self.begun_index = 0  # The last entry that this process has begun to apply.
         self._resizer = MapResizer()
         self._idle = IdleReaders()
-        self._durable_index = 0
-        # Set this only if older releases refuse the directory. A later transaction switches.
+        self._durable_index = 0  # Invariant: at most the applied index.
+        # The requested mode, which takes effect before a later transaction. Set it only after the
+        # identity file makes older releases refuse the directory (``checkpoints``, invariant 1).
         self.wants_checkpoints = False
         self._was_reopen_blocked = False
         self._checkpoints: Checkpoints | None = None  # None while commits sync.
@@ -122,8 +124,9 @@ class CatalogStore:
             self._state: CatalogState = view.state()
             check_format(view)
         # A crashed process may have left its last meta page only in the page cache. The journal
-        # must not be compacted up to an index that a power loss could still undo. A disk that
-        # has failed a sync cannot be relied on to record that, so every start rewrites the pages.
+        # must not be compacted up to an index that a power loss could still undo. After a failed
+        # sync, another sync alone would write nothing. A failing disk cannot reliably store a
+        # marker of that failure, so every start rewrites the pages.
         rewrite_meta_pages(self._environment, self.file)
         self.sync()
         self._real_path = os.path.realpath(directory)
@@ -189,9 +192,7 @@ class CatalogStore:
 
     @property
     def durable_index(self) -> int:
-        """The journal may drop entries up to this index. A power loss can undo later
-        transactions.
-        """
+        """The last index that no power loss can undo. The journal may drop entries up to it."""
         checkpoints = self._checkpoints
         return max(self._durable_index, 0 if checkpoints is None else checkpoints.durable_index)
 
@@ -293,7 +294,8 @@ class CatalogStore:
         if self._checkpoints is None:
             # The commit that just returned made the one before it durable (``metasync=False``).
             self._durable_index = self._state.index
-        # A start places drives by their member lists, before any journal is replayed.
+        # A member list must be durable at once. At startup, each drive's position is derived from
+        # the member list in its catalog, before any journal is replayed.
         elif batch.has_member_list or self.unsynced_bytes >= UNSYNCED_BYTES_MAX:
             self.sync()
         self._state = batch.state
@@ -414,12 +416,15 @@ class CatalogStore:
             raise _write_failed(error) from error
 
     def _committing(self, index: int, size_bytes: int) -> AbstractContextManager[None]:
+        """Enclose a commit. Either the commit syncs, or a checkpoint protects the file."""
+        commit_syncs = self._environment.flags()["sync"]
+        assert commit_syncs == (self._checkpoints is None), "the sync mode is inconsistent"
         if self._checkpoints is None:
             return nullcontext()
         return self._checkpoints.committing(index, size_bytes)
 
     def _switch_mode(self) -> None:
-        """Follow ``wants_checkpoints`` between two transactions, unless a view is open."""
+        """Turn checkpoints on or off to match ``wants_checkpoints``, unless a view is open."""
         if self._checkpoints is None:
             if self.wants_checkpoints and self.supports_checkpoints and self._reopen(syncs=False):
                 checkpoints = Checkpoints(self.file, self._environment.begin, self._state.index)
@@ -427,14 +432,21 @@ class CatalogStore:
                 checkpoints.take()
         elif not self.wants_checkpoints:
             self._checkpoints.take()
-            # This ends the pin, but nothing writes until the record is erased.
+            # Reopening ends the pin. That is safe, because ``finish`` erases the record before the
+            # next commit.
             if self._reopen(syncs=True):
                 self._checkpoints.finish()
                 self._durable_index = self._state.index
                 self._checkpoints = None
 
     def _reopen(self, *, syncs: bool) -> bool:
-        """LMDB's binding sets flags only when it opens a file. Return False if a view is open."""
+        """Reopen the environment in another sync mode. Return False if a view is open.
+
+        LMDB's binding sets flags only when it opens a file. Closing ends every transaction of this
+        process, including the pin of a checkpoint.
+        """
+        assert self._batch is None, "the sync mode changes inside a transaction"
+        assert not self.unsynced_bytes, "the pin ends while commits are unsynced"
         pins = 0 if self._checkpoints is None else 1
         with self._resizer.exclusive(self._environment, own_readers=pins) as is_unused:
             if is_unused:
@@ -488,7 +500,8 @@ class CatalogStore:
 
     def check_idle(self) -> None:
         """See ``IdleReaders.check``."""
-        # A kept transaction would stop an unfinished apply from growing the map.
+        # The check may keep a read transaction open, which would stop an unfinished apply from
+        # growing the map.
         if self.begun_index <= self._state.index:
             with self._resizer.pinned():
                 self._idle.check(self._environment)

@@ -1758,7 +1758,12 @@ MUTANTS: Final = (
         name="M153",
         bug="Commits stop syncing before a record is durable.",
         promises=("P1", "P22"),
-        edits=[delete("CatalogStore._switch_mode", "checkpoints.take()")],
+        edits=[
+            delete("CatalogStore._switch_mode", "checkpoints.take()"),
+            # These assertions would stop the process before the bug could tear the catalog.
+            delete("Checkpoints.committing", "assert self._has_durable_record, ..."),
+            delete("Checkpoints.committing", "assert self._pins, ..."),
+        ],
         tests={"crash": ["test_power_cut_during_a_switch_or_a_stop_recovers"]},
     ),
     # Narrowed holds
