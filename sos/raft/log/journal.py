@@ -1,18 +1,40 @@
 """The Raft log on disk, behind PySyncObj's journal interface.
 
-Records are never overwritten. Truncation writes a new segment that supersedes the earlier ones from
-some index on, so a crash cannot bring a replaced entry back. ``add`` only buffers, and a sync
-writes the buffer with one ``pwrite`` and one ``fdatasync``.
+``add`` only buffers, and a sync writes the buffer with one ``pwrite`` and one ``fdatasync``.
 
-One thread makes all calls. The disk work passes through one queue, one job at a time: writes with
-their new segments, unlinks, the progress hint, and reads of old entries. A truncation takes effect
-in memory at once, and reaches the segments between two jobs. So the end of a write never counts
-for an entry that has replaced the written one. Only terms and votes are saved outside the queue.
-
-Compaction unlinks whole segments, oldest first, and only below what the catalog holds durably.
+One thread makes all calls. The disk work passes through one queue: writes with their new segments,
+unlinks, the progress hint, and reads of old entries. Only terms and votes are saved outside it.
 
 A node that is short of space keeps answering heartbeats, and accepts entries only up to the first
 one of a new term. That lets a new leader serve reads while a majority of disks is full.
+
+Invariants
+----------
+
+Assertions check SOS's own calls and bookkeeping, before the write that depends on them. What is
+read from the disk is never asserted: ``load`` and ``SegmentStore.read`` report it as corruption.
+
+1. Indexes are consecutive, and terms never decrease along the log (``add``,
+   ``SegmentStore.write``).
+2. The cache holds the end of the log without a gap, including every unsynced entry
+   (``_assert_indexes``).
+3. A record is never overwritten (``SegmentStore._append``). A truncation writes a new segment that
+   supersedes the earlier ones from some index on, so a crash cannot bring a replaced entry back.
+4. One job runs at a time. A truncation lowers ``synced_index`` at once, and reaches the segments
+   between two jobs (``_write``). A write in flight therefore cannot raise ``synced_index`` past
+   the truncation, and never counts for an entry that has replaced the written one.
+5. A replacement log is not empty and fits into one segment, so a crash leaves either the old log
+   or the whole new one (``reset_to``, ``SegmentStore._start_segment``).
+6. Compaction unlinks whole segments, oldest first, and keeps the last entry and the entry at the
+   requested position (``SegmentStore.drop_before``). ``RaftNode.compact`` requests no more than
+   the catalog holds durably.
+7. The term never decreases, and a vote never changes within its term (``setCurrentTerm``).
+8. The progress hint names only durable entries and offsets (``_write_hint``), so a start that
+   finds less has lost data (``_checked``).
+9. After a failed write, sync or unlink, every later write fails too. The exception is ``DiskFull``,
+   after which writing continues in a new segment (``SegmentStore.write``).
+10. A committed entry is never truncated. The journal does not check this, because only the
+    follower knows of commits that are not synced yet (``follower.check_append``).
 """
 
 from __future__ import annotations
@@ -47,7 +69,7 @@ from sos.raft.steps import StepRunner, Steps, Worker
 
 PROGRESS_NAME: Final = "progress"
 CACHE_BYTES: Final = 8 * MIB  # Two Raft batches, which is enough for a peer that keeps up.
-_FETCHED_BYTES: Final = 4 * MIB  # The size of a read that waits for its turn between two syncs.
+_FETCHED_BYTES: Final = 4 * MIB  # The size of one queued read of old entries.
 _FETCHED_RUNS_MAX: Final = 4
 _CACHED_OVERHEAD_BYTES: Final = 200  # The size of the Python objects around a cached command.
 
@@ -78,7 +100,9 @@ class FileJournal:
         self._progress_file = progress_file
         self._kept_bytes_min = kept_bytes_min
         self._kept_bytes_max = kept_bytes_max
-        self.is_space_needed = False  # Waives ``kept_bytes_min``, which only spares snapshots.
+        # While set, compaction ignores ``kept_bytes_min``. That minimum only lets a lagging member
+        # catch up without a snapshot.
+        self.is_space_needed = False
         self.spare_disk_bytes = 0  # The disk's free space above its reserve.
         self._cache_bytes_max = cache_bytes
         self._hold_from: int | None = None
@@ -86,9 +110,12 @@ class FileJournal:
 
         self._stop = store.stop  # The index after the last entry, durable or not.
         self.unsynced_bytes = 0
-        self._cut_at: int | None = None  # The store's entries from here on are truncated.
+        # The first index of a truncation that waits for the running job. The store still has the
+        # entries from this index on, but they no longer count.
+        self._cut_at: int | None = None
         self._runner = StepRunner()
-        self._jobs: dict[object, Callable[[], Steps[None]]] = {}  # In order, one of each kind.
+        # The queue, oldest first. A new job replaces a waiting job of the same kind.
+        self._jobs: dict[object, Callable[[], Steps[None]]] = {}
         self._fetched: list[list[Entry]] = []  # Runs of old entries that a reader has asked for.
         self._is_fetched_used = False  # The runs are freed after a second without use.
         # A cache of the entries [_recent_from, _stop), which includes all unsynced entries.
@@ -205,7 +232,9 @@ class FileJournal:
         vote = StoredVote(term=term, voted_for=votedForNodeId)
         if vote == self._vote.vote:
             return
-        assert term >= self._vote.vote.term, "the term never goes back"
+        saved = self._vote.vote
+        assert term >= saved.term, "the term never goes back"
+        assert term > saved.term or saved.voted_for is None, f"the vote in term {term} changes"
         assert self._last_entry is not None, "the library adds its first entry before it votes"
         if self._store.last_segment is None:
             self.sync()  # At the next start, a vote without a log would look like a lost log.
@@ -295,9 +324,8 @@ class FileJournal:
         self._store.forget_cached(index)
 
     def reset_to(self, entries: list[Entry]) -> None:
-        """Replace the whole log with ``entries``. A crash leaves either the old log or the new
-        one.
-        """
+        """Replace the whole log with ``entries``. A crash leaves either the old or the new log."""
+        assert entries, "a replacement log is empty"
         self.clear()
         for command, index, term in entries:
             self.add(command, index, term)
@@ -311,7 +339,10 @@ class FileJournal:
         return self._read(first, self._stop_within(first, stop, bytes_max))
 
     def is_at_hand(self, index: int) -> bool:
-        """Whether ``entries_at_hand`` has the entry. If not, it is fetched, and a tick follows."""
+        """Whether the entry can be read without waiting for a slow disk.
+
+        If not, this call queues a read of the entry, and the end of that read requests a tick.
+        """
         if index >= self._recent_from or self._run_with(index) or not self._runner.is_disk_slow:
             return True
         self._enqueue(index, partial(self._fetch, index))
@@ -368,6 +399,8 @@ class FileJournal:
         self._cut_at = None
 
     def _write(self) -> Steps[None]:
+        assert self._cut_at is None, "a write starts before a truncation has reached the segments"
+        self._assert_indexes()
         batch = self._unsynced()
         if not batch and not self._store.must_truncate:
             return
@@ -380,6 +413,7 @@ class FileJournal:
             self._recent_from += 1
 
     def _drop_before(self, stop: int) -> Steps[None]:
+        self._assert_indexes()
         store = self._store
         dropped = store.drop_before(
             stop,
@@ -397,12 +431,9 @@ class FileJournal:
     def _write_hint(self) -> Steps[None]:
         store = self._store
         segment = store.last_segment
-        if (
-            segment is None
-            or store.failed
-            or store.must_truncate
-            or self._commit_index >= store.stop
-        ):
+        is_disk_current = not store.failed and not store.must_truncate
+        is_commit_durable = self._commit_index < store.stop
+        if segment is None or not is_disk_current or not is_commit_durable:
             return
         progress = ProgressHint(
             commit_index=self._commit_index,
@@ -427,6 +458,11 @@ class FileJournal:
                 self._is_fetched_used = True
 
     # --- helpers ------------------------------------------------------------------------------
+    def _assert_indexes(self) -> None:
+        """Assert that the segments and the cache together hold every entry of the log."""
+        assert self._store.first <= self._recent_from <= self.synced_index + 1 <= self._stop
+        assert len(self._recent) == self._stop - self._recent_from, "the cache has a gap"
+
     def _unsynced(self) -> list[Entry]:
         return [self._recent[index] for index in range(self.synced_index + 1, self._stop)]
 
@@ -434,6 +470,7 @@ class FileJournal:
         self.unsynced_bytes = sum(len(entry[0]) for entry in self._unsynced())
 
     def _run_with(self, index: int) -> list[Entry]:
+        """Return the fetched run of entries that contains ``index``, or an empty list."""
         for run in self._fetched:
             if run[0][1] <= index <= run[-1][1]:
                 self._is_fetched_used = True
@@ -450,9 +487,7 @@ class FileJournal:
         return entries
 
     def _stop_within(self, first: int, stop: int, bytes_max: int) -> int:
-        """Return the end index that keeps the payloads within ``bytes_max``, with at least one
-        entry.
-        """
+        """Return the end of the longest run that fits ``bytes_max``, but of at least one entry."""
         store = self._store
         recent = self._recent
         recent_from = self._recent_from

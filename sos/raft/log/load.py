@@ -78,7 +78,10 @@ class Positions:
 
 @dataclass(slots=True, kw_only=True)
 class Chain:
-    """The segments in order. ``live`` lists those that are not completely superseded."""
+    """The segments in order of id. ``live`` lists those that are not completely superseded.
+
+    The ids are consecutive, and the last segment is always live.
+    """
 
     segments: list[Segment] = field(default_factory=list)
     live: list[Segment] = field(default_factory=list)
@@ -279,19 +282,25 @@ def _finish_tail(
     log: LoadedLog,
     progress: ProgressHint | None,
 ) -> Recovered:
-    """Classify the bytes after the last record, and make the records before them durable."""
+    """Classify the bytes after the last record, and make the records before them durable.
+
+    The header, the progress hint and any intact record after the end each name an offset that was
+    once synced. If the valid records end before such an offset, the node has lost durable entries.
+    Otherwise the remaining bytes are a torn write that was never acknowledged.
+    """
     end = segment.used_bytes
     name = os.path.basename(segment.path)
     size = segment.file.size()
     if size < header.allocated_bytes:
         raise damaged(directory, f"{name} is short")
-    known = header.filled_bytes
+    synced_offset = header.filled_bytes
     if progress is not None and progress.segment_id == segment.segment_id:
-        known = max(known, progress.durable_offset)
+        synced_offset = max(synced_offset, progress.durable_offset)
     tail = _tail(segment.file, end, size)
     if tail:
-        known = max([known, *(head.durable_offset for head in find_records(tail, segment.seed))])
-    if end < known:
+        later_offsets = (head.durable_offset for head in find_records(tail, segment.seed))
+        synced_offset = max([synced_offset, *later_offsets])
+    if end < synced_offset:
         raise damaged(directory, f"{name} at offset {end}")
     # Records after the last sync may exist only in the page cache, and Linux marks such pages clean
     # after a failed sync. Rewriting them makes them dirty, so that the sync below covers them.

@@ -2,7 +2,8 @@
 
 This module handles only entries that are on disk. ``journal`` has the write buffer and PySyncObj's
 interface. The methods that change files are jobs (``sos.raft.steps``), of which one runs at a
-time. Between their steps, the loop may read but not change the store.
+time. Between their steps, the loop may read but not change the store. ``journal`` lists the
+invariants.
 """
 
 from __future__ import annotations
@@ -39,9 +40,7 @@ _ZEROS: Final = bytes(_ZERO_AHEAD_BYTES)
 
 
 class SegmentStore:
-    """The durable entries ``[first, stop)``. It is unusable after any failure except
-    ``DiskFull``.
-    """
+    """The durable entries ``[first, stop)``. Any failure except ``DiskFull`` ends all writes."""
 
     def __init__(
         self, disk: Disk, directory: str, *, incarnation: str, log: LoadedLog, segment_bytes: int
@@ -52,15 +51,18 @@ class SegmentStore:
         self._segment_bytes = segment_bytes
         self._chain = log.chain
         self._positions = log.positions
+        # The segment that takes the next record, or None if that record needs a new segment. It
+        # is None whenever appending would overwrite bytes of a torn, failed or truncated write.
         self._tail = None if log.recovered.torn_tail else self.last_segment
-        self._zeroed_to = 0
+        self._zeroed_to = 0  # The offset in the tail up to which records or zeros were written.
         self._uncached_to = 0  # The id of the last segment that was dropped from the page cache.
         self._failed = False
+        # Invariant: ``_positions`` has exactly the entries [first, stop).
         self.first = log.positions.first_index
         self.stop = self.first + len(log.positions.offsets)
-        self.must_truncate = (
-            False  # Whether the disk still holds truncated entries from ``stop`` on.
-        )
+        # Whether the disk still holds truncated entries from ``stop`` on.
+        # Invariant: if it does, ``_tail`` is None.
+        self.must_truncate = False
 
     @property
     def last_segment(self) -> Segment | None:
@@ -75,7 +77,13 @@ class SegmentStore:
         return sum(segment.used_bytes for segment in self._chain.segments)
 
     def removed_path(self) -> str | None:
-        return next((one.path for one in self._chain.live if not self._disk.exists(one.path)), None)
+        """Return the path of the first live segment whose file no longer exists, if any."""
+        paths = (segment.path for segment in self._chain.live)
+        return next((path for path in paths if not self._disk.exists(path)), None)
+
+    def _assert_positions(self) -> None:
+        assert self._positions.first_index == self.first
+        assert len(self._positions.offsets) == self.stop - self.first
 
     # --- writing ------------------------------------------------------------------------------
     def write(self, pending: list[Entry]) -> Steps[None]:
@@ -85,7 +93,11 @@ class SegmentStore:
         """
         if self._failed:
             raise FatalStop(f"journal {self._directory} failed before", exit_code=EXIT_DISK)
-        self._failed = True
+        self._assert_positions()
+        if pending:
+            assert pending[0][1] == self.stop, f"entry {pending[0][1]} follows {self.stop - 1}"
+            assert pending[-1][1] == self.stop + len(pending) - 1, "a batch has a gap"
+        self._failed = True  # This stays set unless the write succeeds or only lacks space.
         done = 0
         try:
             failpoints.hit("journal.append.before_sync")
@@ -127,9 +139,15 @@ class SegmentStore:
         self._tail = None
 
     def _append(self, segment: Segment, entries: list[Entry]) -> Steps[None]:
+        assert segment is self.last_segment, "a later segment would supersede the new records"
+        assert not self.must_truncate, "a truncation needs a new segment"
         offset = segment.used_bytes
+        is_empty = segment.first_index == self.stop
+        last_record_end = HEADER_BYTES if is_empty else self._end_of(self.stop - 1)
+        assert offset == last_record_end, "an append would overwrite a record or leave a gap"
         data = encode_records(entries, seed=segment.seed, durable_offset=offset)
         end = offset + len(data)
+        assert end <= segment.allocated_bytes, "an append exceeds the preallocated space"
         zero_count = 0
         if end > self._zeroed_to:
             if len(data) < _ZERO_AHEAD_BYTES:
@@ -152,10 +170,11 @@ class SegmentStore:
             failpoints.hit("journal.segment.switch")
         is_base = self.first == self.stop
         # A replacement log must be written atomically, so all of it goes into one segment.
-        whole = pending[done:] if is_base else pending[done : done + 1]
-        needed = _records_bytes(command for command, _, _ in whole)
+        must_fit = pending[done:] if is_base else pending[done : done + 1]
+        needed = _records_bytes(command for command, _, _ in must_fit)
         allocated = max(self._segment_bytes, HEADER_BYTES + needed)
         count = _fitting(pending, done, allocated - HEADER_BYTES)
+        assert not is_base or 0 < count == len(pending), "a replacement log is empty or split"
         entries = pending[done : done + count]
         segment_id = last.segment_id + 1 if last is not None else 1
         seed = segment_seed(self._incarnation, segment_id)
@@ -251,11 +270,14 @@ class SegmentStore:
     ) -> list[Segment]:
         """Drop whole segments that end before ``index``, within the retention limits.
 
-        They are no longer read. The caller passes them to ``unlink``.
+        The store no longer reads the returned segments, and the caller passes them to ``unlink``.
+        At least ``kept_bytes_min`` remains. The entries from ``hold_from`` on remain too, unless
+        the log exceeds ``kept_bytes_max``.
         """
+        self._assert_positions()
         dropped = []
         chain = self._chain
-        target = min(index, self.stop - 1)
+        target = min(index, self.stop - 1)  # The last entry always remains.
         total = self.used_bytes
         for _ in range(min(_DROPPED_MAX, len(chain.segments) - 1)):
             limit = target
@@ -270,15 +292,18 @@ class SegmentStore:
             if chain.starts and chain.starts[0] > self.first:
                 self._positions.drop_to(chain.starts[0] - self.first)
                 self.first = chain.starts[0]
+        assert not dropped or chain.starts[0] <= target, f"compaction drops entry {target}"
         return dropped
 
     def unlink(self, dropped: list[Segment]) -> Steps[None]:
-        """The oldest goes first. A crash undoes only the most recent unlinks, so it leaves no gap.
+        """Delete the files of dropped segments, oldest first. Raises: FatalStop.
 
-        Raises: FatalStop.
+        A crash undoes only the most recent unlinks, so it leaves no gap between the segments.
         """
         try:
             for segment in dropped:
+                oldest_kept = self._chain.segments[0]
+                assert segment.segment_id < oldest_kept.segment_id, "a segment in use is unlinked"
                 failpoints.hit("compact.before_unlink")
                 yield partial(self._remove, segment)
                 failpoints.hit("compact.after_unlink")
@@ -301,6 +326,8 @@ class SegmentStore:
 
     # --- reading ------------------------------------------------------------------------------
     def term_at(self, index: int) -> int:
+        # A negative position would silently return the term of another entry.
+        assert index >= self.first, f"entry {index} is compacted"
         return self._positions.terms[index - self.first]
 
     def entry_bytes(self, index: int) -> int:
@@ -319,6 +346,7 @@ class SegmentStore:
         self, first: int, stop: int, bytes_max: int = _READ_BYTES
     ) -> Callable[[], list[Entry]]:
         """Return a step that reads entries from a single segment with one system call."""
+        assert self.first <= first < stop <= self.stop
         segment = self._chain.holding(first)
         stop = min(stop, self._chain.start_after(segment))
         low = first - self.first

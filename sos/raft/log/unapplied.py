@@ -27,8 +27,11 @@ def read_unapplied(
 ) -> Iterator[Entry]:
     """Yield the intact entries after the index and term ``applied``, up to the first gap.
 
-    The log must match the catalog. The applied entry shows that by its term. If it is corrupt, a
-    next entry of the same term does, because one leader wrote both. Raises: OSError, NewerFormat.
+    Nothing is yielded unless the log is known to continue the catalog. That is known if the log's
+    entry at the applied index has the applied term. If that entry is corrupt, it suffices that the
+    next entry has the applied term, because one leader then wrote both.
+
+    Raises: OSError, NewerFormat.
     """
     last_index, applied_term = applied
     is_attached = False

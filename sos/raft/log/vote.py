@@ -84,7 +84,8 @@ class VoteFile:
             file.fsync()
         finally:
             file.close()
-        with self._disk.syncing_directory(self._directory):  # The journal's thread syncs it too.
+        # The journal's thread syncs the same directory when it creates a segment.
+        with self._disk.syncing_directory(self._directory):
             self._disk.rename(spare, path)
         self.vote = vote
         failpoints.hit("vote.after_save")
@@ -103,9 +104,7 @@ class VoteFile:
                 raise stopped(self._directory, "vote", error) from error
 
     def _needs_block(self, spare: str) -> bool:
-        """Whether to create ``spare``. A resource shortage defers that to the next check or
-        vote.
-        """
+        """Whether to create ``spare`` now. A resource shortage defers it to the next check."""
         try:
             return not self._has_block(spare)
         except OSError as error:
@@ -114,9 +113,7 @@ class VoteFile:
             raise
 
     def _has_block(self, spare: str) -> bool:
-        """Whether ``spare`` exists and is not empty. An older release could leave an empty
-        spare.
-        """
+        """Whether ``spare`` exists and is not empty. Older releases could leave an empty spare."""
         return self._disk.exists(spare) and self._disk.size(spare) > 0
 
     def _make_spare(self, path: str) -> None:
