@@ -27,9 +27,7 @@ NodeId: TypeAlias = str  # "name@incarnation" (docs/internals/raft.md, Node iden
 
 
 class EntryKind(Enum):
-    """The type of a log entry. The value is the first byte of the payload; a no-op has no
-    payload.
-    """
+    """The type of a log entry. The value is the payload's first byte, which a no-op lacks."""
 
     NOOP = 0
     OPERATIONS = 1
@@ -105,15 +103,11 @@ class StateMachine(Protocol):
 
     @property
     def held_bytes(self) -> int:
-        """The approximate bytes that committing the open transaction writes, or 0 if none is
-        open.
-        """
+        """The approximate size of the open transaction's writes, or 0 if none is open."""
         ...
 
     def commit(self) -> None:
-        """Commit the open transaction, if any, which makes it visible to ``applied`` and to
-        reads.
-        """
+        """Commit the open transaction, if any. ``applied`` and readers then see it."""
         ...
 
 
@@ -121,9 +115,7 @@ class Links(Protocol):
     """Authenticated connections to peers, at most one per peer."""
 
     def send(self, peer: NodeId, frame: bytes, /) -> bool:
-        """Queue a frame in order on the current connection. False means that it will not be
-        sent.
-        """
+        """Queue a frame in order on the current connection. Return False if it is dropped."""
         ...
 
     def flush(self) -> None:
@@ -163,7 +155,7 @@ class RaftListener:
         """Send the buffered proposal results now, before the state machine's commit blocks."""
 
     def on_disk_overdue(self) -> None:
-        """Report that this leader hands over, because only its disk has not synced an entry."""
+        """Report that this leader starts a handover, because only its disk lags behind."""
 
     def may_elect(self, last_index: int, last_term: int, /) -> bool:
         """Whether this node may campaign with, or grant a pre-vote to, a log that ends there."""
@@ -232,9 +224,7 @@ BarrierDone: TypeAlias = Callable[[int | None], None]
 
 
 class LogDetached(StartRefused):
-    """The journal does not continue the state machine, so the node must rejoin as a wiped
-    member.
-    """
+    """The journal does not continue the state machine. The node must be wiped and rejoin."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, exit_code=EXIT_DAMAGE)

@@ -37,7 +37,7 @@ _RUN_ENTRIES: Final = 4
 # instead, so that it still catches up.
 _LEARNER_WORK_S: Final = 0.005
 _LEARNER_WORK_FACTOR: Final = 2
-# How long the news of a commit waits for the next append to carry it. A heartbeat for each commit
+# How long a new commit index waits for the next append to carry it. A heartbeat for each commit
 # would double the messages of a write. A reader gets the commit index with its read index.
 _COMMIT_NOTICE_S: Final = 0.02
 
@@ -83,15 +83,14 @@ class Applier:
         self._runner = StepRunner(worker)
         self._began_s = 0.0  # When the current batch began.
         self._lacked_space = False
-        self._is_space_checked = False  # In the current batch.
+        self._is_space_checked = False  # Whether the current batch has checked for space.
         self._seen_index = 0  # The last index that was checked for being slow to apply.
         # The last index in the open transaction. It is stale once the applied index reaches it.
         self._held_index = 0
         # The deadline for committing the entries that are not applied yet.
         self._commit_at_s: float | None = None
-        self._transaction_ends_s = (
-            inf  # The deadline for the open transaction, even if a backlog remains.
-        )
+        # The deadline for the open transaction, even if a backlog remains.
+        self._transaction_ends_s = inf
         self._commit_s = 0.0  # The duration of the last commit.
         self._is_notice_urgent = False  # Whether this tick applied a member list or a no-op.
         # Indexes that readers are waiting for, in ascending order.
@@ -154,11 +153,11 @@ class Applier:
         commit_index = engine.commit_index()
         applied = engine.applied_index()
         held = max(self._held_index, applied)
-        leads = engine.is_leader()
+        is_leader = engine.is_leader()
         is_due = self._is_due(commit_index - applied) or self._has_slow_entry(held, commit_index)
         # No proposer waits for a follower's results, so a follower applies only when a commit is
         # due.
-        has_new = commit_index > held and (leads or is_due)
+        has_new = commit_index > held and (is_leader or is_due)
         if not (has_new or is_due) or (has_new and not self._log.is_at_hand(held + 1)):
             return
         self._is_space_checked = False
@@ -175,7 +174,7 @@ class Applier:
                     yield from self._commit(held)
                 return
             self._held_index = held
-            if leads:
+            if is_leader:
                 engine.heartbeat_within(_COMMIT_NOTICE_S)
             self._on_applied(held)
             is_due = is_due or bool(self._wanted)
@@ -187,10 +186,10 @@ class Applier:
                     bool(self._wanted) and self._wanted[0] <= held
                 )
         if is_due:
-            if has_new and leads:
+            if has_new and is_leader:
                 self._flush_results()
             yield from self._commit(held)
-            if not leads and held < commit_index:
+            if not is_leader and held < commit_index:
                 # In a backlog, allocating new page cache for the next batch costs more than
                 # applying it, so release the pages that were just used.
                 self._log.forget_cached(held)

@@ -42,7 +42,9 @@ class PreVoteRound:
         With ``needs_all``, every voter must grant, which shows that none has a more up-to-date log.
         """
         if self.term != term or now_s - self._started_s >= self.slowdown.stretched(self.round_s):
-            self.term, self._started_s, self._sent_s = term, now_s, float("-inf")
+            self.term = term
+            self._started_s = now_s
+            self._sent_s = float("-inf")
             self._granted = {self_node}
         granted = len(self._granted & voters)
         if granted * 2 <= len(voters) or (needs_all and granted < len(voters)):
@@ -165,7 +167,7 @@ class Election:
         return self._clock.monotonic() - self._leader_heard_s
 
     def begin_first(self) -> None:
-        """Hold a new cluster's first election early. A sole voter has no rival to wait for."""
+        """Hold a new cluster's first election early. A sole voter campaigns at once."""
         self.leader_is_gone()
         if len(self._membership.voters) == 1:
             self._engine.campaign_within(0.0)

@@ -171,9 +171,7 @@ syncobj.createJournal = _given_journal  # SyncObj.__init__ calls this once, with
 
 
 class PeerNode(Node):  # type: ignore[misc]  # the library has no types
-    """A node with a hash that is stable across runs, because the library iterates over sets of
-    nodes.
-    """
+    """A node whose hash is stable across runs, because the library iterates over sets of nodes."""
 
     def __init__(self, node: NodeId) -> None:
         super().__init__(node)
@@ -271,9 +269,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         self._SyncObj__needLoadDumpFile = False
 
     def use_clock(self) -> None:
-        """Point the library's module-global clock at this node's. Call it before entering the
-        library.
-        """
+        """Point the library's global clock at this node's. Call this before each library call."""
         syncobj.monotonicTime = self._clock.monotonic
 
     def node(self, node: NodeId) -> PeerNode:
@@ -309,8 +305,9 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         return int(self._SyncObj__raftLastApplied)
 
     def own_term_committed(self) -> bool:
-        """Whether this leader has committed an entry of its term, which makes its commit index
-        current.
+        """Whether this leader has committed an entry of its term.
+
+        Only then is its commit index known to be current.
         """
         noop = self._SyncObj__noopIDx
         return self.is_leader() and noop is not None and noop <= self._SyncObj__raftCommitIndex
@@ -428,8 +425,10 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         self._log.setCurrentTerm(self.term(), self._SyncObj__votedForNodeId)
 
     def adopt_term(self, node: NodeId, term: int) -> None:
-        """Step down into a higher term, by way of a vote request that no log can grant (term
-        -1).
+        """Step down into a higher term.
+
+        The library has no call for that, so this passes it a vote request whose last log term is
+        -1. The library adopts the term, and never grants such a request.
         """
         assert term > self.term()
         self.take_vote_request(node, term, (-1, 0))
@@ -478,9 +477,10 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         return self._hooks.apply_committed()
 
     def _cap_commit(self) -> None:
-        """Take back the part of a new commit that the leader, who always counts, has not synced.
+        """Lower a new commit index to what the leader itself has synced.
 
-        As in the commit rule, the commit must end in an entry of the leader's term.
+        The library counts the leader toward the quorum whether or not it has synced an entry. As in
+        the commit rule, the commit must end in an entry of the leader's term.
         """
         synced = self._log.synced_index
         if self.commit_index() > synced:
@@ -537,9 +537,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         return [(b"", index, log.term_at(index)) for index in range(fromIDx, stop + 1)]
 
     def _checkCommandsToApply(self) -> None:
-        """Disabled. The library's queue forwards commands and can lose callbacks; see
-        ``Proposals``.
-        """
+        """Disabled, because the library's queue can lose callbacks. ``Proposals`` replaces it."""
 
     def _SyncObj__tryLogCompaction(self) -> None:
         """Disabled. Only ``RaftNode.compact`` drops entries, once the state machine is durable."""

@@ -52,9 +52,7 @@ class Fresh:
 
 @value(kw_only=False)
 class WouldTruncateCommitted:
-    """The append would replace a committed entry. Raft's guarantees are broken, so the node
-    stops.
-    """
+    """The append would replace a committed entry. That breaks Raft's safety, so the node stops."""
 
     index: int
 
@@ -63,8 +61,9 @@ Verdict: TypeAlias = Rejected | Matched | Fresh | WouldTruncateCommitted
 
 
 def check_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:
-    """Compare ``message`` with the log. Only a conflicting entry truncates (Raft dissertation
-    3.5).
+    """Compare ``message`` with the log.
+
+    Only a conflicting entry truncates the log (Raft dissertation 3.5).
     """
     first = log.first_index
     last = log.last_index
@@ -104,7 +103,8 @@ class Follower:
         self._election = election
         self._send = send
         self._replies: list[tuple[NodeId, m.AppendReply]] = []
-        # The last success that was ahead of the disk, and the index that was sent in its place.
+        # The latest successful reply that waits for a sync, and the index that was acknowledged in
+        # its place.
         self._held: tuple[NodeId, m.AppendReply] | None = None
         self._acknowledged_index = 0
         # The latest term in which this node dropped entries for lack of disk space.
@@ -192,14 +192,13 @@ class Follower:
             self._dropped_entries_term = max(self._dropped_entries_term, message.term)
 
     def connected(self) -> None:
-        """Reply to appends again, because the leader may have missed a reply on the old
-        connection.
-        """
+        """Reply to appends again, because a reply on the old connection may have been lost."""
         self._dropped_entries_term = 0
 
     def _needs_term_start(self, message: m.Append) -> bool:
-        """Whether the local log is close to the leader's and may be needed to commit its first
-        entry.
+        """Whether the leader may need this node to commit the first entry of its term.
+
+        That requires a local log that is close to the leader's.
         """
         log = self._log
         committed = message.commit_index
@@ -282,9 +281,7 @@ class Follower:
     def reply_from_engine(
         self, node: NodeId, next_index: int, *, reset: bool, success: bool
     ) -> None:
-        """Queue the engine's reply to an append. A rejection backs up to the commit index at
-        once.
-        """
+        """Queue the engine's reply to an append. A rejection goes back to the commit index."""
         if not success:
             next_index = max(2, min(next_index, self._engine.commit_index() + 1))
         self.reply(node, next_index, reset=reset, success=success)
@@ -320,10 +317,10 @@ class Follower:
         return True
 
     def _durable_part(self, peer: NodeId, success: m.AppendReply) -> m.AppendReply:
-        """Return what may be said now in place of ``success``, and hold the rest.
+        """Return a reply that acknowledges only synced entries, and hold ``success`` for later.
 
-        A reply without progress shows that this node is alive. A repeated success would make the
-        leader send again at once.
+        If the sync has not advanced, the reply is a failure without ``reset``, which only shows
+        that this node is alive. A repeated success would make the leader send again at once.
         """
         synced = self._log.synced_index
         if success.next_index <= synced + 1:

@@ -1,9 +1,10 @@
-"""Notices that the leader's own disk holds up commits. Pure.
+"""Detects that the leader's own disk delays commits. Pure.
 
-Heartbeats do not wait for the disk, so the followers cannot tell. The leader compares itself with
-them instead: it is overdue once a majority without it has long synced an entry that it has not.
-That never happens with fewer than three voters. If all disks pause, it happens only if the pause
-begins between the others' sync and the leader's.
+Heartbeats do not wait for the disk, so the followers cannot detect this. Instead, the leader
+compares its own progress with theirs. Its sync is *overdue* if a majority of the voters, not
+counting the leader, synced an entry long ago and the leader still has not. That cannot happen with
+fewer than three voters. If all disks pause together, it happens only if the pause begins between
+the followers' sync and the leader's.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Final
 from sos.base.disk_health import is_leader_overdue
 
 _BATCHES_MAX: Final = 4096
-_HALF_LIFE_S: Final = 10.0  # Of the memory of a slow sync.
+_HALF_LIFE_S: Final = 10.0  # The half-life with which ``_peak_s`` decays.
 
 
 @dataclass(slots=True)
@@ -43,16 +44,20 @@ class LeaderLag:
 
     def __init__(self) -> None:
         self._last_index = 0
-        # The others lack these, since ``at_s``.
+        # The batches that the followers have not synced yet. ``at_s`` is the time of the append.
         self._unconfirmed: deque[_Batch] = deque(maxlen=_BATCHES_MAX)
-        self._only_elsewhere: deque[_Batch] = deque()  # Only they have these, since ``at_s``.
-        self._peak_s = 0.0  # The longest recent time that the others needed for a batch.
+        # The batches that only the followers have synced. ``at_s`` is the time of their sync.
+        self._only_elsewhere: deque[_Batch] = deque()
+        self._peak_s = 0.0  # The longest recent time that the followers needed for a batch.
         self._peak_at_s = 0.0
 
     def is_overdue(
         self, now_s: float, *, last_index: int, synced_index: int, others_index: int, stretch: float
     ) -> bool:
-        """Call this in every tick. A majority without the leader has synced ``others_index``."""
+        """Return whether the leader's sync is overdue. Call this in every tick.
+
+        ``others_index`` is the index that a majority without the leader has synced, or 0.
+        """
         if others_index == 0:  # No such majority exists, so there is nothing to compare with.
             self._unconfirmed.clear()
             self._only_elsewhere.clear()

@@ -1,4 +1,4 @@
-"""The member list, the rules for changing it, and the history that tells which list applies. Pure.
+"""The member list, the rules for changing it, and the history of lists in the log. Pure.
 
 A member list entry holds the whole list, takes effect when it is appended, and differs from its
 predecessor in exactly one member, and so by at most one voter (Raft dissertation 4.1). Members are
@@ -60,7 +60,9 @@ class MemberList:
 
     def without(self, node: str) -> MemberList:
         """Return the list without ``node``."""
-        return replace(self, members=tuple(m for m in self.members if m.node != node))
+        return replace(
+            self, members=tuple(member for member in self.members if member.node != node)
+        )
 
     def with_role(self, member: Member, role: Role) -> MemberList:
         """Return the list in which ``member`` has ``role``."""
@@ -68,7 +70,7 @@ class MemberList:
 
     def with_member(self, member: Member) -> MemberList:
         """Return the list with ``member`` added, or replacing the member with the same node id."""
-        others = [m for m in self.members if m.node != member.node]
+        others = [listed for listed in self.members if listed.node != member.node]
         return MemberList.of([*others, member], epoch=self.epoch)
 
 
@@ -100,7 +102,10 @@ def check_change(
     recover` and is not in the log yet, so it must be appended before any other list.
     """
     if not own_term_committed:
-        # This prevents the bug in single-server changes that Ongaro reported on raft-dev in 2015.
+        # An earlier leader may have left an uncommitted change on other nodes. Together with a new
+        # change, that could create two disjoint majorities. Once this leader has committed an entry
+        # of its term, the older change can never commit (Ongaro, "bug in single-server membership
+        # changes", raft-dev, 2015).
         return ChangeRefusal.OWN_TERM_NOT_COMMITTED
     if not last_list_committed:
         return ChangeRefusal.LAST_LIST_NOT_COMMITTED
@@ -150,9 +155,7 @@ class ListHistory:
 
     @property
     def recorded(self) -> tuple[MemberList, ...]:
-        """Every list under which entries may have been acknowledged, starting with the applied
-        one.
-        """
+        """Every list under which entries may have been acknowledged, the applied list first."""
         return (self.base, *(members for _, members in self._appended))
 
     @property
@@ -166,7 +169,7 @@ class ListHistory:
 
     def truncate_from(self, index: int) -> bool:
         """Forget the lists at or above ``index``. Returns True if the effective list changed."""
-        kept = [item for item in self._appended if item[0] < index]
+        kept = [(at, members) for at, members in self._appended if at < index]
         changed = len(kept) != len(self._appended)
         self._appended = kept
         return changed

@@ -49,9 +49,7 @@ class Membership:
 
     @property
     def is_applied(self) -> bool:
-        """Whether the state machine has applied the effective list, and so knows the removed
-        nodes.
-        """
+        """Whether the state machine has applied the effective list, and so knows who is removed."""
         return self._lists.effective is self._lists.base
 
     @property
@@ -77,7 +75,7 @@ class Membership:
 
     def can_spare(self, peer: NodeId) -> bool:
         """Whether a quorum is connected without ``peer``."""
-        present = {self.self_id, *self.connected_voters()} & self.voters - {peer}
+        present = {self.self_id, *self.connected_voters()} & (self.voters - {peer})
         return 2 * len(present) > len(self.voters)
 
     def is_replication_target(self, peer: NodeId) -> bool:
@@ -89,7 +87,8 @@ class Membership:
     def replication_targets(self) -> list[NodeId]:
         """Return the connected replication targets except the storage nodes, sorted."""
         peers = self.voters | (self._learners - self.storage_nodes) | self._departing.keys()
-        return sorted(n for n in peers if n != self.self_id and self._engine.is_connected(n))
+        others = peers - {self.self_id}
+        return sorted(node for node in others if self._engine.is_connected(node))
 
     # --- the log ----------------------------------------------------------------------------------
     def scan(self, log: Log, first: int, batch_bytes: int) -> None:
@@ -121,7 +120,7 @@ class Membership:
 
     # --- on the leader ----------------------------------------------------------------------------
     def append_own(self, index: int, payload: bytes) -> bool:
-        """Activate a list that this leader appends at ``index``. False if the rules forbid it."""
+        """Activate a list that this leader appends at ``index``. Return False if it is refused."""
         proposed = m.decode_members(payload)
         lists = self._lists
         refusal = check_change(
@@ -150,10 +149,14 @@ class Membership:
         self._propagate()
 
     def release_departing(self) -> bool:
-        """Send each removed member the committed list that removes it, and nothing after that.
+        """Let each removed member receive the entry that removes it, once that entry is committed.
 
-        A removed member that received the list before it committed could have the longest log and
-        block every election. Returns whether there is something to send.
+        Until then, the member receives only earlier entries. With the uncommitted entry, it could
+        have the longest log. It would refuse its vote to the nodes that still count it, and never
+        campaign itself, which could block every election. Replication to the member ends when it
+        has the entry or disconnects.
+
+        Returns whether there is something to send.
         """
         commit_index = self._engine.commit_index()
         is_due = False
@@ -172,13 +175,15 @@ class Membership:
         """Whether this leader heard from a majority within ``silent_s``."""
         if not self._engine.is_leader():
             return False
-        voters = self.voters - {self.self_id}
-        heard = sum(1 for node in voters if self._engine.heard_s_ago(node) < silent_s)
-        return (heard + 1) * 2 > len(voters) + 1
+        others = self.voters - {self.self_id}
+        heard_count = sum(1 for node in others if self._engine.heard_s_ago(node) < silent_s)
+        return (heard_count + 1) * 2 > len(others) + 1  # Each ``+ 1`` is the leader itself.
 
     def _propagate(self) -> None:
+        """Pass the effective list, the learners and the departing members to the other parts."""
         members = self._lists.effective
-        self.voters, self.storage_nodes = members.voters, members.nodes - members.voters
+        self.voters = members.voters
+        self.storage_nodes = members.nodes - members.voters
         for node in members.nodes.intersection(self._departing):
             del self._departing[node]  # The node is a member again.
         non_voters = self.storage_nodes | self._learners | frozenset(self._departing)

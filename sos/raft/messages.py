@@ -131,9 +131,7 @@ class ReadIndexReply(Fixed, frozen=True, tag=12):
 
 
 class Transfer(Fixed, frozen=True, tag=13):
-    """The leader's request that an up-to-date peer campaign now (TimeoutNow in the
-    dissertation).
-    """
+    """The leader's request that an up-to-date peer campaign now (Raft's TimeoutNow)."""
 
     term: Number
 

@@ -8,7 +8,7 @@ One thread makes all calls. Each ``tick`` runs these steps:
 
 3. Let the engine run elections, commit and apply.
 
-4. Hand over if this leader's disk holds up the commits.
+4. Transfer leadership if this leader's disk delays the commits.
 
 5. Send committed entries to the storage nodes that are due.
 
@@ -66,9 +66,7 @@ _IDLE_AFTER_S: Final = 0.25  # A node is not idle for this long after it has app
 
 
 class RaftNode:
-    """One node's Raft instance. It connects the PySyncObj engine to the log, peers and state
-    machine.
-    """
+    """One node's Raft instance. It connects the engine to the log, peers and state machine."""
 
     def __init__(
         self,
@@ -229,8 +227,9 @@ class RaftNode:
     # --- state ------------------------------------------------------------------------------------
     @property
     def is_leader(self) -> bool:
-        """A routing hint only: a partitioned leader reports True for a while. Reads use
-        ``barrier``.
+        """Whether this node believes that it leads. Use it only for routing.
+
+        A partitioned leader reports True for a while, so reads must use ``barrier``.
         """
         return self._engine.is_leader()
 
@@ -334,9 +333,7 @@ class RaftNode:
 
     @property
     def may_change_members(self) -> bool:
-        """Whether this leader has committed an entry of its term and applied the last member
-        list.
-        """
+        """Whether this leader has committed in its term, and applied the last member list."""
         return self._engine.own_term_committed() and self._membership.is_applied
 
     @property
@@ -346,9 +343,7 @@ class RaftNode:
 
     @property
     def is_recovering(self) -> bool:
-        """Whether the log still lacks the list from `sos recover`. Elections then need all
-        survivors.
-        """
+        """Whether the log lacks the list from `sos recover`, so elections need all survivors."""
         return self._membership.unrecorded is not None
 
     @property
@@ -359,7 +354,7 @@ class RaftNode:
     def peers(self) -> tuple[PeerStatus, ...]:
         """Return the status of the other members and the learners."""
         engine = self._engine
-        leads = self.is_leader
+        is_leader = self.is_leader
         membership = self._membership
         return tuple(
             PeerStatus(
@@ -367,8 +362,8 @@ class RaftNode:
                 voter=node in membership.voters,
                 learner=node in membership.learners,
                 connected=engine.is_connected(node),
-                match_index=engine.match_index(node) if leads else None,
-                heard_s_ago=engine.heard_s_ago(node) if leads else None,
+                match_index=engine.match_index(node) if is_leader else None,
+                heard_s_ago=engine.heard_s_ago(node) if is_leader else None,
             )
             for node in sorted((membership.effective.nodes | membership.learners) - {self.self_id})
         )
@@ -410,9 +405,7 @@ class RaftNode:
         return max(engine.heartbeat_at_s() + self._settings.heartbeat_s - now, 0.0)
 
     def begin(self) -> None:
-        """Start taking part. In term 0 there was never a leader, so the first election comes
-        early.
-        """
+        """Start taking part in elections. In term 0 no leader exists, so the first one is early."""
         if self._engine.term() == 0:
             self._election.begin_first()
 
@@ -469,9 +462,7 @@ class RaftNode:
             self._schedule_replication(self._replicator.send_to(peer))
 
     def send_app(self, peer: NodeId, payload: bytes) -> bool:
-        """Send an application message, which is opaque to Raft. False means that it was not
-        sent.
-        """
+        """Send an application message, which is opaque to Raft. Return False if it is dropped."""
         return self._links.send(peer, m.APP_BYTE + payload)
 
     def set_learners(self, nodes: Collection[NodeId]) -> None:
@@ -630,7 +621,10 @@ class RaftNode:
             self._request_transfer()
 
     def _watch_own_disk(self) -> None:
-        """Hand over, or else step down, if the others have long synced what this leader has not."""
+        """Give up leadership if this leader's sync is overdue (see ``handover``).
+
+        The leader first tries a leadership transfer, and steps down after an election timeout.
+        """
         log = self._log
         now = self._clock.monotonic()
         others_index = self._others_index()
@@ -673,7 +667,11 @@ class RaftNode:
         self._is_probe_requested = True
 
     def _probe_if_needed(self, now: float) -> None:
-        """If every client waits for an apply on a hung disk, no new entry would show the hang."""
+        """Append a no-op to test the disks, on request or while an apply is stuck.
+
+        ``_watch_own_disk`` needs a new entry to detect a hung disk. If every client waits for an
+        apply on that disk, no such entry arrives.
+        """
         log = self._log
         is_stuck = min(self._applier.busy_s, now - self._probed_at_s) > _PROBE_AFTER_S
         is_needed = self._is_probe_requested or (is_stuck and self._proposals.are_pending)
@@ -733,9 +731,7 @@ class RaftNode:
         self._links.flush()
 
     def send_from_engine(self, node: NodeId, message: Mapping[str, object]) -> None:
-        """Send a message that PySyncObj produced. Append replies are held until the log is
-        synced.
-        """
+        """Send a message that PySyncObj produced. Append replies wait for the log's sync."""
         kind = message["type"]
         if kind == "next_node_idx":
             next_index = message["next_node_idx"]
@@ -836,21 +832,19 @@ class RaftNode:
         return self.listener.free_bytes() >= self._settings.entry_free_bytes_min
 
     def _lacks_vote_space(self, message: m.Message) -> bool:
-        """Whether ``message`` may require writing a term or vote while the disk has no space for
-        it.
-        """
+        """Whether ``message`` may require saving a term or vote while the disk is too full."""
         match message:
             case (
                 m.App() | m.ConfirmTerm() | m.ReadIndexRequest() | m.ReadIndexReply() | m.PreVote()
             ):
                 return False
             case m.RequestVote() | m.Vote() | m.PreVoteOk() | m.Transfer() | m.NewerTerm():
-                wants = True
+                may_save_vote = True
             case m.Append() | m.AppendReply() | m.ConfirmTermReply() | m.NeedSnapshot():
-                wants = message.term > self._engine.term()
+                may_save_vote = message.term > self._engine.term()
             case _:
                 assert_never(message)
-        return wants and self.listener.free_bytes() < self._settings.vote_free_bytes_min
+        return may_save_vote and self.listener.free_bytes() < self._settings.vote_free_bytes_min
 
     def _on_append_reply(self, peer: NodeId, reply: m.AppendReply) -> None:
         engine = self._engine
@@ -901,9 +895,7 @@ class RaftNode:
         self._follower.installed(point.index)
 
     def _guarded(self, action: Callable[[], None]) -> None:
-        """Run ``action`` and turn every exception into FatalStop, so that replicas cannot
-        diverge.
-        """
+        """Run ``action``, and turn every exception into FatalStop so replicas cannot diverge."""
         self._engine.use_clock()
         try:
             action()

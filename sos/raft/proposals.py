@@ -137,9 +137,7 @@ class Proposals:
                 waiter.done(Refused(reason=RefusedReason.DISCARDED))
 
     def skipped_to(self, index: int) -> None:
-        """End the proposals up to ``index`` as unknown, because a snapshot skipped their
-        results.
-        """
+        """End the proposals up to ``index`` as unknown, because a snapshot skipped them."""
         for at in [at for at in self._waiting if at <= index]:
             self._waiting.pop(at).done(Unknown())
 

@@ -80,9 +80,7 @@ class ReadRounds(Generic[Waiter]):
     def finished(
         self, *, term: int, voters: Set[str], self_node: str
     ) -> list[tuple[int, list[Waiter]]]:
-        """Remove and return the index and waiters of each round of ``term`` that a quorum
-        confirmed.
-        """
+        """Remove each confirmed round of ``term``, and return its index and its waiters."""
         done: list[tuple[int, list[Waiter]]] = []
         open_: list[_Round[Waiter]] = []
         for round_ in self._rounds:
@@ -111,9 +109,7 @@ class ReadRounds(Generic[Waiter]):
         return not self._rounds and not self._waiting
 
     def drop(self, is_late: Callable[[Waiter], bool]) -> list[Waiter]:
-        """Remove and return the expired waiters, and discard the rounds that have no waiter
-        left.
-        """
+        """Remove and return the expired waiters, and discard the rounds without waiters."""
         late = [waiter for waiter in self._waiting if is_late(waiter)]
         self._waiting = [waiter for waiter in self._waiting if not is_late(waiter)]
         for round_ in self._rounds:
@@ -164,7 +160,8 @@ class ReadIndexRequests:
     def follow(self, term: int) -> None:
         """Switch to the leader of ``term``, without waiting for a reply from an earlier leader."""
         if term != self._term:
-            self._term, self._not_before_s = term, float("-inf")
+            self._term = term
+            self._not_before_s = float("-inf")
             self.requeue()
 
     def next_request(self, *, now_s: float) -> int | None:
@@ -173,14 +170,15 @@ class ReadIndexRequests:
             return None
         self.seq += 1
         self._asked += [(self.seq, waiter) for waiter in self._waiting]
-        self._waiting, self._retry_at_s = [], now_s + self.retry_s
+        self._waiting = []
+        self._retry_at_s = now_s + self.retry_s
         return self.seq
 
     def answered(self, seq: int) -> list[LocalBarrier]:
         """Remove and return the waiters that arrived before request ``seq`` was sent.
 
-        The reply counts even if the request was repeated since, because every reply from a distant
-        leader is that late.
+        The reply counts even if the request was repeated since. With a distant leader, every reply
+        arrives after the next repetition.
         """
         if seq > self.seq:
             return []
@@ -219,9 +217,7 @@ class ReadIndexRequests:
 
 
 class ReadIndex:
-    """Serves read barriers. Each caller is answered once: with an index, or with None on
-    timeout.
-    """
+    """Serves read barriers. Each caller is answered once, with an index or None on timeout."""
 
     def __init__(
         self,
@@ -280,9 +276,7 @@ class ReadIndex:
                 self._send(leader, m.ReadIndexRequest(seq, engine.term()))
 
     def _advance_rounds(self) -> None:
-        """On the leader, start a round if one is due and finish the rounds that a quorum
-        confirmed.
-        """
+        """On the leader, finish the confirmed rounds, and start a round if one is due."""
         # Finish rounds first: the next round cannot start before that, and no further reply may
         # arrive to trigger it.
         self._answer_confirmed()

@@ -92,9 +92,7 @@ class Replicator:
         self._peers.clear()
 
     def set_limits(self, limits: dict[NodeId, int]) -> None:
-        """Set the last index that each departing member may receive (see
-        ``Membership.release_departing``).
-        """
+        """Set the last index for each departing member. See ``Membership.release_departing``."""
         self._limits = limits
 
     def set_limit(self, peer: NodeId, last_index: int) -> None:
@@ -164,7 +162,8 @@ class Replicator:
         next_index = self._engine.next_index(peer)
         needs_entries = not state.probing and next_index > self._snapshot_only_index
         if needs_entries and not self._log.is_at_hand(next_index):
-            return _FETCH_POLL_S  # A heartbeat's reply would only lead here again.
+            # Poll for the read. A heartbeat would only cause a reply, which would lead here again.
+            return _FETCH_POLL_S
         return self._pause_s(state) or self.send_to(peer)
 
     def send_to(self, peer: NodeId) -> float | None:

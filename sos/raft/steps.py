@@ -48,7 +48,7 @@ class StepRunner:
         self._worker = worker
         self._job: Steps[None] | None = None
         self._running: RunningStep | None = None
-        self.uses_thread = False  # Of the current job, or else of the last one.
+        self.uses_thread = False  # Whether the current job, or else the last job, uses the thread.
 
     @property
     def is_busy(self) -> bool:

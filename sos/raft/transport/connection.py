@@ -194,9 +194,7 @@ class NodeConnection(asyncio.BufferedProtocol):
             self.close(Ended(f"not reachable: {reason_of(error)}", is_peer_down=True))
 
     def send(self, channel: int, payload: bytes) -> bool:
-        """Queue a frame for the end of this loop iteration. Returns False if it cannot be
-        queued.
-        """
+        """Queue a frame for the end of this loop iteration. Return False if it is dropped."""
         transport = self.transport
         writer = self._writer
         if self.stage is not Stage.OPEN or writer is None:
@@ -222,9 +220,7 @@ class NodeConnection(asyncio.BufferedProtocol):
         self.close(ended, graceful=True)
 
     def close(self, ended: Ended, *, graceful: bool = False) -> None:
-        """Close now and ignore further input. With ``graceful``, written bytes are still
-        delivered.
-        """
+        """Close now and ignore further input. With ``graceful``, written bytes still arrive."""
         self._end(ended)
         if graceful:
             self.transport.close()

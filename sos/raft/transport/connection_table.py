@@ -126,11 +126,12 @@ class ConnectionTable:
 
     def evict_unauthenticated(self) -> None:
         """Close unauthenticated incoming connections until there is a slot for one more."""
-        accepted = [one for one in self.pending if one.wanted is None and one.peer is None]
+        incoming = (connection for connection in self.pending if connection.wanted is None)
+        unauthenticated = [connection for connection in incoming if connection.peer is None]
         most = (
             connection_limit(self._settings.unauthenticated_max, share=_UNAUTHENTICATED_SHARE) - 1
         )
-        for connection in choose_evictions(accepted, _host_of, most=most):
+        for connection in choose_evictions(unauthenticated, _host_of, most=most):
             connection.close(Ended("too many connections without a proof of the cluster key"))
 
     def next_sweep_s(self, now: float) -> float:

@@ -27,8 +27,9 @@ _EPOCH_CODES: Final = frozenset({RefusalCode.OLD_EPOCH, RefusalCode.NEW_EPOCH})
 
 @value()
 class LocalIdentity:
-    """This node's identity. ``cluster_id`` is None until it is formed; ``boot`` counts its
-    starts.
+    """This node's identity.
+
+    ``cluster_id`` is None until the node is formed. ``boot`` counts its starts.
     """
 
     node: NodeId

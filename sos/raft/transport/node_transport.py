@@ -55,9 +55,7 @@ _ACCEPTS_PER_ITERATION: Final = 4
 
 
 class NodeTransport:
-    """The node's connections to its peers. It implements ``Links`` and runs in the loop's
-    thread.
-    """
+    """The node's connections to its peers. It implements ``Links`` and runs on the event loop."""
 
     def __init__(
         self,
@@ -74,8 +72,10 @@ class NodeTransport:
         left_behind: Callable[[int, NodeId], None] | None = None,
         stop: Callable[[BaseException], object] = lambda _: None,
     ) -> None:
-        """``left_behind(epoch, peer)`` is called when a peer shows that a recovery excluded this
-        node. ``stop(error)`` is called when this node has TLS off and its cluster requires TLS.
+        """Create the transport. ``start`` begins accepting and dialing.
+
+        ``left_behind(epoch, peer)`` is called when a peer shows that a recovery excluded this node.
+        ``stop(error)`` is called when this node has TLS off and its cluster requires TLS.
         """
         self.refused_frames = 0  # Counts frames that were forged, replayed, too long or malformed.
         # Counts incoming connections that either side refused or that failed to authenticate.
@@ -243,8 +243,9 @@ class NodeTransport:
         self._joins.set(addresses)
 
     def _knows_cluster(self) -> bool:
-        """Whether a member is connected. A non-member may be corrupt or waiting to be added
-        itself.
+        """Whether a member is connected.
+
+        A non-member does not count, because it may be corrupt, or be waiting to be added itself.
         """
         return not self._policy.members.isdisjoint(self.connections.links)
 
@@ -283,9 +284,7 @@ class NodeTransport:
         self.connections.close_all(Ended("this node formed", is_intended=True))
 
     def send(self, peer: NodeId, frame: bytes, /) -> bool:
-        """Queue a Raft frame for a peer in the same cluster. False means that it will not be
-        sent.
-        """
+        """Queue a Raft frame for a peer in the same cluster. Return False if it is dropped."""
         connection = self.connections.links.get(peer)
         return connection is not None and connection.send(CHANNEL_RAFT, frame)
 
@@ -321,8 +320,9 @@ class NodeTransport:
     def status(
         self, clock_ms: Callable[[NodeId], int | None] = lambda _: None
     ) -> tuple[LinkStatus, ...]:
-        """Return the status of each dialed peer, and of the join addresses if no member is
-        connected.
+        """Return the status of each dialed peer.
+
+        If no member is connected, the result includes the join addresses.
 
         ``clock_ms`` returns a peer's current wall clock if a better estimate than the handshake's
         exists.
