@@ -17,11 +17,13 @@ from sos.raft.steps import RunningStep, Worker
 
 UPDATE_S: Final = 0.5
 _UPDATES_PER_CHECKPOINT: Final = 6
-# A switch costs several syncs, so it needs this many measurements in a row.
+# A change of mode costs several syncs, so it needs this many slow or fast measurements in a row.
 _SLOW_UPDATES: Final = 3
 _FAST_UPDATES: Final = 120
-_EARLY_BYTES: Final = UNSYNCED_BYTES_MAX // 4  # At the limit, the writer would have to wait.
-_ROOM_BYTES: Final = 4 * UNSYNCED_BYTES_MAX  # The free space that is needed beyond the reserve.
+# A checkpoint starts early at this size, because the writer has to wait for one at
+# ``UNSYNCED_BYTES_MAX``.
+_EARLY_CHECKPOINT_BYTES: Final = UNSYNCED_BYTES_MAX // 4
+_FREE_BYTES_MIN: Final = 4 * UNSYNCED_BYTES_MAX  # The free space that is needed beyond the reserve.
 
 
 @dataclass(kw_only=True, eq=False)
@@ -45,8 +47,8 @@ class CheckpointScheduler:
         """Call this every ``UPDATE_S``. Raises: FatalStop if a checkpoint has failed."""
         store = self.store
         self._measure()
-        is_useful = self._is_slow and self._has_room() and self._is_supported()
-        is_wanted = is_useful and self.directory.identity.allows_checkpoints
+        would_help = self._is_slow and self._has_free_space() and self._is_supported()
+        is_wanted = would_help and self.directory.identity.allows_checkpoints
         if is_wanted != store.wants_checkpoints:
             log.info("core.catalog.checkpoints", enabled=is_wanted)
             store.wants_checkpoints = is_wanted
@@ -57,13 +59,14 @@ class CheckpointScheduler:
             self._running = None
         self._unsynced_updates = self._unsynced_updates + 1 if store.unsynced_bytes else 0
         is_due = self._unsynced_updates >= _UPDATES_PER_CHECKPOINT
-        if is_due or store.unsynced_bytes >= _EARLY_BYTES:
+        if is_due or store.unsynced_bytes >= _EARLY_CHECKPOINT_BYTES:
             self._unsynced_updates = 0
             self._running = self.worker.submit(store.take_checkpoint)
-        elif is_useful and not is_wanted:
+        elif would_help and not is_wanted:
             self._running = self.worker.submit(self._exclude_older_releases)
 
     def _measure(self) -> None:
+        """Update ``_is_slow`` once enough consecutive measurements have contradicted it."""
         if (sync_s := self.sync_times.typical_s()) is None:
             return
         is_slow = sync_s >= self.slow_sync_s
@@ -72,8 +75,9 @@ class CheckpointScheduler:
             self._is_slow = is_slow
             self._contrary_updates = 0
 
-    def _has_room(self) -> bool:
-        needed_bytes = _ROOM_BYTES if self.store.wants_checkpoints else 2 * _ROOM_BYTES
+    def _has_free_space(self) -> bool:
+        """Turning checkpoints on needs twice the space of keeping them on, to avoid flapping."""
+        needed_bytes = _FREE_BYTES_MIN if self.store.wants_checkpoints else 2 * _FREE_BYTES_MIN
         return self.space.free_bytes >= self.space.reserve_bytes + needed_bytes
 
     def _is_supported(self) -> bool:
@@ -81,7 +85,10 @@ class CheckpointScheduler:
             return view.level() >= LEVEL_CHECKPOINTS and self.store.supports_checkpoints
 
     def _exclude_older_releases(self) -> None:
-        """A later update tries again if space or descriptors are short."""
+        """Upgrade the identity file, so that releases without checkpoints refuse the directory.
+
+        If disk space or file descriptors are short, a later update tries again.
+        """
         try:
             self.directory.allow_checkpoints()
         except (StartRefused, FatalStop) as error:

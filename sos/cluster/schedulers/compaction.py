@@ -1,4 +1,4 @@
-"""Compacts the catalog's file, at once if the disk is low on space or nearly so.
+"""Compacts the catalog's file. A compaction starts at once if the disk is nearly full.
 
 LMDB reuses the pages of deleted rows, but never returns them to the file system, where blobs need
 the space. ``compaction_turns`` starts the compactions that can wait.
@@ -31,7 +31,8 @@ from sos.cluster.schedulers.snapshot_install import encode_point, installed_at
 from sos.host.storage.io_errors import is_disk_fault
 
 _RETRY_S: Final = 60.0  # Each attempt delays deletes and reads.
-# Uploads can take the copy's space until they are rejected, so a full disk's first retry is early.
+# On a full disk, uploads can take the space that the copy needs, but they are soon rejected and
+# free it again. The first retry therefore comes early.
 _FIRST_RETRY_S: Final = 1.0
 _UPLOAD_CLEANUP_S: Final = 0.5  # An upload that ran out of space deletes its file in this time.
 _RETRY_FACTOR: Final = 100  # Failed automatic attempts take at most 1% of the time.
@@ -64,8 +65,8 @@ class Compaction:
         self._failed_at = -inf
         self._attempt_s = 0.0  # The duration of the last failed attempt.
         self._back_off_s = 0.0  # The wait before an urgent retry. It doubles with each failure.
-        self.outcome: Outcome | None = None  # Of the last compaction.
-        self._live_bytes = 0  # As of the previous check.
+        self.outcome: Outcome | None = None  # The outcome of the last compaction.
+        self._live_bytes = 0  # The live size at the previous check, to detect ongoing deletes.
         self._has_handed_over = False
 
     @property
@@ -118,10 +119,11 @@ class Compaction:
         if self.is_running or not self._disk.is_tight:
             return False
         space = self._store.space()
-        before = self._live_bytes
+        is_shrinking = space.live_bytes < self._live_bytes
         self._live_bytes = space.live_bytes
         return (
-            before <= space.live_bytes <= self._disk.free_bytes - self._disk.floor_bytes
+            not is_shrinking
+            and space.live_bytes <= self._disk.free_bytes - self._disk.floor_bytes
             and self._disk.is_relieved_by(space.free_bytes)
             and self._clock.monotonic() - self._failed_at >= self._back_off_s
         )
@@ -129,7 +131,8 @@ class Compaction:
     def needs_journal_space(self) -> bool:
         """Return whether the journal should give up the entries that it keeps for lagging members.
 
-        They must not take the room of deletes, of encoding, or of the copy that would free space.
+        Those entries must not use the space that deletes or erasure coding need. They must not
+        prevent a compaction either, if the catalog is mostly free pages but its copy does not fit.
         """
         disk = self._disk
         if disk.free_bytes < Purpose.EXCHANGE.kept_bytes(disk.reserve_bytes):
@@ -137,8 +140,9 @@ class Compaction:
         if not disk.is_tight:
             return False
         space = self._store.space()
-        is_too_large = space.live_bytes > disk.free_bytes - disk.floor_bytes
-        return is_too_large and space.free_bytes > space.live_bytes
+        does_copy_fit = space.live_bytes <= disk.free_bytes - disk.floor_bytes
+        is_mostly_free = space.free_bytes > space.live_bytes
+        return is_mostly_free and not does_copy_fit
 
     async def wait(self) -> None:
         """Wait until no compaction thread reads the catalog."""
@@ -207,7 +211,8 @@ class Compaction:
         try:
             point = installed_at(self._store.boundary)
             self._store.install_snapshot(file, b"" if point is None else encode_point(point))
-        # Only a read can raise this. After the first modification, errors are FatalStop.
+        # An OSError can only come from a read, so the catalog is unchanged. Once the install has
+        # modified anything, it raises FatalStop instead.
         except OSError as error:
             return _failure_reason(error, file)
         return None

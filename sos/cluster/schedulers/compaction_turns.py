@@ -1,8 +1,8 @@
 """Schedules the compactions that can wait, so that the members run them one after the other.
 
-A member that wants to compact announces that to its peers. Every member then names the member
-whose turn it is, and a member starts once all its connected peers name it. An idle cluster sends
-no messages.
+A member that needs a compaction announces that to its peers. Each member then announces which
+member should compact next, and a member starts once all its connected peers have chosen it. An idle
+cluster sends no messages.
 
 The order protects only latency. A compacting member still stores log entries and votes, so members
 that cannot reach each other may safely compact at the same time.
@@ -42,7 +42,8 @@ _REQUESTS_KEPT: Final = 8
 class IdleSpace:
     """Detects a catalog that is mostly free pages, and whose size has settled.
 
-    Deletes that continue would free more, and writes that continue would use the pages again.
+    A compaction waits until the size is stable, because ongoing deletes would free more pages, and
+    ongoing writes would reuse them.
     """
 
     def __init__(self, clock: Clock, *, settle_s: float) -> None:
@@ -80,7 +81,7 @@ class CompactionTurns:
         peers: Callable[[], Sequence[NodeId]],
         send: Callable[[str, bytes], object],
     ) -> None:
-        """``peers`` returns the connected members whose release takes turns."""
+        """``peers`` returns the connected members whose release supports this protocol."""
         self._node = node
         self._compaction = compaction
         self._store = store
@@ -189,7 +190,7 @@ class CompactionTurns:
             self._send(node, CompactionRequest(request).encode())
 
     def take_request(self, request: str) -> None:
-        """Handle a COMPACTION_REQUEST message. The state is the answer, also to a repeated one."""
+        """Handle a COMPACTION_REQUEST, even a repeated one, by announcing this node's state."""
         if request not in self._requests:
             self._requests.append(request)
             self._is_requested = True

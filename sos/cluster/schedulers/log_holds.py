@@ -26,8 +26,8 @@ _CAUGHT_UP_ENTRIES: Final = 100  # Fewer entries than any journal retains.
 
 @dataclass(slots=True)
 class _Hold:
-    fetch: int
-    index: int
+    fetch: int  # Identifies one download, so that a renewal differs from a new request.
+    index: int  # The first entry that the log must keep.
     until_s: float
 
 
@@ -58,7 +58,7 @@ class LogHolds:
             # A snapshot also carries the entry before its last one, so hold one more.
             index = min(self._store.durable_index, self._raft.applied_index) - 1
             self._holds[peer] = _Hold(fetch, index, until_s)
-        self._apply()
+        self._update_log()
 
     def update(self, applied: Callable[[NodeId], int | None]) -> None:
         """Advance the holds of members that installed their snapshot, and release finished holds.
@@ -70,18 +70,18 @@ class LogHolds:
             return
         now = self._clock.monotonic()
         for peer, hold in list(self._holds.items()):
-            index = applied(peer)
-            is_installed = index is not None and index > hold.index
+            peer_index = applied(peer)
+            is_installed = peer_index is not None and peer_index > hold.index
             if is_installed:
-                assert index is not None
-                hold.index = index
+                assert peer_index is not None
+                hold.index = peer_index
                 hold.until_s = now + _HELD_S
-            behind = self._raft.applied_index - hold.index
-            if hold.until_s <= now or (is_installed and behind <= _CAUGHT_UP_ENTRIES):
+            lag_entries = self._raft.applied_index - hold.index
+            if hold.until_s <= now or (is_installed and lag_entries <= _CAUGHT_UP_ENTRIES):
                 del self._holds[peer]
-        self._apply()
+        self._update_log()
 
-    def _apply(self) -> None:
+    def _update_log(self) -> None:
         index = min((hold.index for hold in self._holds.values()), default=None)
         if index != self._held_from:
             log.info("core.log.held", from_index=index, members=sorted(self._holds))
