@@ -62,8 +62,9 @@ class _Totals:
     blobs: int = 0
     blob_bytes: int = 0
     forgotten: int = 0
-    # Sums of blob id hashes over all references and over all reference counts. Comparing them
-    # checks the counts without any memory per blob.
+    # Two sums of blob id hashes. ``references`` adds a hash for each reference, and ``counts`` adds
+    # it as often as the blob's row says. Equal sums confirm the reference counts without any memory
+    # per blob.
     references: int = 0
     counts: int = 0
     manifest_references: int = 0  # The same two sums over upload ids.
@@ -83,7 +84,7 @@ class _Totals:
     missing: Counter[NodeId] = field(default_factory=Counter)
     missing_bytes: Counter[NodeId] = field(default_factory=Counter)
     discarded_lists: frozenset[NodeId] = frozenset()
-    copies: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
+    missing_counters: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
 
 
 def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[int], None]) -> bool:
@@ -105,7 +106,7 @@ def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[in
                 state = records.decode_state(row_key, value)
                 continue
             totals.record_sum += record_hash(value)
-            missing = _take(transaction, totals, row_key, value)
+            row_problem = _take(transaction, totals, row_key, value)
         except Corruption as error:
             report("", str(error))
             is_intact = False
@@ -114,8 +115,8 @@ def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[in
             report(keys.describe(row_key), f"cannot be decoded: {error}")
             is_intact = False
             continue
-        if missing:
-            report(keys.describe(row_key), missing)
+        if row_problem:
+            report(keys.describe(row_key), row_problem)
             is_intact = False
     if state is None:
         report("", "the state row with the applied index is missing")
@@ -134,7 +135,7 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         return _take_object(transaction, totals, row_key, value)
     if table == keys.BUCKET:
         bucket = records.decode_bucket(row_key, value)
-        if is_staging(bucket.name):  # The catalog's totals omit its rows.
+        if is_staging(bucket.name):  # The catalog's totals omit the objects of a staging bucket.
             totals.objects -= bucket.object_count
             totals.object_bytes -= bucket.size_bytes
         else:
@@ -167,8 +168,8 @@ def _take(transaction: Transaction, totals: _Totals, row_key: bytes, value: byte
         return _take_missing_replica(transaction, totals, row_key, value)
     elif table == keys.MEMBER:
         node = NodeId(row_key[keys.PREFIX_BYTES :].decode())
-        copies = records.decode_member(node, row_key, value)
-        totals.copies[node] = copies.blobs_missing, copies.bytes_missing
+        counters = records.decode_member(node, row_key, value)
+        totals.missing_counters[node] = counters.blobs_missing, counters.bytes_missing
     elif row_key == keys.DROPPING_KEY:  # This row sorts before the missing replicas.
         totals.discarded_lists = frozenset(records.decode_nodes(row_key, value))
     elif table == keys.SETTING:
@@ -213,7 +214,8 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
         record = upload_records.decode_upload(row_key, value)
         totals.uploads += 1
         if transaction.get(keys.abandoned_key(record.bucket_id)) is not None:
-            totals.uploads_of_buckets += 1  # The counter was deleted with the bucket.
+            # The bucket was deleted, and with it the counter that included this upload.
+            totals.uploads_of_buckets += 1
     elif table in (keys.UPLOADS_OF, keys.UPLOADS_OF_DEEP):
         if not is_pointer(row_key, keys.UPLOADS):
             uploads = upload_records.decode_uploads_of(row_key, value)
@@ -236,7 +238,11 @@ def _take_upload(transaction: Transaction, totals: _Totals, row_key: bytes, valu
 
 
 def _take_manifest(transaction: Transaction, totals: _Totals, row_key: bytes, value: bytes) -> str:
-    """Count one reference for a manifest that is in use, and the others for its count's row."""
+    """Add a manifest's reference count to the totals.
+
+    A manifest that is not being released counts as one reference. A row of ``MANIFEST_REFERENCES``
+    exists only for a shared manifest, and contributes the further references.
+    """
     upload = UploadId(row_key[keys.PREFIX_BYTES :])
     is_released = transaction.get(keys.releasing_key(upload)) is not None
     if row_key.startswith(keys.MANIFEST):
@@ -272,12 +278,12 @@ def _take_reference(
     if blob is None:
         return ""
     totals.references += _blob_hash(blob)
-    is_there = (
+    has_row = (
         RowReader(transaction).inline_row(blob) is not None
         if inline
         else transaction.get(keys.blob_key(blob)) is not None
     )
-    if not is_there:
+    if not has_row:
         return f"references the blob {blob.hex()}, which has no row"
     return ""
 
@@ -352,9 +358,9 @@ def _compare(totals: _Totals, state: CatalogState) -> list[str]:
     for node, (blobs, size_bytes) in totals.holders.missing_replicas().items():
         totals.missing[node] += blobs
         totals.missing_bytes[node] += size_bytes
-    for node in totals.copies.keys() | totals.missing.keys():
+    for node in totals.missing_counters.keys() | totals.missing.keys():
         found_missing = totals.missing[node], totals.missing_bytes[node]
-        if found_missing != totals.copies.get(node, (0, 0)):
+        if found_missing != totals.missing_counters.get(node, (0, 0)):
             problems.append(
                 f"missing replicas of {node}: the rows give {found_missing}, unlike the counters"
             )

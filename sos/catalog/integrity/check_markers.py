@@ -17,13 +17,13 @@ from sos.host.filesystem.anchor import anchored, overwrite
 from sos.host.filesystem.files import open_file
 
 MARK_NAME: Final = "suspect"
-_CRASH_NAME: Final = "crash"  # It counts only if it is not empty.
+_CRASH_NAME: Final = "crash"  # A crash writes its traceback here. An empty file requests nothing.
 _CORRUPT_BODIES_NAME: Final = "rotten"
 
 
 def suspect(catalog: Path) -> None:
     """Request a full check. In this module, ``catalog`` is the catalog's directory."""
-    _leave(catalog / MARK_NAME)
+    _create(catalog / MARK_NAME)
 
 
 def record_crashes(catalog: Path) -> None:
@@ -57,7 +57,7 @@ def clear(catalog: Path) -> None:
 
 def note_corrupt_bodies(catalog: Path) -> None:
     """Record that the startup check tolerated corrupt inline bodies."""
-    _leave(catalog / _CORRUPT_BODIES_NAME)
+    _create(catalog / _CORRUPT_BODIES_NAME)
 
 
 def has_corrupt_bodies(catalog: Path) -> bool:
@@ -69,7 +69,7 @@ def clear_corrupt_bodies(catalog: Path) -> None:
     _remove(catalog / _CORRUPT_BODIES_NAME)
 
 
-def _leave(mark: Path) -> None:
+def _create(mark: Path) -> None:
     with suppress(OSError):
         overwrite(mark, b"")
 

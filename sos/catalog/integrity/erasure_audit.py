@@ -11,7 +11,7 @@ from sos.catalog.store.row_reader import RowReader
 
 
 class ErasureAudit:
-    """Collects the totals of one scan. The scan counts ``index_rows``."""
+    """Collects the totals of one scan. The caller counts the index's rows in ``index_rows``."""
 
     def __init__(self, rows: RowReader) -> None:
         self._rows = rows
@@ -29,10 +29,8 @@ class ErasureAudit:
         elif blob.scheme is not None:
             if blob.holders or len(set(blob.nodes)) != len(blob.nodes):
                 return "is encoded, but lists a replica, or two fragments on one node"
-            if (
-                sum(self._rows.has_blob_file(one.blob) for one in blob.fragments)
-                != blob.scheme.total
-            ):
+            row_count = sum(self._rows.has_blob_file(fragment.blob) for fragment in blob.fragments)
+            if row_count != blob.scheme.total:
                 return "lacks the row of a fragment"
         elif self._state.admits(blob):
             if self._rows.stored(ENCODABLE_BLOBS + blob.blob) is not None:

@@ -62,7 +62,9 @@ class Leaf(NamedTuple):
 
         Raises: Corruption unless a search finds every row, struct.error.
         """
-        page = self.page + b"\0"  # An overlong last value must not be cut to its right size.
+        # With this extra byte, a last value whose size is corrupt and too large fails its checksum,
+        # instead of being cut to the right size at the end of the page.
+        page = self.page + b"\0"
         read_node = _NODE.unpack_from
         node_bytes = _NODE.size
         all_keys: list[bytes] = []
@@ -180,6 +182,8 @@ def _large_values(leaf: bytes) -> Iterator[tuple[int, int, bytes]]:
 
 
 class _Pages:
+    """Walks a file's pages and *claims* each one. A page that is claimed twice is corruption."""
+
     def __init__(
         self,
         descriptor: int,
@@ -202,13 +206,14 @@ class _Pages:
         # The file is too small to list that many free pages.
         if last > self._file_bytes // _NUMBER.size:
             raise Corruption(f"page {last} is not a plausible last page")
-        self._is_taken = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
+        self._is_claimed = bytearray(b"\x01" * _META_PAGES).ljust(last + 1, b"\x00")
 
     def check(self) -> Iterator[Leaf | LargeRow]:
         large: list[tuple[int, int, bytes]] = []
         for leaf in self._leaves(self._root):
             yield leaf
-            if not _has_only_small_values(leaf.page, _nodes_of(leaf.page)):  # This saves most time.
+            # Most leaves have no large value, and this check is much faster than parsing each node.
+            if not _has_only_small_values(leaf.page, _nodes_of(leaf.page)):
                 large.extend(_large_values(leaf.page))
             if len(large) >= PAGES_PER_PASS:
                 yield from self._large_rows(large)
@@ -219,26 +224,24 @@ class _Pages:
 
     def _large_rows(self, values: list[tuple[int, int, bytes]]) -> Iterator[LargeRow]:
         for first, size_bytes, row_key in sorted(values):
-            claimed_bytes = self._take_overflow(first) * self._page_bytes
+            claimed_bytes = self._claim_overflow(first) * self._page_bytes
             offset = first * self._page_bytes + _HEAD.size
             yield LargeRow(row_key, self._read_bytes(offset, min(size_bytes, claimed_bytes)))
 
     def lacks_only_free(self) -> bool:
         whole = self._file_bytes // self._page_bytes
-        return sum(number >= whole for number in self._free()) == len(self._is_taken) - whole
+        return sum(number >= whole for number in self._free()) == len(self._is_claimed) - whole
 
     def _free(self) -> Iterator[int]:
-        """Claim the free pages and the pages of the free list. Return the numbers of the free
-        pages.
-        """
+        """Claim the free pages and the pages of the free list, and yield the free pages."""
         records = (value for leaf in self._leaves(self._free_root) for value in self._values(leaf))
         for offset, size_bytes in records:
             (count,) = _NUMBER.unpack(pread(self._descriptor, _NUMBER.size, offset))
-            if count >= min(size_bytes // _NUMBER.size, len(self._is_taken)):
+            if count >= min(size_bytes // _NUMBER.size, len(self._is_claimed)):
                 raise Corruption(f"a free-list record is too short for {count} pages")
             listed = pread(self._descriptor, count * _NUMBER.size, offset + _NUMBER.size)
             for (number,) in _NUMBER.iter_unpack(listed):
-                self._take(number)
+                self._claim(number)
                 yield number
 
     def _leaves(self, root: int) -> Iterator[Leaf]:
@@ -248,7 +251,7 @@ class _Pages:
     def _descend(self, level: list[_Subtree]) -> Iterator[Leaf]:
         below: list[_Subtree] = []
         for number, low, high in sorted(level):
-            page = self._take_own(number)
+            page = self._claim_and_read(number)
             _, flags, _ = _HEAD.unpack_from(page)
             if self._is_strict and flags not in (_BRANCH, _LEAF):
                 raise Corruption(f"page {number} has unknown flags")
@@ -269,30 +272,34 @@ class _Pages:
             if not flags & _BIG:
                 yield leaf.number * self._page_bytes + at + _NODE.size + key_bytes, size_bytes
         for first, size_bytes, _ in _large_values(leaf.page):
-            self._take_overflow(first)
+            self._claim_overflow(first)
             yield first * self._page_bytes + _HEAD.size, size_bytes
 
-    def _take_overflow(self, first: int) -> int:
+    def _claim_overflow(self, first: int) -> int:
         """Claim the pages of a large value, and return their count."""
-        count: int = _OVERFLOW_HEAD.unpack_from(self._take_own(first))[1]
+        count: int = _OVERFLOW_HEAD.unpack_from(self._claim_and_read(first))[1]
         for following in range(first + 1, first + count):
-            self._take(following)
+            self._claim(following)
         return count
 
-    def _take_own(self, number: int) -> bytes:
-        """Claim a page whose header must hold its own number, because a write frees that number."""
-        self._take(number)
+    def _claim_and_read(self, number: int) -> bytes:
+        """Claim and read a page, and check that its header holds its own number.
+
+        When LMDB rewrites a page, it frees the number in the header. A wrong number would therefore
+        free another page that is still in use.
+        """
+        self._claim(number)
         page = self._read(number)
         if _NUMBER.unpack_from(page) != (number,):
             raise Corruption(f"page {number} has the wrong number in its header")
         return page
 
-    def _take(self, number: int) -> None:
-        if number >= len(self._is_taken):
+    def _claim(self, number: int) -> None:
+        if number >= len(self._is_claimed):
             raise Corruption(f"page {number} is referenced but is beyond the last page")
-        if self._is_taken[number]:
+        if self._is_claimed[number]:
             raise Corruption(f"page {number} is referenced twice, as free or in use")
-        self._is_taken[number] = True
+        self._is_claimed[number] = True
 
     def _read(self, number: int) -> bytes:
         return self._read_bytes(number * self._page_bytes, self._page_bytes)
@@ -302,7 +309,9 @@ class _Pages:
         if offset - start != self._window_at:
             self._window_at = offset - start
             self._window = b""
-            with suppress(OSError):  # A bad sector counts only if a page in use lies on it.
+            # A failed read of the window is retried below for just the requested bytes. A bad
+            # sector therefore matters only if the walk needs a page on it.
+            with suppress(OSError):
                 self._window = pread(self._descriptor, WINDOW_BYTES, self._window_at)
             self._on_progress()
         if start + size_bytes > len(self._window):

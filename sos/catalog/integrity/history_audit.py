@@ -40,7 +40,8 @@ class HistoryAudit:
         self._rows = rows
         self._kept: dict[int, History] = {}
         self._found: Counter[tuple[int, str]] = Counter()  # By bucket id and field of ``History``.
-        self._surplus: Counter[bytes] = Counter()  # The rows of an index that nothing accounts for.
+        # For each index, its rows minus the rows that before-images and snapshots account for.
+        self._surplus: Counter[bytes] = Counter()
 
     def take_bucket(self, bucket: BucketRecord) -> str:
         is_busy = bucket.switch is not None or bucket.name.startswith(HIDDEN_PREFIX)
@@ -90,7 +91,7 @@ class HistoryAudit:
             return self._take_mirror(row_key, value)
         if is_pointer(row_key, IMAGE_KEYS):
             records.decode_pointer(row_key, value)
-        else:  # The row is decoded when its before-image or snapshot is taken.
+        else:  # The audit of the row's before-image or snapshot decodes it.
             is_key = row_key.startswith(IMAGE_KEYS)
             self._surplus[IMAGE_KEYS.root if is_key else row_key[: keys.PREFIX_BYTES]] += 1
         return ""

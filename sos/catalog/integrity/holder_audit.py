@@ -24,7 +24,7 @@ _Set = tuple[tuple[NodeId, ...], Scheme | None]
 
 
 class HolderAudit:
-    """Collects the totals of one scan. Its memory follows the number of holder sets."""
+    """Collects the totals of one scan. Its memory use grows with the number of holder sets."""
 
     def __init__(self, transaction: Transaction) -> None:
         self._transaction = transaction
@@ -84,11 +84,13 @@ class HolderAudit:
             problems.append(
                 f"holder index: it has {self._index_rows} rows for {self._blobs.total()} blobs"
             )
-        for one in sorted(self._blobs.keys() | self._counters.keys(), key=lambda s: set_key(*s)):
-            found = self._blobs[one], self._bytes[one]
-            if found != self._counters.get(one):
+        holder_sets = self._blobs.keys() | self._counters.keys()
+        for holders, scheme in sorted(holder_sets, key=lambda holder_set: set_key(*holder_set)):
+            found = self._blobs[holders, scheme], self._bytes[holders, scheme]
+            counted = self._counters.get((holders, scheme))
+            if found != counted:
                 problems.append(
-                    f"blobs held by {', '.join(one[0]) or 'no node'}: the rows give {found}, "
-                    f"but the counter gives {self._counters.get(one)}"
+                    f"blobs held by {', '.join(holders) or 'no node'}: the rows give {found}, "
+                    f"but the counter gives {counted}"
                 )
         return problems

@@ -1,8 +1,9 @@
 """Confirms with several processes that a large catalog is intact.
 
-The caller reads the pages in file order, verifies the large rows, and forks a child for each run of
-leaves. The child reads nothing. It verifies the rows, their order, and that they lie in the key
-range which the branches give their leaf, so that a search finds them.
+The parent reads the pages in file order, verifies the large rows, and forks a child for each run of
+leaves. A child inherits its leaves in memory and does no I/O on the file. It verifies each row's
+checksum, the order of the rows, and that they lie in the key range that the branch pages assign to
+their leaf, so that a search finds them.
 """
 
 from __future__ import annotations
@@ -33,8 +34,9 @@ def scan_in_parallel(
 ) -> int | None:
     """Verify every row and page of ``file``, and return the record sum, or None after any failure.
 
-    No process may write the file. This forks, so the caller must have no open LMDB environment.
-    Unless the sum is right, the caller scans in its own process, and that scan reports the finding.
+    No process may write the file. This forks, so the caller must have no open LMDB environment. If
+    the result is None or differs from the stored sum, the caller must repeat the scan in its own
+    process, which then reports the damage.
     """
     run: list[Leaf] = []
     total = 0

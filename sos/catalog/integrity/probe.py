@@ -101,8 +101,14 @@ def probe(
                 listed = tuple(member.node for member in view.members())
                 on_progress()
                 if is_small:
-                    spares = will_serve and len(listed) > 1 and not is_suspect
-                    _check_all(view, path, scanned_sum, on_progress, spares=spares)
+                    tolerates_bad_bodies = will_serve and len(listed) > 1 and not is_suspect
+                    _check_all(
+                        view,
+                        path,
+                        scanned_sum,
+                        on_progress,
+                        tolerates_bad_bodies=tolerates_bad_bodies,
+                    )
                 elif is_suspect:
                     _check_suspect(view, path, scanned_sum, on_progress)
                 else:
@@ -127,7 +133,7 @@ def _read_in_file_order(
         from sos.catalog.integrity.parallel_scan import scan_in_parallel
 
         return scan_in_parallel(file, min(usable_cpus(), _PROCESSES_MAX), on_progress)
-    # The scan reports an error if it needs the page.
+    # A read error is ignored here. The later scan reports it if it needs that page.
     with suppress(OSError), file.open("rb", buffering=0) as opened:
         while opened.read(MIB):
             on_progress()
@@ -139,7 +145,8 @@ def probe_outcome(
 ) -> tuple[int, bytes]:
     """Run ``probe``. Return 0 and the members' names, or an exit code and the finding."""
     try:
-        code, text = 0, " ".join(probe(directory, will_serve=will_serve, on_progress=on_progress))
+        text = " ".join(probe(directory, will_serve=will_serve, on_progress=on_progress))
+        code = 0
     except NewerFormat as error:
         code = error.exit_code
         text = str(error)
@@ -164,24 +171,25 @@ def _check_all(
     scanned_sum: int | None,
     on_progress: Callable[[], object],
     *,
-    spares: bool = False,
+    tolerates_bad_bodies: bool = False,
 ) -> None:
-    """Check everything. Raises: Corruption, OSError.
+    """Verify every row and every page. Raises: Corruption, OSError.
 
-    ``scanned_sum`` is the result of a parallel scan, which includes the pages. ``spares`` tolerates
-    corrupt inline bodies.
+    ``scanned_sum`` is the result of a parallel scan, which has also checked the pages. If that sum
+    is right, the rows are not read again.
     """
 
-    # All members start at once after a power loss. If one corrupt body forced a rebuild, unnoticed
-    # bit rot on two of three members would leave no majority.
-    def spare(bad: CorruptRow) -> bool:
-        if not (spares and is_inline_body(bad.row_key, bad.value)):
+    # A starting node can repair a corrupt inline body from another member, so such a body must not
+    # force a rebuild. All members start at once after a power loss, and unnoticed bit rot on two of
+    # three members would then leave no majority.
+    def is_tolerated(bad: CorruptRow) -> bool:
+        if not (tolerates_bad_bodies and is_inline_body(bad.row_key, bad.value)):
             return False
         check_markers.note_corrupt_bodies(path.parent)
         return True
 
     if scanned_sum != view.digests().record_sum:
-        check_sum(view, path, spare, on_progress)
+        check_sum(view, path, is_tolerated, on_progress)
         check_pages(path / DATA_FILE, on_progress)
     else:
         view.check_ends()  # The parallel scan did not search through LMDB.
@@ -201,8 +209,9 @@ def _check_suspect(
 
 
 def check_running(directory: Path, on_progress: Callable[[], object] = lambda: None) -> None:
-    """Verify every record in one view, and their sum. Raises: Corruption, Unavailable,
-    LmdbError.
+    """Verify every record of a live catalog, and their sum, in one view.
+
+    Raises: Corruption, Unavailable, LmdbError.
     """
     with closing(CatalogReader(directory)) as reader, reader.view() as view:
         check_sum(view, directory, on_progress=on_progress)

@@ -4,8 +4,8 @@ Each corrupt body is taken from another member's catalog if an intact one is giv
 body becomes a blob without holders. Its objects then remain, fail reads with an integrity error,
 and are listed by the scrub.
 
-Only a sole survivor may do this. The result differs from every other survivor's catalog, and an
-intact catalog could lose the digest comparison against it.
+Only a sole survivor may do this. The repaired catalog differs from that of every other survivor. If
+members then compared their digests, an intact catalog could be judged the corrupt one.
 
 ``python -m sos.catalog.integrity.repair DIR [FILE...]`` writes the next generation without
 switching to it, and prints a ``CatalogRepairResult`` as JSON. As with ``probe``, LMDB can kill the
@@ -73,23 +73,24 @@ def repair_catalog(directory: Path, others: Sequence[View]) -> CatalogRepairResu
         closing(open_writer(path, expected_bytes=used_bytes(old))) as new,
     ):
         check_length(old, file)
-        copied, left_out = _copy_intact(begin(old), new)
+        copied_sum, skipped_sum = _copy_intact(begin(old), new)
         with View(begin(new), 0) as view:
             check_format(view)
             state = view.state()
-        adds_up = (copied + left_out) % SUM_MODULUS == state.record_sum
+        is_sum_right = (copied_sum + skipped_sum) % SUM_MODULUS == state.record_sum
         transaction = begin(new, write=True)
-        repair = BodyRepair(RowWriter(transaction, replace(state, record_sum=copied)))
-        found, count = repair.repair_missing(others)
-        # A wrong sum is tolerated only if a body was damaged, since its checksum may be damaged
-        # too.
-        if not (adds_up or found or count):
+        repair = BodyRepair(RowWriter(transaction, replace(state, record_sum=copied_sum)))
+        restored_count, lost_count = repair.repair_missing(others)
+        # The record sum adds up the rows' stored checksums. If a body was damaged, its checksum may
+        # be damaged too, which explains a wrong sum. Without such a body, a wrong sum means that
+        # other rows are missing or stale.
+        if not (is_sum_right or restored_count or lost_count):
             raise Corruption("records are missing or stale")
         audit(transaction, _refuse, lambda number: _report_progress("checking", number))
         transaction.commit()
         new.sync(True)
     sync_path(path)
-    return CatalogRepairResult(state.index, state.term, count, adds_up)
+    return CatalogRepairResult(state.index, state.term, lost_count, is_sum_right)
 
 
 def _copy_intact(source: Transaction, target: Environment) -> tuple[int, int]:
@@ -98,20 +99,20 @@ def _copy_intact(source: Transaction, target: Environment) -> tuple[int, int]:
     Raises: Corruption.
     """
     rows = enumerate(rows_of(source, b"", b"\x00"))
-    copied = 0
-    left_out = 0
+    copied_sum = 0
+    skipped_sum = 0
     while page := list(islice(rows, _ROWS)):
         transaction = begin(target, write=True)
         for number, (row_key, value) in page:
             _report_progress("copying", number)
             if _is_damaged_body(row_key, value):
-                left_out += int.from_bytes(value[:CHECKSUM_BYTES], "big")
+                skipped_sum += int.from_bytes(value[:CHECKSUM_BYTES], "big")
             elif not transaction.put(row_key, value, append=True):
                 raise Corruption(f"{keys.describe(row_key)}: out of order")
             elif row_key != keys.STATE_KEY:
-                copied += record_hash(value)
+                copied_sum += record_hash(value)
         transaction.commit()
-    return copied, left_out
+    return copied_sum, skipped_sum
 
 
 def _is_damaged_body(row_key: bytes, value: bytes) -> bool:
@@ -131,22 +132,24 @@ class BodyRepair:
         self._blobs = BlobRowWriter(rows)
 
     def repair_missing(self, others: Sequence[View]) -> tuple[int, int]:
-        """Replace the missing inline bodies. Return how many were found and how many are lost."""
-        naming: dict[tuple[BlobId, int], list[_Reference]] = {}
+        """Replace the missing inline bodies. Return the numbers of restored and lost bodies."""
+        references_by_body: dict[tuple[BlobId, int], list[_Reference]] = {}
         for row_key, record in self._rows_without_body():
             assert record.blob is not None
-            naming.setdefault((record.blob, body_size(record)), []).append((row_key, record))
-        found = 0
-        for (blob, size_bytes), rows in naming.items():
+            references_by_body.setdefault((record.blob, body_size(record)), []).append(
+                (row_key, record)
+            )
+        restored_count = 0
+        for (blob, size_bytes), rows in references_by_body.items():
             body = _intact_body(others, blob)
             if body is not None and len(body) == size_bytes:
                 self._blobs.perform(AddInline(blob, body))
                 self._blobs.perform(SetInlineCount(blob, len(rows)))
-                found += 1
+                restored_count += 1
             else:
                 self._mark_lost(blob, size_bytes, rows)
         self._rows.finish()
-        return found, len(naming) - found
+        return restored_count, len(references_by_body) - restored_count
 
     def _mark_lost(self, blob: BlobId, size_bytes: int, rows: Sequence[_Reference]) -> None:
         """Turn a lost inline body into a blob without holders."""
@@ -205,7 +208,8 @@ def main() -> int:
         with ExitStack() as stack:
             opened = [stack.enter_context(closing(open_copy(file))) for file in files]
             result = repair_catalog(
-                directory, [stack.enter_context(View(begin(one), 0)) for one in opened]
+                directory,
+                [stack.enter_context(View(begin(environment), 0)) for environment in opened],
             )
     except (Corruption, LmdbError, OSError, Unavailable) as error:
         sys.stdout.write(f"{error}\n")

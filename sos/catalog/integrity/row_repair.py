@@ -12,9 +12,10 @@ from sos.catalog.schema import keys
 from sos.catalog.schema.records import CHECKSUM_BYTES, bad_row, is_sealed
 from sos.catalog.store.environment import Transaction
 
-# More damage than this suggests a page that two rows share or a misdirected write, and LMDB must
-# not free such pages. Damage that is all zeros indicates lost sectors, because a page in use begins
-# with its number.
+# The most wrong bytes in a row that is still repaired in place. Larger damage suggests a
+# misdirected write, or a page that two rows share. Rewriting the row would make LMDB free that
+# page, which could destroy other data. Zeros are tolerated in any amount: they indicate lost
+# sectors, because another page in use would begin with its number.
 _CORRUPT_BYTES_MAX: Final = 512
 
 
@@ -28,8 +29,9 @@ def inline_body_error(error: Corruption) -> CorruptRow | None:
 def is_original(row_key: bytes, *, corrupt: bytes, offered: bytes) -> bool:
     """Return whether ``offered`` is the original of ``corrupt``, and the damage is confined to it.
 
-    The other member can be at another index and have another reference count. Therefore either the
-    checksum or all the other bytes must match.
+    The other member may be at another log index, where the body has another reference count. An
+    intact ``offered`` is therefore not enough: either its checksum or all its other bytes must
+    equal those of the corrupt row.
     """
     if len(offered) != len(corrupt) or not is_sealed(row_key, offered):
         return False

@@ -80,7 +80,7 @@ async def _scan(
 
 
 async def _output_of(child: subprocess.Popen[bytes], on_progress: Callable[[], object]) -> bytes:
-    """Wait for the child for as long as it sends steps. Raises: TimeoutError."""
+    """Return the child's output. Raises: TimeoutError if the child stops reporting progress."""
     steps = 0
 
     def count_step() -> None:
