@@ -1,4 +1,4 @@
-"""Sums up the redundancy of all blobs from their holder sets. Pure.
+"""Counts the blobs in each state of redundancy, from their holder sets. Pure.
 
 Status and the removal of a member both rely on this one count. See
 docs/internals/blob-lifecycle.md, "The census".
@@ -47,21 +47,29 @@ class Scope(Struct, frozen=True):
     def redundancy(
         self, *, only_compared: bool = False, without: NodeId | None = None
     ) -> Redundancy:
-        members = [one for one in self.members if one.node != without]
+        """Return the redundancy rules for this scope.
+
+        ``only_compared`` treats a member as unreachable until its inventory has been compared with
+        the catalog. ``without`` leaves out a member, as if it were already removed.
+        """
+        members = [member for member in self.members if member.node != without]
         nodes = (NodePlacement(name=name_of(m.node), zone=m.zone, is_out=m.is_out) for m in members)
-        reachable = [one for one in members if one.is_reachable]
+        reachable = [member for member in members if member.is_reachable]
         return Redundancy(
             PlacementPolicy(replicas=self.replicas, nodes=tuple(nodes)),
             members,
-            reachable=[one.node for one in reachable if one.is_compared or not only_compared],
-            full=[one.node for one in members if one.is_full],
+            reachable=[
+                member.node for member in reachable if member.is_compared or not only_compared
+            ],
+            full=[member.node for member in members if member.is_full],
         )
 
 
 class Departure(NamedTuple):
     """The blobs that still depend on a leaving member.
 
-    ``short`` can be restored from a reachable member, and ``stranded`` cannot.
+    ``short`` counts the readable blobs that need more replicas before the member can be removed.
+    ``stranded`` counts the member's blobs that are unreadable now, and so cannot be repaired.
     """
 
     short: int = 0
@@ -80,15 +88,16 @@ class EncodedBlobs(Struct, kw_only=True):
 
     blob_count: int = 0
     size_bytes: int = 0
-    raw_bytes: int = 0  # Of the fragments on members.
+    raw_bytes: int = 0  # The size of the fragments that members hold.
     to_convert: int = 0  # The blobs in another scheme than the cluster's.
-    fragments_max: int = 0  # Of the widest scheme that a readable blob has.
+    fragments_max: int = 0  # The most fragments that the scheme of any readable blob has.
 
 
 class Census(Struct, kw_only=True):
-    """Numbers of blobs. The default means that nothing is counted yet.
+    """The number of blobs in each state of redundancy. None means that a figure is unknown.
 
-    A figure is also None if it is good only because of members that have not been compared.
+    A figure is unknown before the first count. It is also unknown if it looks healthy only because
+    of members whose inventory has not been compared, since those may lack listed replicas.
     """
 
     under_replicated: int | None = None
@@ -98,8 +107,8 @@ class Census(Struct, kw_only=True):
     surplus: int | None = None
     lost: int | None = None
     encoded: EncodedBlobs | None = None
-    # Of the least replicated blob or, without blobs, of the next one. An encoded blob counts as the
-    # number of replicas that survives as many failures.
+    # The replicas and zones of the least replicated blob or, in an empty store, of the next upload.
+    # An encoded blob counts as the number of replicas that would survive as many failures.
     fewest_replicas: int | None = None
     fewest_zones: int | None = None
     held: dict[NodeId, int] = {}  # The unreachable blobs on each unreachable member, if known.
@@ -109,7 +118,7 @@ class Census(Struct, kw_only=True):
 
 
 class _Risk:
-    """The figures that are counted twice: on the reachable members, and on the compared ones."""
+    """The figures that a census counts twice: for all reachable members, and for compared ones."""
 
     def __init__(self, redundancy: Redundancy) -> None:
         self._redundancy = redundancy
@@ -117,21 +126,21 @@ class _Risk:
         self.failures: set[int] = set()
         self.zone_failures: set[int] = set()
 
-    def add(self, one: HolderSet) -> None:
-        redundancy = self._redundancy.of(one.scheme)
-        holders = one.holders
+    def add(self, holder_set: HolderSet) -> None:
+        redundancy = self._redundancy.of(holder_set.scheme)
+        holders = holder_set.holders
         if redundancy.is_under_replicated(holders):
-            self.under_replicated += one.blob_count
+            self.under_replicated += holder_set.blob_count
         if redundancy.is_at_risk(holders):
-            self.at_risk += one.blob_count
+            self.at_risk += holder_set.blob_count
         if not redundancy.is_readable(holders):
-            self.unreachable += one.blob_count
+            self.unreachable += holder_set.blob_count
         self.failures.add(redundancy.failures_survived(holders))
         self.zone_failures.add(redundancy.zone_failures_survived(holders))
 
 
 class Tally:
-    """Takes a census. The sets can be added in several calls, so that the caller can pause."""
+    """Accumulates a census. Holder sets can be added in batches, so that the caller can yield."""
 
     def __init__(self, scope: Scope) -> None:
         self._redundancy = redundancy = scope.redundancy()
@@ -141,58 +150,63 @@ class Tally:
         self._compared = _Risk(scope.redundancy(only_compared=True))
         self._short_of_zones = self._surplus = self._lost = 0
         self._held = dict.fromkeys(sorted(redundancy.members - redundancy.reachable), 0)
-        self._stored = {one.node: (0, 0) for one in scope.members}
-        self._departures = {one.node: Departure() for one in scope.members if one.leaving}
+        self._stored = {member.node: (0, 0) for member in scope.members}
+        self._departures = {member.node: Departure() for member in scope.members if member.leaving}
         self._remaining = {
             node: scope.redundancy(only_compared=True, without=node) for node in self._departures
         }
 
     def add(self, sets: Iterable[HolderSet]) -> Tally:
-        for one in sets:
-            redundancy = self._redundancy.of(one.scheme)
-            holders = one.holders
-            blobs = one.blob_count
-            self._listed.add(one)
-            self._compared.add(one)
+        for holder_set in sets:
+            redundancy = self._redundancy.of(holder_set.scheme)
+            holders = holder_set.holders
+            blobs = holder_set.blob_count
+            self._listed.add(holder_set)
+            self._compared.add(holder_set)
             if redundancy.missing_zones(holders) and not redundancy.is_under_replicated(holders):
                 self._short_of_zones += blobs
             if redundancy.has_surplus(holders):
                 self._surplus += blobs
             if is_lost := redundancy.is_lost(holders):
                 self._lost += blobs
-            if one.scheme is not None:
-                self._add_encoded(one, redundancy)
+            if holder_set.scheme is not None:
+                self._add_encoded(holder_set, redundancy)
             for node in holders:
                 count, size_bytes = self._stored.get(node, (0, 0))
-                self._stored[node] = count + blobs, size_bytes + one.node_bytes
+                self._stored[node] = count + blobs, size_bytes + holder_set.node_bytes
                 if node in self._held and not (is_lost or redundancy.is_readable(holders)):
                     self._held[node] += blobs
             for node in self._departures:
-                self._add_departure(node, one)
+                self._add_departure(node, holder_set)
         return self
 
-    def _add_encoded(self, one: HolderSet, redundancy: Redundancy) -> None:
+    def _add_encoded(self, holder_set: HolderSet, redundancy: Redundancy) -> None:
         encoded = self._encoded
-        encoded.blob_count += one.blob_count
-        encoded.size_bytes += one.size_bytes
-        encoded.raw_bytes += one.node_bytes * len(redundancy.members.intersection(one.holders))
-        if one.scheme != self._erasure:
-            encoded.to_convert += one.blob_count
-        if redundancy.is_readable(one.holders):
+        encoded.blob_count += holder_set.blob_count
+        encoded.size_bytes += holder_set.size_bytes
+        encoded.raw_bytes += holder_set.node_bytes * len(
+            redundancy.members.intersection(holder_set.holders)
+        )
+        if holder_set.scheme != self._erasure:
+            encoded.to_convert += holder_set.blob_count
+        if redundancy.is_readable(holder_set.holders):
             encoded.fragments_max = max(encoded.fragments_max, redundancy.wanted)
 
-    def _add_departure(self, node: NodeId, one: HolderSet) -> None:
+    def _add_departure(self, node: NodeId, holder_set: HolderSet) -> None:
         short, stranded = self._departures[node]
-        remaining = self._remaining[node].of(one.scheme)
-        is_holder = node in one.holders
-        redundancy = self._redundancy.of(one.scheme)
-        if redundancy.is_lost(one.holders) and node not in redundancy.reachable:
-            return  # The removal of an unreachable member asks for consent to all lost blobs.
-        if not redundancy.is_readable(one.holders):
-            stranded += one.blob_count if is_holder else 0
-        # Under full replication, a change of members changes the write quorum of every blob.
+        remaining = self._remaining[node].of(holder_set.scheme)
+        is_holder = node in holder_set.holders
+        redundancy = self._redundancy.of(holder_set.scheme)
+        if redundancy.is_lost(holder_set.holders) and node not in redundancy.reachable:
+            # Lost blobs do not block the removal of an unreachable member here, because that
+            # removal separately requires the operator to accept the loss of all of them.
+            return
+        if not redundancy.is_readable(holder_set.holders):
+            stranded += holder_set.blob_count if is_holder else 0
+        # Under full replication, a removal changes the write quorum of every blob, so even a blob
+        # that the leaving member does not hold can block it.
         elif is_holder or remaining.is_full_replication:
-            short += 0 if remaining.allows_removal(one.holders) else one.blob_count
+            short += 0 if remaining.allows_removal(holder_set.holders) else holder_set.blob_count
         self._departures[node] = Departure(short, stranded)
 
     def census(self) -> Census:
@@ -222,7 +236,12 @@ class Tally:
         )
 
     def _fewest(self, listed: set[int], compared: set[int], possible: int) -> int | None:
-        """Return the fewest failures that make a blob unreadable, given those that it survives."""
+        """Return the fewest failures that make some blob unreadable, or None if that is unproven.
+
+        ``listed`` and ``compared`` are the numbers of failures that the holder sets survive,
+        counting all reachable members or only the compared ones. ``possible`` is that number for a
+        blob on every usable member.
+        """
         if not listed:
             listed = compared = {min(possible, self._redundancy.wanted - self._redundancy.needed)}
         if self._erasure is not None:  # A blob can be encoded at any moment.
@@ -232,20 +251,23 @@ class Tally:
 
 
 def _if_proven(listed: int, compared: int) -> int | None:
+    """Return the count ``listed``, or None if it is zero only because of uncompared members."""
     return listed if listed or not compared else None
 
 
 def census_from_counters(scope: Scope, blobs: int, missing: Mapping[NodeId, int]) -> Census | None:
-    """Return the census if the members' numbers of ``missing`` replicas imply the holder sets.
+    """Derive the census from each member's number of ``missing`` replicas, or return None.
 
-    They do under full replication while at most one reachable member is behind, which spares a
-    scan of all that a wiped member lacks. ``stored`` is meaningless then.
+    Under full replication, those numbers determine the holder sets as long as at most one reachable
+    member lacks replicas. This avoids scanning every blob that a wiped member lacks. The result's
+    ``stored`` is meaningless.
     """
-    reachable = tuple(one.node for one in scope.members if one.is_reachable)
+    reachable = tuple(member.node for member in scope.members if member.is_reachable)
     complete = tuple(node for node in reachable if not missing[node])
     if scope.is_placed or len(reachable) - len(complete) > 1:
         return None
-    if not complete and len(scope.members) > 1:  # The holdings of unreachable members matter.
+    # The result would depend on what the unreachable members hold.
+    if not complete and len(scope.members) > 1:
         return None
     behind = sum(missing[node] for node in reachable)
     sets = [
@@ -259,28 +281,32 @@ def census_from_counters(scope: Scope, blobs: int, missing: Mapping[NodeId, int]
 def estimate_room(
     sets: Sequence[HolderSet], remaining: Redundancy, room_bytes: Mapping[NodeId, int]
 ) -> RoomEstimate:
-    """Place the missing replicas of ``sets`` on the usable members.
+    """Estimate whether the missing replicas of ``sets`` fit on the usable members.
 
-    The sum of the free space is not enough, because a member can hold a blob only once. The sets
-    with the least choice go first, and each spreads in proportion to the remaining room.
+    Comparing with the total free space is not enough, because a member can hold a blob only once.
+    The estimate first places the sets whose possible targets have the least free space. It spreads
+    each set over its targets in proportion to their remaining space.
     """
-    left = {node: room for node, room in room_bytes.items() if node in remaining.usable}
+    free_bytes = {node: room for node, room in room_bytes.items() if node in remaining.usable}
     needed_bytes = lacking_bytes = 0
 
     def choice_bytes(holder_set: HolderSet) -> int:
-        return sum(room for node, room in left.items() if node not in holder_set.holders)
+        return sum(room for node, room in free_bytes.items() if node not in holder_set.holders)
 
-    for each in sorted(sets, key=choice_bytes):
-        takers = sorted((node for node in left if node not in each.holders), key=left.__getitem__)
-        missing = remaining.of(each.scheme).missing_replicas(each.holders)
-        rest_bytes = min(missing, len(takers)) * each.node_bytes
-        needed_bytes += rest_bytes
-        takers_bytes = sum(left[node] for node in takers)
-        for node in reversed(takers):
-            share_bytes = -(-rest_bytes * left[node] // max(takers_bytes, 1))
-            taken_bytes = min(share_bytes, each.node_bytes, left[node])
-            takers_bytes -= left[node]
-            left[node] -= taken_bytes
-            rest_bytes -= taken_bytes
-        lacking_bytes += rest_bytes
+    for holder_set in sorted(sets, key=choice_bytes):
+        targets = sorted(
+            (node for node in free_bytes if node not in holder_set.holders),
+            key=free_bytes.__getitem__,
+        )
+        missing = remaining.of(holder_set.scheme).missing_replicas(holder_set.holders)
+        unplaced_bytes = min(missing, len(targets)) * holder_set.node_bytes
+        needed_bytes += unplaced_bytes
+        targets_free_bytes = sum(free_bytes[node] for node in targets)
+        for node in reversed(targets):
+            share_bytes = -(-unplaced_bytes * free_bytes[node] // max(targets_free_bytes, 1))
+            taken_bytes = min(share_bytes, holder_set.node_bytes, free_bytes[node])
+            targets_free_bytes -= free_bytes[node]
+            free_bytes[node] -= taken_bytes
+            unplaced_bytes -= taken_bytes
+        lacking_bytes += unplaced_bytes
     return RoomEstimate(needed_bytes, lacking_bytes)

@@ -4,11 +4,12 @@ Each member draws a uniform number from its name and the blob's id, and divides 
 The lowest scores win. A member's score does not depend on the other members, so a join or a
 removal moves only the replicas that the changed member gains or loses.
 
-Placement is a preference, and the holders in the catalog are the truth. Apply never calls this
-module, because it uses floating point and may differ between releases.
+Placement is only a preference: reads and repair follow the holders that the catalog lists. Apply
+never calls this module, because it uses floating point and may differ between releases.
 
 The usual score, ``-log(hash) / weight``, is exact for one replica. With three replicas on a few
-nodes, it overfills the small ones. Zones win over weights, so a small zone fills first.
+nodes it overfills the small nodes, so this module omits the logarithm. Zones take priority over
+weights, so a small zone fills first.
 """
 
 from __future__ import annotations
@@ -55,7 +56,8 @@ class Placement:
         self._zones = {node: entry.zone or node for node, entry in entries.items()}
         self._has_shared_zone = len(set(self._zones.values())) < len(staying)
         self._out = frozenset(node for node, entry in entries.items() if entry.is_out)
-        skipped = () if policy.replicas is None else self._out  # Under `all`, only fragments move.
+        # Under full replication, a member that is out remains a target for whole replicas.
+        skipped = () if policy.replicas is None else self._out
         self.eligible = tuple(node for node in staying if node not in skipped)
         self.copies = min(policy.replicas or len(staying), len(self.eligible))
 
@@ -71,8 +73,8 @@ class Placement:
         """Return the non-leaving members in the order in which they should get a replica.
 
         Every zone gets one replica before any zone gets a second. Members that are out or in
-        ``avoid`` come last, and do not use up their zone's turn. ``holders`` already have a
-        replica: they are left out, and do use up their zone's turn.
+        ``avoid`` come last, and do not count as a replica in their zone. ``holders`` already have a
+        replica, so they are left out of the result but count for their zones.
         """
         point = _hash(blob)
         scores = [

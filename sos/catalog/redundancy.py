@@ -1,6 +1,6 @@
-"""Answers every question about the redundancy of a blob, given its holders. Pure.
+"""Decides whether a blob has enough replicas, given its holders. Pure.
 
-Repair, drops, scrub, garbage collection, removal and status all ask here. See
+Repair, drops, scrub, garbage collection, removal and status all use this module, so they agree. See
 docs/internals/blob-lifecycle.md, "Enough replicas".
 """
 
@@ -18,11 +18,11 @@ Holders = Collection[NodeId]
 
 
 class Redundancy:
-    """The answers for one policy and one state of the members. Build it once for many blobs.
+    """The redundancy rules for one policy and one state of the members. Reuse it for many blobs.
 
     A blob should be on ``wanted`` members, and can be read from any ``needed`` of them. Under full
-    replication, ``wanted`` is the number of staying members. For an encoded blob, ask
-    ``of(scheme)`` about the holders of its fragments, each of which then counts as a replica.
+    replication, ``wanted`` is the number of staying members. For an encoded blob, use
+    ``of(scheme)`` and pass the holders of its fragments. Each fragment then counts as a replica.
 
     Each of these sets is a subset of the one before:
 
@@ -50,30 +50,33 @@ class Redundancy:
         self._by_scheme: dict[Scheme | None, Redundancy] = {}
         self.scheme = scheme
         self.is_full_replication = policy.replicas is None and scheme is None
-        entries = {NodeId(one.node): policy.node(name_of(one.node)) for one in members}
+        entries = {NodeId(member.node): policy.node(name_of(member.node)) for member in members}
         self.members = frozenset(entries)
         self.reachable = self.members if reachable is None else self.members.intersection(reachable)
-        self.staying = frozenset(NodeId(one.node) for one in members if not one.leaving)
+        self.staying = frozenset(NodeId(member.node) for member in members if not member.leaving)
         out = [node for node, entry in entries.items() if entry.is_out]
         self.counted = self.staying.difference(() if self.is_full_replication else out)
         self.usable = self.counted & self.reachable
         self.accepting = self.usable.difference(self._full)
         self._possible_sources = self.members.union(learners)
         if scheme is None:
-            self.needed, self.wanted = 1, policy.replicas or len(self.staying)
+            self.needed = 1
+            self.wanted = policy.replicas or len(self.staying)
             self.write_quorum = write_quorum(members, policy.replicas)
         else:
             self.needed = scheme.data
             self.wanted = scheme.total
             self.write_quorum = scheme.data + 1  # With fewer, the next failure loses the blob.
-        # Full replication treats no member as out, so nothing may wait for all of them.
+        # The number of replicas at which a blob counts as restored. Under full replication, no
+        # member is ever out, so requiring every member would wait forever for one that is down.
         self._enough = self.write_quorum if self.is_full_replication else self.wanted
-        # A member without a zone is a zone of its own. No zone's name contains the "@" of an id.
+        # A member without a zone forms its own zone, named by its node id. That name cannot
+        # collide, because a node id contains "@" and a zone name does not.
         self._zones = {node: entry.zone or node for node, entry in entries.items()}
         self._accepting_zones = self._zones_of(self.accepting)
 
     def of(self, scheme: Scheme | None) -> Redundancy:
-        """Return the answers for the blobs with this scheme, or with None for replicated ones."""
+        """Return the rules for blobs with this scheme. None selects replicated blobs."""
         if scheme == self.scheme:
             return self
         if scheme not in self._by_scheme:
@@ -103,7 +106,7 @@ class Redundancy:
         return max(self.wanted - len(self.counted.intersection(holders)), 0)
 
     def missing_zones(self, holders: Holders) -> int:
-        """Return how many more zones the blob should be in, of those that can take it now."""
+        """Return how many more zones the blob should be in, among those that accept replicas."""
         held = self._zones_of(self.counted.intersection(holders))
         return max(min(self.wanted - len(held), len(self._accepting_zones - held)), 0)
 
@@ -119,13 +122,14 @@ class Redundancy:
         return len(self.usable.intersection(holders)) > self.wanted
 
     def is_restored(self, holders: Holders) -> bool:
-        """Return whether the blob can do without the remains of a corrupt replica."""
+        """Return whether the blob has enough replicas that a quarantined file can be deleted."""
         return len(self.counted.intersection(holders)) >= self._enough
 
     def allows_removal(self, holders: Holders) -> bool:
-        """Return whether the blob can do without any node that is not among ``members``.
+        """Return whether the blob is safe with only the replicas on ``members``.
 
-        It must be restored, or be on every counted member, and a write quorum must be usable.
+        The caller leaves the departing node out of the member list. The blob must be restored, or
+        be on every counted member, and a write quorum of its replicas must be usable.
         """
         is_placed = self.is_restored(holders) or self.counted.issubset(holders)
         return is_placed and not self.is_at_risk(holders)
@@ -133,8 +137,8 @@ class Redundancy:
     def allows_drop(self, kept: Holders) -> bool:
         """Return whether the replicas on ``kept`` make every other replica droppable.
 
-        Apply asks this, so the answer for a released log must never change. In particular, a
-        member that is out counts here.
+        Apply calls this, so the result for an entry of a released log must never change. In
+        particular, a member that is out counts here.
         """
         return not self.is_full_replication and len(self.staying.intersection(kept)) >= self.wanted
 

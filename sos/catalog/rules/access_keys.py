@@ -61,7 +61,7 @@ def ownership_refusal(
     *,
     own_objects_only: bool,
 ) -> Rejection | None:
-    """Reject a write that ``own_objects_only`` if another account owns the current version.
+    """With ``own_objects_only``, reject a write if another account owns the current version.
 
     See S3 User Guide, ACL overview, on the WRITE permission for a bucket.
     """
@@ -88,7 +88,10 @@ def _is_key_retired(view: CatalogView, sealed: WrappedKey | None) -> bool:
 
 
 def recorded_creator(view: CatalogView, creator: str) -> str:
-    """Return what a new key may store. Creating a key must not rule out a downgrade."""
+    """Return the creator to store with a new key, if the current feature level allows that.
+
+    Creating a key must not raise the level, which would rule out a downgrade.
+    """
     return creator if view.level() >= LEVEL_TEAMS else ""
 
 
@@ -124,7 +127,7 @@ def decide_create_access_key(
 
 @rule_for(SetKeyLimits)
 def decide_set_key_limits(view: CatalogView, command: SetKeyLimits, position: Position) -> Decision:
-    """Change the limits of a valid key. A root key has none."""
+    """Change the limits of a valid key. A root key cannot have limits."""
     record = view.access_key(command.access_key)
     if record is None or record.root or not record.enabled:
         return Decision(Rejection.INVALID_ACCESS_KEY)

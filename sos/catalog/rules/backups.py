@@ -5,9 +5,9 @@ Apply has no clock, so the leader times each lease and proposes the end of a hol
 The leader's command to end a hold names the number of renewals that it saw, so a renewal that
 commits first wins.
 
-A hold keeps files, not rows: deleted inline bodies must come from the snapshot, and resync does not
-repair or move the replicas of a deleted blob. Ending a hold is a write, so it waits while a
-majority of the disks has no space for log entries.
+A hold keeps the files of deleted blobs, but not their catalog rows. A backup must therefore read
+inline bodies from its snapshot, and resync neither repairs nor moves the replicas of a deleted
+blob. Ending a hold needs a log entry, so it waits while a majority of the disks is full.
 """
 
 from __future__ import annotations
@@ -34,19 +34,22 @@ def decide_begin_hold(view: CatalogView, command: BeginHold, position: Position)
 
 @rule_for(RenewHold)
 def decide_renew_hold(view: CatalogView, command: RenewHold, position: Position) -> Decision:
-    """Count a renewal. A hold that has ended stays ended, because its blobs may be gone.
+    """Count a renewal, and narrow the hold to the backup's snapshot if the command names one.
 
-    For the same reason, a hold covers neither an earlier snapshot nor a second one.
+    An ended hold cannot be renewed, because its blobs may already be unlinked. For the same reason,
+    the snapshot must not precede the hold, and a narrowed hold cannot move to another snapshot.
     """
     state = _state(view)
     if (old := state.find(command.hold)) is None:
         return Decision(Done(existed=False))
     new = replace(old, renewals=old.renewals + 1)
     if (index := command.snapshot_index) is not None:
-        if old.snapshot_index not in (None, index) or not old.index <= index < position.index:
+        has_other_snapshot = old.snapshot_index not in (None, index)
+        is_taken_during_hold = old.index <= index < position.index
+        if has_other_snapshot or not is_taken_during_hold:
             return Decision(Done(existed=False))
         new = replace(new, snapshot_index=index)
-    return _store(replace(state, holds=tuple(new if each is old else each for each in state.holds)))
+    return _store(replace(state, holds=tuple(new if hold is old else hold for hold in state.holds)))
 
 
 @rule_for(EndHold)
@@ -56,7 +59,7 @@ def decide_end_hold(view: CatalogView, command: EndHold, position: Position) -> 
     ended = state.find(command.hold)
     if ended is not None and command.if_renewals not in (None, ended.renewals):
         return Decision(Done(existed=False))
-    holds = tuple(each for each in state.holds if each is not ended)
+    holds = tuple(hold for hold in state.holds if hold is not ended)
     new = BackupState(holds=holds, last=command.backup or state.last)
     return Decision(Done(existed=False)) if new == state else _store(new)
 

@@ -51,7 +51,8 @@ from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
 def scheme_on_arrival(view: CatalogView, bucket: str) -> Scheme | None:
     """Return the scheme in which a new body of ``bucket`` may be committed, if any.
 
-    The level must be active already, because an upload must not rule out a downgrade.
+    The catalog must already be at the required feature level. Otherwise an ordinary upload would
+    raise the level, and rule out a downgrade.
     """
     scheme = due_scheme(view)
     if scheme is None or view.level() < LEVEL_ENCODED_BODIES or _is_exempt(view, bucket):
@@ -66,7 +67,8 @@ def _is_exempt(view: CatalogView, bucket: str) -> bool:
 def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection | list[Write]:
     """Return the writes that register a new blob, or a rejection.
 
-    See docs/internals/blob-lifecycle.md.
+    The holders must be a write quorum of the members at this log position, which may have changed
+    since the upload began. See docs/internals/blob-lifecycle.md.
     """
     if (refusal := id_refusal(view, body.blob)) is not None:
         return refusal
@@ -94,7 +96,10 @@ def decide_new_blob(view: CatalogView, body: BlobBody, bucket: str) -> Rejection
 
 
 def _decide_encoded(view: CatalogView, body: BlobBody, bucket: str) -> Rejection | list[Write]:
-    """Apply the conditions of ``EncodeBlob``. After a rejection, the gateway writes replicas."""
+    """Register a body that was encoded on arrival, under the conditions of ``EncodeBlob``.
+
+    After a rejection, the gateway falls back to whole replicas.
+    """
     record = BlobRecord(
         blob=body.blob,
         size_bytes=body.size_bytes,
@@ -107,7 +112,7 @@ def _decide_encoded(view: CatalogView, body: BlobBody, bucket: str) -> Rejection
     is_due = body.scheme == scheme_on_arrival(view, bucket)
     if not is_due or not is_complete(record) or not can_list(view, record, body.fragments):
         return Rejection.HOLDERS_TOO_FEW
-    return [AddBlob(one) for one in (record, *record.fragment_records())]
+    return [AddBlob(blob_record) for blob_record in (record, *record.fragment_records())]
 
 
 def decide_body(view: CatalogView, body: Body | None, bucket: str) -> Rejection | list[Write]:
@@ -166,7 +171,7 @@ class References:
 
     def _count_manifest(self, upload: UploadId, delta: int) -> int:
         if upload not in self._manifests:
-            row = self._view.get(MANIFEST_REFERENCES, upload)
+            row = self._view.get(MANIFEST_REFERENCES, upload)  # A single reference has no row.
             self._manifests[upload] = (1, 1) if row is None else (row.count, row.count)
         before, count = self._manifests[upload]
         assert count > 0, "a manifest has fewer references than versions"
@@ -187,6 +192,7 @@ class References:
         return writes
 
     def _write(self, writes: list[Write], blob: BlobId, delta: int) -> None:
+        """Append the writes for a blob's new count. At zero, the blob's files become garbage."""
         record = self._view.blob(blob)
         assert record is not None, "an object references a blob that has no row"
         count = record.reference_count + delta
@@ -208,10 +214,10 @@ class References:
 def decide_report_holders(
     view: CatalogView, command: ReportHolders, position: Position
 ) -> Decision:
-    """Record the replicas that a node reports. A report that is not newer changes nothing.
+    """Record the replicas that a node has gained or lost. A stale report changes nothing.
 
-    A blob in both lists counts as lost. Wrongly recording a replica as missing costs only a
-    comparison, but wrongly counting one can lose data.
+    A blob that is reported as both gained and lost counts as lost. Wrongly recording a replica as
+    missing costs only an inventory comparison, but wrongly counting a replica can lose data.
     """
     node = command.node
     if command.sequence <= view.report_sequence(node):
@@ -219,29 +225,31 @@ def decide_report_holders(
     is_member = any(member.node == node for member in view.members())
     writes: list[Write] = [SetReportSequence(node, command.sequence)]
     lists_lost_as_missing = command.lists_lost_as_missing or command.checked_index > 0
-    holds = dict.fromkeys(command.gained, True)
+    holds = dict.fromkeys(command.gained, True)  # Maps each blob to whether the node has its file.
+    # A refused gain leaves a listed holder unchanged. If the node is not listed, the gain counts as
+    # a loss, so that the replica is recorded as missing.
     for blob in refused_gains(view, command):
         if (record := view.blob_file(blob)) is None or node in record.holders:
             del holds[blob]
-        elif record.parent is None:  # A fragment is never dropped, so its gain is never outdated.
+        elif record.parent is None:  # Fragments are never dropped, so their gains stand.
             holds[blob] = False
     holds.update(dict.fromkeys(command.lost, False))
     fragment_writes, holds = decide_fragment_reports(view, node, holds, position.index)
     writes += fragment_writes
     # Keep the command's order, because the chain digest of every release depends on it.
-    for has_copy, blobs in groupby(holds, holds.__getitem__):
-        if has_copy:
+    for has_replica, blobs in groupby(holds, holds.__getitem__):
+        if has_replica:
             writes.append(AddHolder(node, tuple(blobs)))
             continue
         for blob in blobs:
             record = view.blob_file(blob)
             if record is None:
                 continue
-            was_held = node in record.holders
-            if was_held:
-                others = tuple(holder for holder in record.holders if holder != node)
-                writes.append(ReplaceBlob(replace(record, holders=others)))
-            if is_member and (was_held or lists_lost_as_missing):
+            was_holder = node in record.holders
+            if was_holder:
+                remaining_holders = tuple(holder for holder in record.holders if holder != node)
+                writes.append(ReplaceBlob(replace(record, holders=remaining_holders)))
+            if is_member and (was_holder or lists_lost_as_missing):
                 writes.append(AddMissingReplica(node, blob, record.size_bytes))
     return Decision(Done(), writes)
 
@@ -250,7 +258,11 @@ def decide_report_holders(
 def decide_raise_gc_watermark(
     view: CatalogView, command: RaiseGcWatermark, position: Position
 ) -> Decision:
-    """Raise the GC watermark, but not above the log index, which would reject every upload."""
+    """Raise the GC watermark, but at most to the index of this entry.
+
+    A blob id begins with the log index at which its upload began, and apply rejects new blobs below
+    the watermark. A watermark beyond the end of the log would therefore reject every upload.
+    """
     watermark = min(command.watermark_index, position.index)
     if watermark <= view.gc_watermark():
         return Decision(Done(existed=False))

@@ -148,7 +148,7 @@ def removal_writes(bucket: BucketRecord) -> list[Write]:
     settings = filter(bucket.has, BucketSetting)
     return [
         RemoveBucket(bucket.name),
-        *(PutSetting(bucket.bucket_id, one, None) for one in settings),
+        *(PutSetting(bucket.bucket_id, setting, None) for setting in settings),
     ]
 
 
@@ -227,7 +227,7 @@ def decide_put_bucket_setting(
     if setting is BucketSetting.NOTIFICATION:
         writes += delivery_writes(view, bucket.name, document, position)
     elif setting is BucketSetting.LIFECYCLE and document is None:
-        # A client can cause this pause, so a client must be able to end it.
+        # A client can cause this pause with a rollback, so a client must be able to end it.
         pause = view.get(LIFECYCLE_PAUSES, bucket.name)
         if pause is not None and pause.reason is PauseReason.ROLLBACK:
             writes.append(DeleteRow(LIFECYCLE_PAUSES, bucket.name))

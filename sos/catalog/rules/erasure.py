@@ -1,6 +1,6 @@
 """The rules that change the form of a blob, between replicas and fragments. Pure.
 
-``tests/support/models/erasure.py`` shows what goes wrong without each of them.
+``tests/support/models/erasure.py`` shows what goes wrong without each rule.
 """
 
 from __future__ import annotations
@@ -53,15 +53,17 @@ _SMALLEST_SCHEME = Scheme(2, 1)
 
 
 def encoding_room(view: CatalogView) -> EncodingRoom:
-    """Return what uploads must leave free, judging by the totals of the encodable blobs.
+    """Return how much disk space uploads must leave free for the encoder.
 
-    With a scheme, the sum of their sizes covers the largest one. Without, their mean covers the
-    smallest one, so that encoding can begin and then use the space that it frees.
+    The catalog knows only the number and the total size of the encodable blobs. With a scheme, the
+    total serves as an upper bound for the largest blob. Without a scheme, the mean serves as an
+    upper bound for the smallest blob: once that blob is encoded, the freed space serves the next.
     """
     backlog = view.get(ENCODABLE, None) or Encodable()
     scheme = placement_policy(view).erasure
     if scheme is not None:
-        # Room for blobs without any replica would keep `sos restore` from returning them.
+        # Blobs without any replica cannot be encoded. Reserving space for them would leave `sos
+        # restore` no space to bring them back.
         missing = view.get(HOLDER_SETS, ())
         stored_bytes = max(backlog.size_bytes - (missing.size_bytes if missing else 0), 0)
         return EncodingRoom(min(stored_bytes, OBJECT_BYTES_MAX), scheme.data)
@@ -72,7 +74,7 @@ def encoding_room(view: CatalogView) -> EncodingRoom:
 
 @rule_for(EncodeBlob)
 def decide_encode_blob(view: CatalogView, command: EncodeBlob, position: Position) -> Decision:
-    """List the fragments, and drop the replicas or forget the fragments that they replace."""
+    """Record a blob's new fragments, and release the replicas or fragments that they replace."""
     record = view.blob_file(command.blob)
     if record is None or not _is_due(view, record, command):
         return _UNCHANGED
@@ -81,24 +83,25 @@ def decide_encode_blob(view: CatalogView, command: EncodeBlob, position: Positio
         return _UNCHANGED
     drops = (
         PutRow(DROPPED, (member.node, record.blob), Dropped(position.index))
-        for member in view.members()  # No other node would clear the row.
+        for member in view.members()  # A non-member would never clear its dropped row.
         if member.node in record.holders
     )
     return Decision(Done(), [*_change_form(record, encoded), *drops])
 
 
 def _is_due(view: CatalogView, record: BlobRecord, command: EncodeBlob) -> bool:
-    """Return whether the policy at this log index asks for the command's scheme."""
-    if record.parent is not None or (record.is_exempt and record.is_replicated):
+    """Return whether the blob should change to the command's scheme, under the current policy."""
+    is_fragment = record.parent is not None
+    if is_fragment or (record.is_exempt and record.is_replicated):
         return False
-    return record.scheme != command.scheme == due_scheme(view)
+    return record.scheme != command.scheme and command.scheme == due_scheme(view)
 
 
 @rule_for(ReplaceFragments)
 def decide_replace_fragments(
     view: CatalogView, command: ReplaceFragments, position: Position
 ) -> Decision:
-    """Swap in fragments, if the blob still has all those that they replace."""
+    """Replace fragments with rebuilt or moved ones, unless any old fragment is already gone."""
     record = view.blob_file(command.blob)
     if record is None or not command.swaps:
         return _UNCHANGED
@@ -118,9 +121,10 @@ def _has_same_bytes(old: Fragment, new: Fragment) -> bool:
 
 @rule_for(DecodeBlob)
 def decide_decode_blob(view: CatalogView, command: DecodeBlob, position: Position) -> Decision:
-    """List whole replicas and forget the fragments, if a write quorum of the replicas is safe.
+    """Record whole replicas and forget the fragments, if a write quorum of replicas remains.
 
-    The policy does not matter, because a restore also brings back a lost blob in this way.
+    A replica does not count if an earlier drop may still unlink it. The placement policy need not
+    ask for decoding, because a restore uses the same command to bring back a lost blob.
     """
     record = view.blob_file(command.blob)
     if record is None or record.scheme is None:
@@ -149,8 +153,8 @@ def _change_form(before: BlobRecord, after: BlobRecord) -> list[Write]:
     new = after.fragment_records()
     return [
         ReplaceBlob(after),
-        *(AddBlob(one) for one in new if one not in old),
-        *(ForgetBlob(one) for one in old if one not in new),
+        *(AddBlob(fragment) for fragment in new if fragment not in old),
+        *(ForgetBlob(fragment) for fragment in old if fragment not in new),
     ]
 
 
@@ -158,7 +162,7 @@ def _change_form(before: BlobRecord, after: BlobRecord) -> list[Write]:
 def decide_abandon_fragments(
     view: CatalogView, command: AbandonFragments, position: Position
 ) -> Decision:
-    """Give a tombstone to each id that a later command could still list."""
+    """Write a tombstone for each unused fragment id, so that no delayed command can register it."""
     unused = [blob for blob in dict.fromkeys(command.blobs) if id_refusal(view, blob) is None]
     return Decision(Done(existed=bool(unused)), [*map(AddTombstone, unused)])
 
@@ -167,7 +171,7 @@ def decide_abandon_fragments(
 def decide_record_age_marks(
     view: CatalogView, command: RecordAgeMarks, position: Position
 ) -> Decision:
-    """Store the marks. Apply never reads them."""
+    """Store the age marks for the leader. No rule reads them."""
     return Decision(Done(), [PutRow(AGE_MARKS, None, command.state)])
 
 
@@ -188,7 +192,11 @@ def decide_set_bucket_erasure(
 
 @rule_for(MarkExempt)
 def decide_mark_exempt(view: CatalogView, command: MarkExempt, position: Position) -> Decision:
-    """Mark blobs as the bucket is set now, so that a late command cannot undo a newer setting."""
+    """Copy the bucket's exemption from erasure coding to the listed blobs.
+
+    The value comes from the catalog and not from the command, so a delayed command cannot undo a
+    newer setting.
+    """
     if view.bucket(command.bucket) is None:
         return Decision(Rejection.NO_SUCH_BUCKET)
     is_exempt = view.get(EXEMPT_BUCKETS, command.bucket) is not None

@@ -36,7 +36,7 @@ def account_of(view: CatalogView, access_key: AccessKeyId) -> AccountId | None:
 
 
 def has_other_rights(view: CatalogView, access_key: AccessKeyId) -> bool:
-    """Return whether a signer's limits or policies have changed since they allowed the command."""
+    """Return whether a signer's limits or policies have changed since it was authorized."""
     key = view.access_key(plain_id(access_key))
     signer = parse_identity_id(access_key)
     if signer is None:

@@ -14,7 +14,11 @@ from sos.catalog.schema.replicas.drop_tables import DROPPED, Dropped
 def decide_fragment_reports(
     view: CatalogView, node: NodeId, holds: dict[BlobId, bool], index: int
 ) -> tuple[list[Write], dict[BlobId, bool]]:
-    """Return the writes, and the entries of ``holds`` that concern replicated blobs."""
+    """Return the writes for fragments and encoded blobs, and the rest of ``holds``.
+
+    ``holds`` maps each reported blob to whether ``node`` has its file. The caller handles the rest,
+    which are replicated or unknown blobs.
+    """
     if not placement_policy(view).may_have_fragments:
         return [], holds
     writes: list[Write] = []
@@ -27,10 +31,13 @@ def decide_fragment_reports(
         elif record.parent is not None:
             parent = parents.get(record.parent) or view.blob_file(record.parent)
             assert parent is not None, "a fragment has no parent"
-            (old,) = (one for one in parent.fragments if one.blob == blob)
-            if _can_gain(view, node, parent, old) if has_file else old.holder == node:
+            (old,) = (fragment for fragment in parent.fragments if fragment.blob == blob)
+            changes_holder = _can_gain(view, node, parent, old) if has_file else old.holder == node
+            if changes_holder:
                 new = old._replace(holder=node if has_file else None)
-                fragments = tuple(new if one is old else one for one in parent.fragments)
+                fragments = tuple(
+                    new if fragment is old else fragment for fragment in parent.fragments
+                )
                 parents[parent.blob] = replace(parent, fragments=fragments)
                 writes.append(ReplaceBlob(new.record(parent.blob)))
         elif has_file and _is_surplus(view, node, record):
@@ -39,9 +46,10 @@ def decide_fragment_reports(
 
 
 def _is_surplus(view: CatalogView, node: NodeId, encoded: BlobRecord) -> bool:
-    """Return whether to drop a whole replica that has turned up after the encoding.
+    """Return whether to drop a whole replica that a node reports for an encoded blob.
 
-    With erasure coding off, decoding needs it. For a lost blob, it may be the last copy.
+    The replica stays if erasure coding is off, because the blob will be decoded into replicas
+    again. It also stays if too many fragments are lost, because it may be the only readable data.
     """
     policy = placement_policy(view)
     redundancy = Redundancy(policy, view.members(), scheme=encoded.scheme)
@@ -50,9 +58,13 @@ def _is_surplus(view: CatalogView, node: NodeId, encoded: BlobRecord) -> bool:
 
 
 def _can_gain(view: CatalogView, node: NodeId, parent: BlobRecord, fragment: Fragment) -> bool:
-    """Return whether a node that has found the fragment's file becomes its holder."""
+    """Return whether a node that has found the fragment's file becomes its holder.
+
+    A node holds at most one fragment of a blob, and a current member is never displaced as holder.
+    """
     members = {member.node for member in view.members()}
     if node in parent.nodes or fragment.holder in members:
         return False
-    # A late report of a removed incarnation must not displace the learner that has its disk.
-    return node in members or all(one.node != node for one in view.removals())
+    # A wiped node rejoins as a learner, and may still have the file. A delayed report from its
+    # removed incarnation must not displace that learner as the holder.
+    return node in members or all(removal.node != node for removal in view.removals())

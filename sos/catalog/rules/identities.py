@@ -1,7 +1,8 @@
 """The rule that changes identities. Pure.
 
-The rules of IAM run before the command is proposed. Apply checks that what they read still holds,
-and maintains the index and the counters that fence requests.
+The rules of IAM run before the command is proposed. Apply checks that the rows which they read are
+unchanged. It also maintains the index, and the revision counters that make requests with outdated
+permissions fail.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ def digest_of_rows(view: Rows, start: bytes, end: bytes) -> bytes:
 def decide_change_identities(
     view: CatalogView, command: ChangeIdentities, position: Position
 ) -> Decision:
-    """Make all changes or none. After ACCESS_CHANGED, the author reads and decides again."""
+    """Make all changes or none. After ACCESS_CHANGED, the proposer reads and decides again."""
     if not _is_well_formed(command):
         return Decision(Rejection.UNKNOWN_COMMAND)
     if account_of(view, command.access_key) in (None, NOBODY):
@@ -99,7 +100,7 @@ def decide_change_identities(
 
 
 def _deletion_writes(view: CatalogView, changes: list[_Change]) -> list[Write]:
-    """Record the names that end by a deletion or a renaming."""
+    """Record the names that a deletion or a renaming has freed."""
     by_account: dict[str, list[bytes]] = {}
     for _, _, old, new in changes:
         if isinstance(old, ProviderRecord) and view.level() >= LEVEL_TRUSTED_TIME:

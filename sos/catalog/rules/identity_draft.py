@@ -31,8 +31,8 @@ from sos.catalog.schema.tables import MASTER_KEYS, Key, Record, Table
 class IdentityDraft(IdentityReader):
     """A reader that also stages changes, and sees them. It lives no longer than its view.
 
-    Apply answers ACCESS_CHANGED if anything that the draft has read, or found absent, has changed.
-    The author then starts again from a newer view.
+    Apply returns ACCESS_CHANGED if anything that the draft has read, or found absent, has changed.
+    The caller then starts again from a newer view.
     """
 
     def __init__(self, view: CatalogView) -> None:

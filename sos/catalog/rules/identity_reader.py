@@ -30,7 +30,7 @@ def identity_state(view: Rows) -> IdentityState:
 
 
 class IdentityReader:
-    """Reads identities. A listing begins behind ``after``, and has at most ``limit`` records."""
+    """Reads identities. A listing begins after ``after``, and has at most ``limit`` records."""
 
     def __init__(self, view: Rows) -> None:
         self.view = view

@@ -1,8 +1,8 @@
 """The rules for versions that are imported from another store or from a backup. Pure.
 
-An imported version has an origin, and no other write creates one. These rules never replace, bury
-or delete a version without an origin, never undo a client's change of an imported version, and
-never delete or weaken a locked version.
+An imported version has an origin, and no other write creates one. These rules never replace,
+supersede or delete a version without an origin. They never undo a client's change of an imported
+version, and never delete or weaken a locked version.
 
 An origin is a 16-byte digest of the version's identity at the source, and flags that say whether a
 client has changed its tags, lock or ACL. Its first byte tells a bucket restore from an import.
@@ -219,7 +219,8 @@ def decide_revise_imported(
 ) -> Decision:
     """Change the tags and the lock of an imported version.
 
-    Each of the two is changed if it may be, so a refusal of one can come with a write of the other.
+    Tags and lock are decided separately, so the result can be a refusal of one together with a
+    write of the other.
     """
     found = _find(view, command)
     if isinstance(found, Rejection):

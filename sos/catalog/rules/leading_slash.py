@@ -47,8 +47,8 @@ def promotion_slash_obstacle(
 ) -> Rejection | None:
     """Return why a mirror cannot take the setting from its source, or None.
 
-    The Denies of identities already cover a mirror's keys as at its source. Only the lack of the
-    setting would change them, so from level 21 on they are no obstacle.
+    In a mirror, the Deny statements of identities already cover the same keys as at the source.
+    Adopting the setting preserves that, so from level 21 on they are no obstacle.
     """
     return slash_obstacle(view, bucket, policy, checks_identities=level < LEVEL_TRUSTED_TIME)
 

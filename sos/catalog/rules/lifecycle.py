@@ -54,7 +54,7 @@ def is_paused(view: Rows, bucket: str) -> bool:
 
 
 def must_wait(view: CatalogView, name: str) -> bool:
-    """Return whether the bucket's rules are paused, by the operator, a switch or a mirror."""
+    """Return whether the bucket's rules are suspended by a pause, a running switch or a mirror."""
     bucket = view.bucket(name)
     return is_paused(view, name) or (bucket is not None and bool(bucket.switch or bucket.is_mirror))
 
@@ -68,7 +68,7 @@ def pause_scope(view: Rows, bucket: str) -> Literal["bucket", "cluster"] | None:
 
 @rule_for(PauseLifecycle)
 def decide_pause(view: CatalogView, command: PauseLifecycle, position: Position) -> Decision:
-    """Record a pause. It replaces only a pause that is easier to end."""
+    """Record a pause, unless the scope already has a pause that is at least as hard to end."""
     if command.bucket is not None and view.bucket(command.bucket) is None:
         return Decision(Rejection.NO_SUCH_BUCKET)
     scope = command.bucket or WHOLE_CLUSTER
@@ -79,13 +79,17 @@ def decide_pause(view: CatalogView, command: PauseLifecycle, position: Position)
 
 
 def _permanence(reason: PauseReason) -> int:
-    """An import ends its own pause, a bucket's owner can end a rollback's, and an operator any."""
+    """Rank a pause by how hard it is to end.
+
+    An import ends its own pause. The bucket's owner can end the pause of a rollback. Only an
+    operator can end the others.
+    """
     return {PauseReason.IMPORT: 0, PauseReason.ROLLBACK: 1}.get(reason, 2)
 
 
 @rule_for(ResumeLifecycle)
 def decide_resume(view: CatalogView, command: ResumeLifecycle, position: Position) -> Decision:
-    """End the pause of one bucket or of the cluster. Neither one ends the other."""
+    """End the pause of one bucket or of the cluster. The pause of the other scope remains."""
     if command.bucket is not None and view.bucket(command.bucket) is None:
         return Decision(Rejection.NO_SUCH_BUCKET)
     scope = command.bucket or WHOLE_CLUSTER
@@ -130,9 +134,9 @@ def decide_expire(view: CatalogView, command: Expire, position: Position) -> Dec
         record = view.upload(upload)
         if record is None or record.bucket_id != bucket.bucket_id or rule >= len(rules):
             continue
-        covers = rules[rule].covers(record.key, 0, ())
+        is_covered = rules[rule].covers(record.key, 0, ())
         initiated_ms = age_start_ms(view, record.initiated_ms)
-        if covers and is_due(rules[rule].abort_ms(initiated_ms), now_ms):
+        if is_covered and is_due(rules[rule].abort_ms(initiated_ms), now_ms):
             aborted[upload] = record
     writes = _abort(bucket, aborted, date_ms)
     if changes := change.writes(writes, uploads=-len(aborted)):
@@ -187,10 +191,12 @@ def _is_noncurrent_due(
         return False
     if has_lock(bucket) and is_locked(enforced_lock(view, record), now_ms, bypasses=False):
         return False
-    kept = rule.newer_noncurrent or 0
-    count, nearest = view.newer_versions(bucket.bucket_id, due.key, record.order, max(kept, 1))
-    since_ms = age_start_ms(view, current_ms if nearest is None else nearest.modified_ms)
-    return count >= kept and is_due(rule.noncurrent_expiry_ms(since_ms), now_ms)
+    kept_count = rule.newer_noncurrent or 0
+    newer_count, successor = view.newer_versions(
+        bucket.bucket_id, due.key, record.order, max(kept_count, 1)
+    )
+    since_ms = age_start_ms(view, current_ms if successor is None else successor.modified_ms)
+    return newer_count >= kept_count and is_due(rule.noncurrent_expiry_ms(since_ms), now_ms)
 
 
 def _abort(bucket: BucketRecord, uploads: dict[UploadId, UploadRecord], now_ms: int) -> list[Write]:

@@ -3,7 +3,8 @@
 Apply never holds a key. The leader computes the new wrapped keys, and commands carry them.
 
 Apply skips a row whose wrapped key has changed since the scan. The new secret of a webhook, a
-mirror or an identity is accepted only under the current key, so it never makes a pass dirty.
+mirror or an identity is accepted only under the current key, so such a write never makes another
+pass necessary.
 
 The formation record never changes, because new members build their catalogs from it. Its root
 secret stays wrapped by the first key, which is not needed once that key is retired.

@@ -205,9 +205,7 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
 
 
 def whole_algorithm(upload: UploadRecord) -> ChecksumAlgorithm | None:
-    """Return the algorithm that each part needs for a FULL_OBJECT checksum, or None if
-    COMPOSITE.
-    """
+    """Return the algorithm of each part for a FULL_OBJECT checksum, or None for COMPOSITE."""
     return None if upload.composite else upload.algorithm or _DEFAULT_ALGORITHM
 
 
@@ -329,11 +327,11 @@ def _with_listed(
 
     Unlisted parts are not loaded, because a client can resend a short, rejected list indefinitely.
     """
-    numbers = (one.number for one in command.parts if one.number <= PARTS_MAX)
+    numbers = (listed.number for listed in command.parts if listed.number <= PARTS_MAX)
     others = (
         view.get(PARTS, (command.upload, number)) for number in numbers if number not in parts
     )
-    return parts | {one.number: one for one in others if one is not None}
+    return parts | {part.number: part for part in others if part is not None}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""The conditions for listing new files, which uploads, encoding and repair share. Pure."""
+"""The conditions for registering new blob files, shared by uploads, encoding and repair. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ from sos.catalog.schema.results import Rejection
 
 
 def id_refusal(view: CatalogView, blob: BlobId) -> Rejection | None:
-    """Return why a new file cannot be registered under this id, or None."""
+    """Return why a new file cannot be registered under this id, or None.
+
+    Garbage collection may unlink the file of a forgotten blob, and any unreferenced file whose id
+    is below the GC watermark. Registering such an id could reference a file that no longer exists.
+    """
     if view.is_taken(blob) or view.was_forgotten(blob):
         return Rejection.BLOB_ALREADY_NAMED
     if first_index_of(blob) < view.gc_watermark():
@@ -25,8 +29,10 @@ def due_scheme(view: CatalogView) -> Scheme | None:
     """Return the scheme in which a blob may be encoded at this log index, if any."""
     if (scheme := placement_policy(view).erasure) is None:
         return None
-    index = view.get(HOLDER_INDEX, None)  # Repair finds encoded blobs only there.
-    return scheme if index is not None and index.position is None else None
+    # Repair finds encoded blobs only through the holder index, so its backfill must have ended.
+    index = view.get(HOLDER_INDEX, None)
+    is_index_complete = index is not None and index.position is None
+    return scheme if is_index_complete else None
 
 
 def is_complete(record: BlobRecord) -> bool:
@@ -34,7 +40,7 @@ def is_complete(record: BlobRecord) -> bool:
     scheme = record.scheme
     fragments = record.fragments
     assert scheme is not None
-    data_bytes = sum(one.size_bytes for one in fragments[: scheme.data])
+    data_bytes = sum(fragment.size_bytes for fragment in fragments[: scheme.data])
     return len(fragments) == scheme.total and data_bytes == record.size_bytes
 
 
@@ -44,14 +50,17 @@ def can_list(view: CatalogView, record: BlobRecord, new: Sequence[Fragment]) -> 
 
 
 def _are_fresh(view: CatalogView, record: BlobRecord, new: Sequence[Fragment]) -> bool:
-    ids = {one.blob for one in new} - {record.blob}
+    """Return whether each new fragment has a distinct id that can still be registered."""
+    ids = {fragment.blob for fragment in new} - {record.blob}
     return len(ids) == len(new) and all(id_refusal(view, blob) is None for blob in ids)
 
 
 def _are_staying(view: CatalogView, new: Sequence[Fragment]) -> bool:
+    """Return whether each new fragment is on a member that is not being removed."""
     staying = {member.node for member in view.members() if not member.leaving}
-    return all(one.holder in staying for one in new)
+    return all(fragment.holder in staying for fragment in new)
 
 
 def _are_apart(record: BlobRecord) -> bool:
+    """Return whether no node holds two fragments of the blob."""
     return len(set(record.nodes)) == len(record.nodes)

@@ -329,7 +329,7 @@ def decide_delete_object(view: CatalogView, command: DeleteObject, position: Pos
     ) or write_refusal(command.condition, current)
     if refusal is not None:
         return Decision(refusal)
-    deleted = _locked(view, bucket, command, command.key, command.version) or _delete(
+    deleted = _lock_refusal(view, bucket, command, command.key, command.version) or _delete(
         change, bucket, command.key, command.version, command.modified_ms
     )
     if isinstance(deleted, Rejection):
@@ -343,7 +343,7 @@ def _dates_changes(bucket: BucketRecord) -> bool:
     return is_recording(bucket) or bucket.window is not None
 
 
-def _locked(
+def _lock_refusal(
     view: CatalogView,
     bucket: BucketRecord,
     command: DeleteObject | DeleteObjects,
@@ -404,7 +404,7 @@ def decide_delete_objects(
         refusal = ownership_refusal(
             view, bucket, command, current, own_objects_only=entry.own_objects_only
         ) or _delete_refusal(command, entry, current)
-        refusal = refusal or _locked(view, bucket, command, entry.key, entry.version)
+        refusal = refusal or _lock_refusal(view, bucket, command, entry.key, entry.version)
         outcomes.append(
             refusal or _delete(change, bucket, entry.key, entry.version, command.modified_ms)
         )

@@ -86,7 +86,7 @@ def decide_set_erasure_age(
 
 @rule_for(SetAwayTime)
 def decide_set_away_time(view: CatalogView, command: SetAwayTime, position: Position) -> Decision:
-    """Set how long a member may be away."""
+    """Set how long a member may be unreachable before repair replaces its replicas."""
     policy = placement_policy(view)
     if command.away_s == policy.away_s:
         return Decision(Done(existed=False))
@@ -107,7 +107,11 @@ def decide_record_capacities(
 
 @rule_for(SetNodeOut)
 def decide_set_node_out(view: CatalogView, command: SetNodeOut, position: Position) -> Decision:
-    """Mark a member as out or as back. Only its return calls for rebalancing."""
+    """Mark a member as out, or as back in service.
+
+    Only a return raises the policy's revision, which starts a rebalancing pass. Repair handles the
+    replicas of a member that goes out.
+    """
     policy = placement_policy(view)
     entry = policy.node(command.name)
     is_member = any(member.name == command.name for member in view.members())
@@ -149,7 +153,11 @@ def _store(policy: PlacementPolicy) -> Decision:
 def decide_record_rebalance(
     view: CatalogView, command: RecordRebalance, position: Position
 ) -> Decision:
-    """Store the position. A deposed leader may set it back, which only repeats some work."""
+    """Store the progress of the rebalancing pass, unless the stored pass is for a newer placement.
+
+    A delayed command from a deposed leader may move the position back, which only repeats some
+    work.
+    """
     stored = view.get(REBALANCE_PASS, None)
     if stored is not None and (stored == command.state or not command.state.covers(stored)):
         return Decision(Done(existed=False))

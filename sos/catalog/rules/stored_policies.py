@@ -13,7 +13,7 @@ from sos.catalog.schema.tables import Record, Table
 
 
 class StoredPolicy(NamedTuple):
-    """A policy in its stored form. ``title`` is such as "the policy p of the user ann"."""
+    """A policy in its stored form. An example of ``title`` is "the policy p of the user ann"."""
 
     title: str
     account: AccountId

@@ -64,7 +64,10 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
     change = BucketChange(
         view, bucket, position, command.modified_ms, command.access_key, in_transaction=True
     )
-    if any(_has_changed(one.seen, change.current(one.key)) for one in command.conditions):
+    if any(
+        _has_changed(condition.seen, change.current(condition.key))
+        for condition in command.conditions
+    ):
         return Decision(Rejection.SOURCE_CHANGED)
     failed = tuple(
         index
@@ -208,7 +211,7 @@ class _Planner:
                 return refusal
         if body is not None:
             fragments = () if isinstance(body, InlineBody) else body.fragments
-            ids = {body.blob, *(one.blob for one in fragments)}
+            ids = {body.blob, *(fragment.blob for fragment in fragments)}
             if ids & self._new_blobs:
                 return Rejection.BLOB_ALREADY_NAMED
             self._new_blobs |= ids

@@ -1,8 +1,9 @@
-"""Keeps a wrong clock from ending anything early. Pure.
+"""Prevents a wrong clock from expiring data or ending a lock early. Pure.
 
-A command carries the time of the node that proposed it. That time may date a write, but whatever
-deletes by age, or ends a lock, goes through the functions here. Below ``LEVEL_TRUSTED_TIME`` the
-catalog has no record, and each function returns its argument.
+A command carries the time of the node that proposed it. That time may be stored as the date of a
+write. Any rule that deletes by age or ends a lock must first pass the time through this module.
+Below ``LEVEL_TRUSTED_TIME`` the catalog has no trusted time, and each function returns its
+argument.
 """
 
 from __future__ import annotations
@@ -38,17 +39,23 @@ def decide_record_time(view: CatalogView, command: RecordTime, position: Positio
 def expiry_time_ms(view: Rows, now_ms: int) -> int:
     """Lower a command's time to one that has certainly been reached.
 
-    Only a rule may call this. Between commands, the record of an idle store can be of any age.
+    Only a rule may call this. Outside a command, the trusted time of an idle store can be of any
+    age.
     """
     time = view.get(TRUSTED_TIME, None)
     if time is None:
         return now_ms
-    # Without a jump, the record's age must not delay the end of a short lock.
+    # The stored time may be up to ``RECORD_AGE_MS_MAX`` old. Unless a clock has jumped, allow for
+    # that age, so that a short lock still ends on time.
     return min(now_ms, time.earlier_ms + (0 if time.jumps else RECORD_AGE_MS_MAX))
 
 
 def dating_time_ms(view: Rows, now_ms: int) -> int:
-    """Raise the time at which something was found expired to the date for its deletion."""
+    """Return the date for a deletion by age, such as the date of a new delete marker.
+
+    The command's time errs on the early side, so that nothing expires too soon. A date must not be
+    too early, because later ages count from it.
+    """
     time = view.get(TRUSTED_TIME, None)
     return now_ms if time is None else max(now_ms, min(time.later_ms, NUMBER_MAX))
 
@@ -56,7 +63,8 @@ def dating_time_ms(view: Rows, now_ms: int) -> int:
 def age_start_ms(view: Rows, date_ms: int) -> int:
     """Return the time from which the age of something with this date counts.
 
-    That is the date itself, unless a slow clock may have given it.
+    That is normally the date itself. If a slow clock may have produced the date, the result is the
+    latest time at which the write can really have happened.
     """
     time = view.get(TRUSTED_TIME, None)
     if time is None:
@@ -84,7 +92,7 @@ def enforced_lock(view: Rows, record: ObjectRecord) -> ObjectLock | None:
 
 
 def doubtful_periods(time: TrustedTime) -> Iterator[WrongDates]:
-    """Yield the periods with wrong dates, and those that a jump which still waits would add."""
+    """Yield the periods with wrong dates, and those that the pending clock jumps would add."""
     yield from time.wrong_dates
     earlier_jumps_ms = 0
     for jump in time.jumps:

@@ -117,7 +117,7 @@ def put_quota_refusal(
 
 
 def as_new_version(source: ObjectRecord, modified_ms: int, commit_index: int) -> ObjectRecord:
-    """Return an unplaced record with the bytes, metadata and tags of ``source``, and no more."""
+    """Return an unplaced record that has only the bytes, metadata and tags of ``source``."""
     return replace(
         source,
         modified_ms=modified_ms,
@@ -163,16 +163,16 @@ class BucketChange:
         "_added",
         "_bucket",
         "_events",
-        "_gone",
         "_images",
         "_objects",
+        "_older_iterators",
         "_position",
+        "_removed",
         "_rows",
         "_seen",
         "_size_bytes",
         "_versions",
         "_view",
-        "_walks",
         "references",
     )
 
@@ -195,8 +195,8 @@ class BucketChange:
         # The noncurrent versions that this command added or removed, by key and order.
         self._added: dict[tuple[str, int], ObjectRecord] = {}
         # Never iterate over this set: its order differs between nodes.
-        self._gone: set[tuple[str, int]] = set()
-        self._walks: dict[str, Iterator[ObjectRecord]] = {}  # See ``_newest_older``.
+        self._removed: set[tuple[str, int]] = set()
+        self._older_iterators: dict[str, Iterator[ObjectRecord]] = {}  # See ``_newest_older``.
         self._objects = 0
         self._versions = 0
         self._size_bytes = 0
@@ -275,14 +275,14 @@ class BucketChange:
     def delete(self, key: str, modified_ms: int, cause: Cause = Cause.DELETE) -> Deleted | None:
         """Delete without a version id: remove the key, or add a delete marker.
 
-        Returns None if the bucket was never versioned. Deleting an absent key changes nothing
-        there.
+        Returns None if the bucket was never versioned. In such a bucket, deleting an absent key
+        changes nothing.
         """
         current = self.current(key)
         if self._bucket.versioning is not Versioning.NEVER:
-            already = current is not None and current.number == self._position.number
-            if already and current is not None and current.is_marker:
-                # The command names the key twice.
+            is_from_this_command = current is not None and current.number == self._position.number
+            if is_from_this_command and current is not None and current.is_marker:
+                # The command names the key twice, and one delete marker is enough.
                 return Deleted(version=current.version, is_marker=True)
             marker = self.place(key, new_marker(modified_ms, self._position.index), cause)
             return Deleted(version=marker.version, is_marker=True)
@@ -296,8 +296,9 @@ class BucketChange:
     def delete_version(
         self, key: str, version: VersionNumber, cause: Cause = Cause.DELETE
     ) -> Deleted:
-        """Permanently remove a version, if it exists. If it was current, the next newest replaces
-        it.
+        """Permanently remove a version, if it exists. The caller has checked its object lock.
+
+        If the version was current, the newest noncurrent version becomes current.
         """
         current = self.current(key)
         if current is None:
@@ -388,7 +389,11 @@ class BucketChange:
         ]
 
     def _keep_image(self, key: str, current: ObjectRecord | None) -> None:
-        """Let history reference the current version. This must precede the version's release."""
+        """Keep the current version as a before-image, if the bucket's history needs it.
+
+        Call this before the version is released. Otherwise the parts of a multipart object could be
+        released while the before-image still needs them.
+        """
         if self._images is not None and self._images.keep(key, current or _ABSENT) and current:
             self.references.share(current)
 
@@ -413,7 +418,7 @@ class BucketChange:
         self._count(record, 1, is_current=False)
         self._rows.append(AddVersionRow(self._bucket.bucket_id, key, record))
         self._added[key, record.order] = record
-        self._gone.discard((key, record.order))
+        self._removed.discard((key, record.order))
 
     def _promote(self, key: str, removed: ObjectRecord) -> None:
         """Make the newest noncurrent version current, after the current one was removed."""
@@ -438,10 +443,10 @@ class BucketChange:
     def _take_older(self, key: str, record: ObjectRecord) -> None:
         self._rows.append(RemoveVersionRow(self._bucket.bucket_id, key, record.order))
         self._added.pop((key, record.order), None)
-        self._gone.add((key, record.order))
+        self._removed.add((key, record.order))
 
     def _older(self, key: str, order: int) -> ObjectRecord | None:
-        if (key, order) in self._gone:
+        if (key, order) in self._removed:
             return None
         added = self._added.get((key, order))
         return added or self._view.older_version(self._bucket.bucket_id, key, order)
@@ -453,12 +458,19 @@ class BucketChange:
         stored versions is kept between calls, because a client that empties a bucket deletes up to
         1,000 versions of a key, newest first.
         """
-        added = [record for (of, _), record in self._added.items() if of == key]
+        added = [record for (added_key, _), record in self._added.items() if added_key == key]
         if added:
             return max(added, key=lambda record: record.order)
-        if key not in self._walks:
-            self._walks[key] = self._view.older_versions(self._bucket.bucket_id, key)
-        return next((one for one in self._walks[key] if (key, one.order) not in self._gone), None)
+        if key not in self._older_iterators:
+            self._older_iterators[key] = self._view.older_versions(self._bucket.bucket_id, key)
+        return next(
+            (
+                record
+                for record in self._older_iterators[key]
+                if (key, record.order) not in self._removed
+            ),
+            None,
+        )
 
     # --- counts and bytes -------------------------------------------------------------------------
     def _drop(self, current: ObjectRecord) -> None:

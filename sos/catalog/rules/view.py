@@ -106,9 +106,7 @@ class CatalogView(Rows, Protocol):
     def newer_versions(
         self, bucket_id: int, key: str, order: int, limit: int
     ) -> tuple[int, ObjectRecord | None]:
-        """Count the newer noncurrent versions up to ``limit``, and return the oldest of them
-        too.
-        """
+        """Count the newer noncurrent versions up to ``limit``. Also return the oldest of them."""
         ...
 
     def upload(self, upload: UploadId) -> UploadRecord | None:
@@ -136,9 +134,7 @@ class CatalogView(Rows, Protocol):
         ...
 
     def was_forgotten(self, blob: BlobId) -> bool:
-        """Return whether a blob was forgotten. This is known until the GC watermark passes its
-        id.
-        """
+        """Return whether a blob was forgotten. An id below the GC watermark may yield False."""
         ...
 
     def access_key(self, access_key: AccessKeyId) -> AccessKeyRecord | None: ...
@@ -152,7 +148,7 @@ class CatalogView(Rows, Protocol):
         ...
 
     def members(self) -> tuple[Member, ...]:
-        """Return the voters at this log position."""
+        """Return the members at this log position, including storage nodes."""
         ...
 
     def removals(self) -> tuple[Removal, ...]:
@@ -367,7 +363,7 @@ class RemoveMissingReplica:
 
 @value()
 class SetReplicaMode:
-    """Select partial replication (a number of replicas) or full replication, if it is a change.
+    """Switch between partial replication (a fixed number of replicas) and full replication.
 
     Under partial replication, the store indexes blobs by their holders, and ignores
     ``AddMissingReplica`` and ``RemoveMissingReplica``.
@@ -378,7 +374,7 @@ class SetReplicaMode:
 
 @value(kw_only=False)
 class LowerEncodableSize:
-    """Index the blobs of ``min_bytes`` and more as encodable, if that includes more of them."""
+    """Lower the minimum size of encodable blobs to ``min_bytes``. It is never raised."""
 
     min_bytes: int
 

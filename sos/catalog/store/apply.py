@@ -62,9 +62,7 @@ _TOO_OLD: Final = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
 
 
 class Entry(Protocol):
-    """A log entry. The first byte of the payload gives its kind, and an empty payload is a
-    no-op.
-    """
+    """A log entry. The payload's first byte gives its kind, and an empty payload is a no-op."""
 
     @property
     def index(self) -> int: ...
@@ -209,9 +207,7 @@ class Batch:
             self._blobs.advance_index()
 
     def _forget_requests(self, index: int) -> None:
-        """Delete the results of an old entry. Expiry goes by index, so all nodes delete the
-        same.
-        """
+        """Delete the saved results of an old entry. Expiry goes by index, so all nodes agree."""
         if index < 0:
             return
         value = self._rows.take(keys.requests_of_key(index))
@@ -260,11 +256,10 @@ class Batch:
         self._advance_chain(1, 0)
 
     def _set_members(self, index: int, members: tuple[Member, ...], *, epoch: int = 0) -> None:
-        """Install a member list, and start or delete the missing-replica list of each changed
-        member.
+        """Store a member list, and create or delete the replica counters of changed members.
 
-        Without the index, only a comparison finds the older blobs that a new member lacks
-        (``MemberReplicas.since_index``).
+        Without the holder index, a new member starts with no missing replicas on record. Only an
+        inventory comparison finds the older blobs that it lacks (``MemberReplicas.since_index``).
         """
         has_roles = any(member.role is not Role.VOTER for member in members)
         if has_roles and self._rows.feature_level < LEVEL_TRANSACTIONS:
@@ -273,9 +268,9 @@ class Batch:
         now = {member.node for member in members}
         for member in members:
             if member.node not in before:
-                self._blobs.finish_dropping(member.node)
-                copies = self._rows.member_replicas(member.node)
-                sequence = 0 if copies is None else copies.report_sequence
+                self._blobs.finish_discarding(member.node)
+                counters = self._rows.member_replicas(member.node)
+                sequence = 0 if counters is None else counters.report_sequence
                 self._rows.set_copies(member.node, (index, sequence, 0, 0))
         removed = [member for member in self._rows.members() if member.node not in now]
         for member in removed:
@@ -290,8 +285,10 @@ class Batch:
             self._blobs.follow_members()
 
     def _note_removed(self, members: Sequence[Member]) -> None:
-        """Record incarnations that must never rejoin. They are random, so the oldest can be
-        dropped.
+        """Record the removed incarnations, which must never rejoin.
+
+        Only the newest ``REMOVALS_KEPT`` are kept. Incarnations are random, so a new node never
+        reuses a forgotten one.
         """
         removals = list(self._rows.removals())
         removals += [

@@ -23,7 +23,7 @@ from sos.catalog.store.writer import Handlers, RowWriter
 
 _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
 _PURGED_WITH_WATERMARK: Final = 1000
-_DROPPED_PER_ENTRY: Final = 256  # This takes about a millisecond.
+_DISCARDED_PER_ENTRY: Final = 256  # This takes about a millisecond.
 _WATERMARK: Final = struct.Struct(">Q")
 
 
@@ -39,7 +39,8 @@ class BlobRowWriter:
         self._kept_entries = kept_entries
         self._index = HolderIndex(rows)
         self._encodable = EncodableIndex(rows)
-        self._dropping = list(rows.discarded_lists())
+        # The nodes whose missing-replica rows no longer count, and are deleted over later entries.
+        self._discarded_lists = list(rows.discarded_lists())
 
     def handlers(self) -> Handlers:
         """Return the method that performs each kind of write."""
@@ -93,12 +94,13 @@ class BlobRowWriter:
     def _add_blob(self, write: writes.AddBlob) -> None:
         record = write.record
         row_key = keys.blob_key(record.blob)
-        # Use a verified lookup. A new row next to a corrupt key would hide that key from later
-        # checks, and the GC would delete the blobs that searches then miss.
+        # Use a lookup that verifies the neighbouring rows. A new row next to a corrupt key would
+        # hide that key from later checks. Searches could then miss existing blobs, and garbage
+        # collection would unlink their files as orphans.
         before = self._rows.read_value(row_key)
         assert before is None, "the new blob already has a row"
         self._rows.add(row_key, records.encode_blob(record))
-        if record.parent is None:  # The totals and the indexes have the parent of a fragment.
+        if record.parent is None:  # A fragment is counted and indexed only through its parent.
             self._rows.state.blob_count += 1
             self._rows.state.blob_bytes += record.size_bytes
             self._index.update(added=(record,))
@@ -117,21 +119,25 @@ class BlobRowWriter:
     def _add_holder(self, write: writes.AddHolder) -> None:
         """Add a holder to many blobs.
 
-        This updates the counters once and builds no records, because client writes on all members
-        wait while a report is applied. With an index, removed members are deleted from these rows.
-        Otherwise each removal would multiply the number of holder sets.
+        Client writes on all members wait while a report is applied, so this method updates the
+        counters only once and builds no records.
+
+        If the holder index exists, the method also deletes removed members from the rows that it
+        changes. Otherwise each removal would multiply the number of holder sets.
         """
         rows = self._rows
         node = write.node
-        removed = set() if self._index.state is None else {one.node for one in rows.removals()}
-        added = cache(lambda holders: tuple(sorted({*holders, node})))
-        pruned = cache(lambda holders: tuple(sorted({*holders, node} - removed)))
-        # The digests of older levels depend on a separate write that deletes the removed members.
-        is_older = rows.feature_level < LEVEL_HOLDER_INDEX
-        change = added if is_older else pruned
-        has_rows = is_older or self._keeps_rows
-        missing = keys.missing_replica_prefix(node)
-        settled: list[int] = []
+        removals = () if self._index.state is None else rows.removals()
+        removed = {removal.node for removal in removals}
+        with_node = cache(lambda holders: tuple(sorted({*holders, node})))
+        with_node_pruned = cache(lambda holders: tuple(sorted({*holders, node} - removed)))
+        # Below this level, a second write prunes the removed members. The chain digest covers each
+        # write, so merging the two would change the digests of existing logs.
+        prunes_separately = rows.feature_level < LEVEL_HOLDER_INDEX
+        change = with_node if prunes_separately else with_node_pruned
+        has_rows = prunes_separately or self._has_missing_rows
+        missing_prefix = keys.missing_replica_prefix(node)
+        found_sizes: list[int] = []
         before: list[Indexed] = []
         for blob in write.blobs:
             row_key = keys.blob_key(blob)
@@ -142,19 +148,25 @@ class BlobRowWriter:
                 continue
             rows.overwrite(row_key, stored, body)
             before.append(Indexed(blob, size_bytes, holders))
-            if has_rows and (value := rows.take(missing + blob)) is not None:
-                records.unseal(missing + blob, value)
-                settled.append(size_bytes)
-        if settled and node not in self._dropping:
-            rows.count_missing(node, -len(settled), -sum(settled))
-        for blob, _, holders, _ in before if is_older and removed else ():
-            if pruned(holders) != added(holders) and (record := rows.blob_file(blob)):
-                record = replace(record, holders=pruned(holders))
-                rows.replace(keys.blob_key(blob), records.encode_blob(record))
-        after = (Indexed(one.blob, one.size_bytes, pruned(one.nodes)) for one in before)
+            if has_rows and (value := rows.take(missing_prefix + blob)) is not None:
+                records.unseal(missing_prefix + blob, value)
+                found_sizes.append(size_bytes)
+        if found_sizes and node not in self._discarded_lists:
+            rows.count_missing(node, -len(found_sizes), -sum(found_sizes))
+        if prunes_separately and removed:
+            for blob, _, holders, _ in before:
+                lists_removed_node = with_node_pruned(holders) != with_node(holders)
+                if lists_removed_node and (record := rows.blob_file(blob)):
+                    record = replace(record, holders=with_node_pruned(holders))
+                    rows.replace(keys.blob_key(blob), records.encode_blob(record))
+        after = (
+            Indexed(indexed.blob, indexed.size_bytes, with_node_pruned(indexed.nodes))
+            for indexed in before
+        )
         self._index.update(removed=before, added=after)
 
     def _forget_blob(self, write: writes.ForgetBlob) -> None:
+        """Delete a blob's row, and record the blob as forgotten so that nodes unlink its files."""
         record = write.record
         state = self._rows.state
         blob = record.blob
@@ -170,7 +182,8 @@ class BlobRowWriter:
             parent_index = keys.first_index_of(record.parent)
         forgotten = records.encode_forgotten(record.size_bytes, parent_index)
         self._rows.add(keys.forgotten_key(state.index, blob), forgotten)
-        # An id below the GC watermark is rejected even without a tombstone.
+        # The tombstone keeps a delayed command from registering the id again after its files are
+        # unlinked. An id below the GC watermark is rejected even without one.
         if keys.first_index_of(blob) >= state.gc_watermark:
             self._add_tombstone(blob)
         self._purge_forgotten()
@@ -185,7 +198,8 @@ class BlobRowWriter:
             row_key = self._rows.first_key(keys.FORGOTTEN)
             if row_key is None or row_key >= end:
                 return
-            # Nodes need the rows of held blobs to find the files when the hold ends.
+            # A backup's hold postpones the unlinking of blobs that were forgotten after it began.
+            # Nodes need these rows to find those files when the hold ends.
             held = self._rows.hold_index()
             if held is not None and row_key >= keys.forgotten_key(held, BlobId(b"")):
                 return
@@ -215,16 +229,18 @@ class BlobRowWriter:
             return
         self._index.set_mode(is_partial=write.is_partial)
         for member in self._rows.members():
-            copies = self._rows.member_replicas(member.node)
+            counters = self._rows.member_replicas(member.node)
             if not write.is_partial:
-                self.finish_dropping(member.node)
-            elif copies is not None and copies.blobs_missing:
-                self._rows.count_missing(member.node, -copies.blobs_missing, -copies.bytes_missing)
+                self.finish_discarding(member.node)
+            elif counters is not None and counters.blobs_missing:
+                self._rows.count_missing(
+                    member.node, -counters.blobs_missing, -counters.bytes_missing
+                )
                 self._discard_list(member.node)
-        self._retire_rows()
+        self._retire_missing_rows()
 
     @property
-    def _keeps_rows(self) -> bool:
+    def _has_missing_rows(self) -> bool:
         """Whether each missing replica has a row."""
         return not self._index.is_partial and not self._index.counts_missing
 
@@ -232,9 +248,9 @@ class BlobRowWriter:
         """Start or continue the backfills of the indexes."""
         self._index.continue_backfill()
         self._encodable.continue_backfill()
-        self._retire_rows()
+        self._retire_missing_rows()
 
-    def _retire_rows(self) -> None:
+    def _retire_missing_rows(self) -> None:
         """Discard the missing-replica rows as soon as the index can replace them."""
         if not self._index.counts_missing and self._index.should_count_missing():
             self._index.recount()
@@ -242,7 +258,7 @@ class BlobRowWriter:
                 self._discard_list(member.node)
 
     def _add_missing(self, write: writes.AddMissingReplica) -> None:
-        if not self._keeps_rows:
+        if not self._has_missing_rows:
             return
         row_key = keys.missing_replica_key(write.node, write.blob)
         if self._rows.stored(row_key) is not None:
@@ -251,17 +267,17 @@ class BlobRowWriter:
         self._rows.count_missing(write.node, 1, write.size_bytes)
 
     def _remove_missing(self, write: writes.RemoveMissingReplica) -> None:
-        if not self._keeps_rows:
+        if not self._has_missing_rows:
             return
         row_key = keys.missing_replica_key(write.node, write.blob)
         value = self._rows.take(row_key)
         if value is not None:
             size_bytes = records.decode_missing_replica(row_key, value)
-            if write.node not in self._dropping:
+            if write.node not in self._discarded_lists:
                 self._rows.count_missing(write.node, -1, -size_bytes)
 
     def follow_members(self) -> None:
-        """Count the missing replicas of new members, if the index can tell them."""
+        """Count the missing replicas of new members, if the holder index maintains such counts."""
         if self._index.counts_missing:
             self._index.recount()
 
@@ -270,28 +286,33 @@ class BlobRowWriter:
 
         Blob rows keep the node as a holder, because rules count only current members.
         """
-        self._rows.drop_copies(node)
+        self._rows.delete_replica_counters(node)
         self._rows.take(DROP_PROGRESS.row_key(node))
         self._discard_list(node)
 
     def _discard_list(self, node: NodeId) -> None:
-        if node not in self._dropping and not self._drop_missing(node, _DROPPED_PER_ENTRY):
-            self._set_dropping([*self._dropping, node])
+        """Delete a node's missing-replica rows. If there are many, later entries continue."""
+        if node in self._discarded_lists:
+            return
+        if not self._delete_missing_rows(node, _DISCARDED_PER_ENTRY):
+            self._save_discarded_lists([*self._discarded_lists, node])
 
-    def _drop_missing(self, node: NodeId, limit: int | None) -> bool:
+    def _delete_missing_rows(self, node: NodeId, limit: int | None) -> bool:
         """Delete up to ``limit`` missing-replica rows of ``node``. Return whether none is left.
 
-        A removed node also loses its dropped rows. Those of a member are fences, and must stay.
+        For a removed node, this also deletes its dropped rows. The dropped rows of a member must
+        stay, because they keep the catalog from listing files that the member is about to unlink.
         """
-        # The member list changes after ``remove_member``, which deletes the counters first.
+        # During ``remove_member``, the node is still in the member list, but its counters are
+        # already deleted. A learner has counters, but is not in the list.
         is_member = self._rows.member_replicas(node) is not None and any(
             member.node == node for member in self._rows.members()
         )
+        tables = [keys.missing_replica_prefix(node)]
+        if not is_member:
+            tables.append(dropped_prefix(node))
         count = 0
-        for table in (
-            keys.missing_replica_prefix(node),
-            *([] if is_member else [dropped_prefix(node)]),
-        ):
+        for table in tables:
             while (row_key := self._rows.first_key(table)) is not None:
                 if count == limit:
                     return False
@@ -302,26 +323,27 @@ class BlobRowWriter:
     def continue_deferred_work(self) -> None:
         """Delete and index a bounded number of rows. A million at once would stall every node."""
         self.advance_index()
-        if self._dropping and self._drop_missing(self._dropping[0], _DROPPED_PER_ENTRY):
-            self._set_dropping(self._dropping[1:])
+        nodes = self._discarded_lists
+        if nodes and self._delete_missing_rows(nodes[0], _DISCARDED_PER_ENTRY):
+            self._save_discarded_lists(nodes[1:])
 
-    def finish_dropping(self, node: NodeId) -> None:
+    def finish_discarding(self, node: NodeId) -> None:
         """Delete the rest of a node's old missing-replica list before it starts a new one."""
-        if node in self._dropping:
-            self._drop_missing(node, None)
-            self._set_dropping([other for other in self._dropping if other != node])
+        if node in self._discarded_lists:
+            self._delete_missing_rows(node, None)
+            self._save_discarded_lists([other for other in self._discarded_lists if other != node])
 
-    def _set_dropping(self, nodes: list[NodeId]) -> None:
-        self._dropping = nodes
+    def _save_discarded_lists(self, nodes: list[NodeId]) -> None:
+        self._discarded_lists = nodes
         if nodes:
             self._rows.replace(keys.DROPPING_KEY, records.encode_nodes(nodes))
         else:
             self._rows.take(keys.DROPPING_KEY)
 
     def _set_report_sequence(self, write: writes.SetReportSequence) -> None:
-        copies = self._rows.member_replicas(write.node)
-        if copies is None:  # A learner reports replicas before it becomes a voter.
+        counters = self._rows.member_replicas(write.node)
+        if counters is None:  # A learner reports replicas before it becomes a member.
             self._rows.set_copies(write.node, (self._rows.state.index, write.sequence, 0, 0))
             return
-        missing = (copies.blobs_missing, copies.bytes_missing)
-        self._rows.set_copies(write.node, (copies.since_index, write.sequence, *missing))
+        missing = (counters.blobs_missing, counters.bytes_missing)
+        self._rows.set_copies(write.node, (counters.since_index, write.sequence, *missing))

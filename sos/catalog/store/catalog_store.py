@@ -294,8 +294,8 @@ class CatalogStore:
         if self._checkpoints is None:
             # The commit that just returned made the one before it durable (``metasync=False``).
             self._durable_index = self._state.index
-        # A member list must be durable at once. At startup, each drive's position is derived from
-        # the member list in its catalog, before any journal is replayed.
+        # A member list must be durable at once, because a start reads the list from each drive's
+        # catalog before any journal is replayed.
         elif batch.has_member_list or self.unsynced_bytes >= UNSYNCED_BYTES_MAX:
             self.sync()
         self._state = batch.state
@@ -507,9 +507,7 @@ class CatalogStore:
                 self._idle.check(self._environment)
 
     def clear_stale_readers(self) -> int:
-        """Free the reader slots of dead processes, which would pin old pages until the disk
-        fills.
-        """
+        """Free the reader slots of dead processes, which would pin old pages forever."""
         with self._resizer.pinned():
             return self._environment.reader_check()
 
@@ -622,15 +620,11 @@ class CatalogStore:
         return point
 
     def boundary(self) -> bytes | None:
-        """Return the boundary that ``install_snapshot`` stored, or None if there was no
-        snapshot.
-        """
+        """Return the boundary that ``install_snapshot`` stored, or None without a snapshot."""
         return read_boundary(self._path())
 
     def remove_old_generations(self) -> None:
-        """Delete replaced generations. Call this after the gateways have switched to the new
-        one.
-        """
+        """Delete replaced generations. Call this after all gateways use the new generation."""
         current = self._generation  # This runs in a thread, possibly during the next install.
         remove_generations(self._directory, lambda other: other < current)
 

@@ -83,9 +83,10 @@ def read_changes(
 def _check_same_history(
     view: View, bucket: BucketRecord, position: EventPosition, time_ms: int
 ) -> None:
-    """Raise CursorExpired if the catalog has lost the cursor's event in another way than a trim.
+    """Raise CursorExpired if the cursor's event is missing for another reason than a trim.
 
-    A single node that returns to a copy of its directory keeps its epoch and reuses positions.
+    This happens if a single node is started from an older copy of its directory. The node keeps its
+    epoch, and reuses positions.
     """
     if position > oldest_position(view, bucket):
         event = view.get(EVENTS, (bucket.bucket_id, position))

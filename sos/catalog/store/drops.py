@@ -22,9 +22,10 @@ def list_dropped(view: View, node: NodeId, *, after: bytes = b"", limit: int) ->
 
 
 def read_fences(view: View, node: NodeId, blobs: Iterable[BlobId]) -> Fences:
-    """Return the fences among ``blobs``. Call this before checking that their files exist.
+    """Return the blobs among ``blobs`` that have a dropped row, with the view's applied index.
 
-    Without a policy the index is 0, so that the report keeps its released format.
+    Call this before checking that the files exist, so that apply can detect a drop after the check.
+    Without a placement policy the index is 0, so that the report keeps its released format.
     """
     if not may_have_drops(view):
         return Fences()

@@ -48,14 +48,14 @@ class EncodableIndex:
         if state is None or record.size_bytes < state.min_bytes:
             return
         row_key = ENCODABLE_BLOBS + record.blob
-        belongs = state.admits(record) and not is_forgotten
-        if belongs == (self._rows.read_value(row_key) is not None):
+        should_be_indexed = state.admits(record) and not is_forgotten
+        if should_be_indexed == (self._rows.read_value(row_key) is not None):
             return
-        if belongs:
+        if should_be_indexed:
             self._rows.add(row_key, b"")
         else:
             self._rows.take(row_key)
-        sign = 1 if belongs else -1
+        sign = 1 if should_be_indexed else -1
         size_bytes = state.size_bytes + sign * record.size_bytes
         self._save(replace(state, blob_count=state.blob_count + sign, size_bytes=size_bytes))
 

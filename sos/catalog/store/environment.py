@@ -187,7 +187,7 @@ def open_writer(directory: Path, *, expected_bytes: int = 0, syncs: bool = True)
         )
     except lmdb.DiskError as error:  # A full disk is not corruption.
         raise DiskFull(errno.ENOSPC, str(error), str(directory)) from error
-    except LmdbError as error:  # Neither is a shortage or a permission error.
+    except LmdbError as error:  # A shortage or a permission error is not corruption either.
         if isinstance(error, lmdb.MemoryError):
             _check_last_page(directory / DATA_FILE)
         _raise_numbered(error, directory, *SHORTAGE_ERRNOS, errno.EACCES, errno.EROFS)
@@ -300,10 +300,12 @@ def sync_commits(directory: Path) -> None:
 
 
 def rewrite_meta_pages(environment: Environment, file: Path) -> None:
-    """Write both meta pages over themselves. Only the writer may. Raises: DiskFull, OSError.
+    """Write both meta pages again, unchanged, so that the next sync includes them.
 
     Linux marks a page clean when its write-back fails. The cache then shows a meta page that the
     disk lacks, and a further sync succeeds without writing it.
+
+    Only the writer may call this. Raises: DiskFull, OSError.
     """
     with raising_disk_full(file), FileIO(anchored(file), "r+", opener=files.open_file) as opened:
         pages = files.pread(opened.fileno(), 2 * environment.stat()["psize"], 0)
@@ -316,7 +318,11 @@ def has_ample_map(environment: Environment) -> bool:
 
 
 def supports_checkpoints(environment: Environment) -> bool:
-    """Whether the file has LMDB 0.9's layout, and a map that need not grow beside a pin."""
+    """Whether this system and this file can use checkpoints.
+
+    The file must have LMDB 0.9's layout. The map must be so large that it need not grow, because
+    the pin of a checkpoint is an open transaction, which prevents a resize.
+    """
     is_ample = has_ample_map(environment)
     return is_ample and environment.lib_version()[0] == _NEW_FILE_LIB_VERSION and can_overlay()
 
@@ -370,7 +376,9 @@ def copy_environment(environment: Environment, file: Path) -> None:
         _raise_numbered(error, file, *DISK_FAULT_ERRNOS)
         raise
     finally:
-        del environment  # An error's traceback must not keep the file's space after a compaction.
+        # A traceback would keep the environment open, and with it the disk space of a file that a
+        # compaction has replaced.
+        del environment
         os.close(descriptor)
 
 

@@ -25,8 +25,8 @@ class RowBatch(NamedTuple):
     """Consecutive rows, and the position after them."""
 
     rows: list[ExportedRow]
-    last_key: bytes  # as stored
-    record_sum: int  # of all rows up to ``last_key``
+    last_key: bytes  # The database key of the last row, as stored.
+    record_sum: int  # The sum over all rows up to ``last_key``.
 
 
 class SnapshotFile:
@@ -43,7 +43,11 @@ class SnapshotFile:
         count: int = self._environment.stat()["entries"]
         with self.view() as view:
             sets = view.holder_sets()
-            return count - sum(one.blob_count * one.scheme.total for one in sets if one.scheme)
+            return count - sum(
+                holder_set.blob_count * holder_set.scheme.total
+                for holder_set in sets
+                if holder_set.scheme
+            )
 
     def rows(
         self,
@@ -55,8 +59,8 @@ class SnapshotFile:
         """Verify about ``size_bytes`` of rows after the key ``after``. The last batch is empty.
 
         An inline body is left out of its row's key and value. ``originals`` has values to use in
-        place of corrupt inline bodies, or None for a body that is lost. Of a lost body, only the
-        reference count and the size are taken, unverified.
+        place of corrupt inline bodies, or None for a body that is lost. From the row of a lost
+        body, only the reference count and the size are read, without verification.
 
         A backup stores whole blobs. An encoded blob therefore appears as a replicated one without
         holders, and the rows of fragments are left out.
@@ -69,7 +73,9 @@ class SnapshotFile:
             # already replaced. The record sum detects a search that went wrong.
             cursor = view.transaction.cursor()
             is_found = cursor.set_range(after + b"\x00")
-            for row_key, stored in cursor.iternext(keys=True, values=True) if is_found else ():
+            if not is_found:
+                return RowBatch([], after, record_sum % records.SUM_MODULUS)
+            for row_key, stored in cursor.iternext(keys=True, values=True):
                 value = readable = originals.get(row_key) or stored
                 if value is stored and row_key in originals:
                     readable = records.seal(row_key, stored[records.CHECKSUM_BYTES :])
@@ -113,7 +119,7 @@ class SnapshotFile:
 
 @contextmanager
 def open_snapshot_file(file: Path) -> Iterator[SnapshotFile]:
-    """Raises: Corruption, Shortage, OSError."""
+    """Open and check a snapshot file. Raises: Corruption, Shortage, OSError."""
     with checked_copy(file) as environment:
         yield SnapshotFile(environment)
 

@@ -1,9 +1,9 @@
 """Maintains the index of blobs by holder set (``sos.catalog.schema.replicas.holder_sets``).
 
-Nothing is written until feature level 10, or until the number of replicas is first set to a number.
-A backfill then visits the existing blobs in order of id, a bounded number in each log entry. The
-index always covers exactly the blobs up to the backfill's position, which is a catalog row and so
-survives restarts, snapshots and leader changes.
+Nothing is written until feature level 10, or until the policy first sets a fixed number of
+replicas. A backfill then visits the existing blobs in order of id, a bounded number in each log
+entry. The index always covers exactly the blobs up to the backfill's position. That position is a
+catalog row, so it survives restarts, snapshots and leader changes.
 
 Every write to a blob's holders updates the index in the same transaction. When a blob gains a
 holder, removed members are deleted from its row, so old sets disappear with the repair. With N
@@ -33,7 +33,8 @@ from sos.catalog.schema.replicas.holder_sets import (
 )
 from sos.catalog.store.writer import RowWriter
 
-# The backfill's budget for one log entry. All replicas must use the same value.
+# The backfill's budget for one log entry. All members must use the same value, or their digests
+# would differ.
 BLOBS_INDEXED_MAX: Final = 256
 
 
@@ -57,7 +58,7 @@ class HolderIndex:
 
     @property
     def is_partial(self) -> bool:
-        """Whether the number of replicas is a number."""
+        """Whether the policy sets a fixed number of replicas, instead of one on every member."""
         return self.state is not None and self.state.is_partial
 
     def should_count_missing(self) -> bool:
@@ -72,13 +73,17 @@ class HolderIndex:
         rows = self._rows.scan_rows(HOLDER_SETS.prefix, HOLDER_SETS.prefix)
         sets = [HOLDER_SETS.decode(*row) for row in rows]
         for member in self._rows.members():
-            lacking = [one for one in sets if one.scheme is None and member.node not in one.holders]
-            blob_count = sum(one.blob_count for one in lacking)
-            size_bytes = sum(one.size_bytes for one in lacking)
+            lacking = [
+                holder_set
+                for holder_set in sets
+                if holder_set.scheme is None and member.node not in holder_set.holders
+            ]
+            blob_count = sum(holder_set.blob_count for holder_set in lacking)
+            size_bytes = sum(holder_set.size_bytes for holder_set in lacking)
             self._rows.count_missing(member.node, blob_count, size_bytes, is_total=True)
 
     def set_mode(self, *, is_partial: bool) -> None:
-        """Record a change between full and partial replication. The first starts the backfill."""
+        """Record a change between full and partial replication, and start an index if needed."""
         is_new = self.state is None
         self.counts_missing = False
         position = b"" if self.state is None else self.state.position
@@ -130,9 +135,10 @@ class HolderIndex:
     def _count(
         self, holders: tuple[NodeId, ...], scheme: Scheme | None, blob_count: int, size_bytes: int
     ) -> None:
-        for member in self._rows.members() if self.counts_missing and scheme is None else ():
-            if member.node not in holders:
-                self._rows.count_missing(member.node, blob_count, size_bytes)
+        if self.counts_missing and scheme is None:
+            for member in self._rows.members():
+                if member.node not in holders:
+                    self._rows.count_missing(member.node, blob_count, size_bytes)
         row_key = HOLDER_SETS.row_key(set_key(holders, scheme))
         before = self._rows.read_value(row_key)
         if before is not None:

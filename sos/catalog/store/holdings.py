@@ -1,4 +1,7 @@
-"""Reads which blobs list a node. The inventory does so for every row, so it builds no records."""
+"""Reads which blobs list a node as a holder.
+
+The inventory reads every blob row, so this module decodes only a few fields and builds no records.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ class Holdings(NamedTuple):
     """What the blob rows up to the id ``through`` say about one node."""
 
     held: set[BlobId]
-    lacking_sizes: list[int]  # Of the replicated blobs that do not list the node.
+    lacking_sizes: list[int]  # The sizes of the replicated blobs that do not list the node.
     row_count: int
     through: bytes
 

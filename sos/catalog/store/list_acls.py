@@ -1,4 +1,4 @@
-"""Finds the versions of a bucket that have an ACL or an owner of their own. No index has them."""
+"""Scans a bucket for the versions that have their own ACL or owner, which no index lists."""
 
 from __future__ import annotations
 

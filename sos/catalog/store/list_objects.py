@@ -70,8 +70,9 @@ def common_prefix(row: tuple[bytes, bytes, bytes], prefix: bytes, delimiter: byt
 def _walk(
     transaction: Transaction, tree: Tree, bucket_id: int, node: bytes, lead: bytes, rest: bytes
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
-    """Yield the rows of a node and its children, depth first. ``lead`` is the key up to this
-    node.
+    """Yield the rows of a node and its children, depth first.
+
+    ``lead`` is the part of the key that leads to this node.
     """
     node_bytes = len(node)
     for row_key, value in rows_of(transaction, node, seek_key(node, rest)):
@@ -155,9 +156,7 @@ def list_keys(
 
 
 def first_target(prefix: bytes, delimiter: bytes, after: bytes) -> bytes | None:
-    """Return where the scan starts: after ``after``, or after the common prefix that contains
-    it.
-    """
+    """Return where the scan starts: after ``after``, or after its common prefix if it has one."""
     if not after or after < prefix:
         return prefix
     if delimiter and after.startswith(prefix):

@@ -36,7 +36,8 @@ def list_versions(
 ) -> VersionPage:
     """Return the first ``limit`` versions and common prefixes after ``after``.
 
-    A running ``switch`` only adds a version to a key, so the key's before-image counts the others.
+    A running ``switch`` adds at most one version to a key. The key's before-image therefore has the
+    right count of noncurrent versions.
     """
     page = _Page(limit)
     start = prefix.encode()

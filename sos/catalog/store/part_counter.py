@@ -21,7 +21,8 @@ from sos.catalog.schema.model import UploadId, UploadRecord
 from sos.catalog.schema.tables import BUCKET_PART_BYTES, UPLOAD_PART_BYTES, Key, PartBytes, Table
 from sos.catalog.store.writer import Handlers, RowWriter
 
-# The backfill's budget for one log entry. All replicas must use the same values.
+# The backfill's budget for one log entry. All members must use the same values, or their digests
+# would differ.
 PARTS_COUNTED_MAX: Final = 1024
 UPLOADS_COUNTED_MAX: Final = 64
 _START: Final = (UploadId(b""), 0)

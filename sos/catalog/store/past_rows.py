@@ -41,7 +41,8 @@ def merge_past(
             yield ahead
             ahead = next(live, None)
         if ahead is not None:
-            unseal(ahead[1], ahead[2])  # A damaged key must neither hide nor pass for this one.
+            # A damaged key must not hide this key, or be mistaken for it.
+            unseal(ahead[1], ahead[2])
             if ahead[0] == key:
                 shown = ahead
                 ahead = next(live, None)

@@ -144,8 +144,7 @@ class CatalogReader:
         return self._generation
 
     def view(self, index: int = 0, generation: int = 0) -> View:
-        """Return a view that includes ``index``, or that is of a newer generation than
-        ``generation``.
+        """Return a view that includes ``index``, or whose generation is after ``generation``.
 
         Raises: ViewBehind; Corruption; Unavailable if reader slots, descriptors or memory run out.
         """

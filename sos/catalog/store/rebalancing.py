@@ -9,14 +9,16 @@ from sos.catalog.store.views import View
 
 
 def has_passes(policy: PlacementPolicy) -> bool:
-    """Return whether replicas or fragments have targets that a pass moves them to."""
+    """Return whether replicas or fragments have specific targets, and so need rebalancing."""
     return policy.replicas is not None or policy.erasure is not None
 
 
 def current_pass(view: View) -> RebalancePass:
     """Return the pass for the current placement, which is at its start if none is stored."""
     replicas = (view.member_replicas(member.node) for member in view.members())
-    joined_index = max((each.since_index for each in replicas if each is not None), default=0)
+    joined_index = max(
+        (counters.since_index for counters in replicas if counters is not None), default=0
+    )
     due = RebalancePass(revision=placement_policy(view).revision, joined_index=joined_index)
     stored = view.get(REBALANCE_PASS, None)
     if stored is None:

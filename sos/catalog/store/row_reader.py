@@ -91,9 +91,7 @@ class RowReader:
     def _unchecked_row(
         self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]
     ) -> _Value | None:
-        """Like ``read_row``, but trust an absence. Proving it is too costly for a write's new
-        ids.
-        """
+        """Like ``read_row``, but trust an absence. Proving it for each new id costs too much."""
         value = self._get(row_key)
         return None if value is None else decode(row_key, value)
 
@@ -180,12 +178,16 @@ class RowReader:
             return self.object(bucket_id, key)
         row = image_row(self.transaction.cursor(), bucket_id, key.encode(), number)
         record = records.decode_object(*row)
-        return record if record.commit_index else None  # No entry wrote an absent key's marker.
+        # The before-image of a key that did not exist is a marker with commit index 0.
+        return record if record.commit_index else None
 
     def objects_at(
         self, bucket_id: int, number: int, prefix: str = "", after: str = ""
     ) -> Iterator[tuple[str, ObjectRecord | None]]:
-        """Yield keys in order, each with its ``object_at``. Absent ones let a caller stop early."""
+        """Yield keys in order, each with its ``object_at``.
+
+        Absent keys are yielded too, so that a caller can bound its work.
+        """
         start = max(prefix.encode(), after.encode() + b"\0")
         rows = visible_rows(self.transaction, bucket_id, prefix.encode(), start, Switch("", number))
         for key, row_key, value in rows:
@@ -220,9 +222,7 @@ class RowReader:
     def newer_versions(
         self, bucket_id: int, key: str, order: int, limit: int
     ) -> tuple[int, ObjectRecord | None]:
-        """Count the newer noncurrent versions up to ``limit``, and return the oldest of them
-        too.
-        """
+        """Count the newer noncurrent versions up to ``limit``. Also return the oldest of them."""
         table = keys.version_prefix(bucket_id, key.encode())
         cursor = self.transaction.cursor()
         if not seek(cursor, keys.version_key(bucket_id, key.encode(), order)):
@@ -333,8 +333,9 @@ class RowReader:
         return row is not None and records.decode_inline(*row)[0] > 1
 
     def inline_row(self, blob: BlobId) -> tuple[bytes, bytes] | None:
-        """Return the (database key, value) of an inline body. The key can end with the body's
-        tail.
+        """Return the (database key, value) of an inline body.
+
+        The key can end with the last bytes of the body.
         """
         start = keys.inline_key(blob)
         cursor = self.transaction.cursor()
@@ -366,9 +367,7 @@ class RowReader:
         return tuple(self.read_row(keys.DROPPING_KEY, records.decode_nodes) or ())
 
     def was_forgotten(self, blob: BlobId) -> bool:
-        """Return whether a blob was forgotten. This is known until the GC watermark passes its
-        id.
-        """
+        """Return whether a blob was forgotten. An id below the GC watermark may yield False."""
         return self._unchecked_row(keys.tombstone_key(blob), records.decode_tombstone) is not None
 
     def backups(self) -> BackupState:
@@ -432,14 +431,16 @@ class RowReader:
         rows = self.scan_rows(keys.BUCKET, keys.BUCKET + after.encode() + b"\x00")
         hidden = (HIDDEN_PREFIX, STAGING_PREFIX)
         buckets = (records.decode_bucket(*row) for row in rows)
-        return list(islice((one for one in buckets if not one.name.startswith(hidden)), limit))
+        return list(
+            islice((bucket for bucket in buckets if not bucket.name.startswith(hidden)), limit)
+        )
 
     def level(self) -> int:
         """Return the highest feature level that was ever applied (``sos.base.features``)."""
         return self.read_row(keys.LEVEL_KEY, records.decode_level) or LEVEL_BASE
 
     def members(self) -> tuple[Member, ...]:
-        """Return the current voters."""
+        """Return the current members, including storage nodes."""
         return self.member_list().members
 
     def removals(self) -> tuple[Removal, ...]:

@@ -95,7 +95,7 @@ def image_names(reader: RowReader, row_key: bytes) -> tuple[str, list[str]]:
     image = image_id(row_key)
     span = reader.require_row(IMAGE_LOG.row_key(image), IMAGE_LOG.decode)
     snapshots = islice(snapshots_of(reader, image[0], span.since), REPORTED_MAX)
-    return span.key, [one.name for one in snapshots if one.number < span.until]
+    return span.key, [snapshot.name for snapshot in snapshots if snapshot.number < span.until]
 
 
 def uploads_with(
@@ -189,7 +189,10 @@ def sum_if_sealed(row_keys: Sequence[bytes], values: Sequence[bytes]) -> int | N
     """
     checksums = list(map(_LITTLE_ENDIAN_CHECKSUM_OF, values))
     pieces = [_CRC_RESET] * (4 * len(values))
-    pieces[0::4], pieces[1::4], pieces[2::4] = row_keys, map(_BODY_OF, values), checksums
+    # Each row contributes its key, its body, its checksum and ``_CRC_RESET``.
+    pieces[0::4] = row_keys
+    pieces[1::4] = map(_BODY_OF, values)
+    pieces[2::4] = checksums
     stored = b"".join(checksums)
     if len(stored) != CHECKSUM_BYTES * len(values) or crc64nvme(b"".join(pieces)) != 0:
         return None

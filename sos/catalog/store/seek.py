@@ -71,9 +71,7 @@ def _check_neighbour(row_key: bytes, value: bytes, sought: bytes) -> None:
 
 
 def is_inline_body(row_key: bytes, value: bytes) -> bool:
-    """Return whether both the key and the value mark a row as an inline body, even a corrupt
-    one.
-    """
+    """Return whether both key and value mark a row as an inline body, even a corrupt one."""
     return row_key.startswith(INLINE) and is_inline_row(value)
 
 

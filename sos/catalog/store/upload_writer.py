@@ -133,8 +133,10 @@ class UploadWriter:
         self._purge_finished(finished.finished_ms - FINISHED_UPLOAD_MS)
 
     def _purge_finished(self, before_ms: int) -> None:
-        """Delete old outcomes in order of creation. One that finished late delays those after
-        it.
+        """Delete a few expired outcomes of finished uploads, in the order of their creation.
+
+        The scan stops at the first outcome that has not expired, so an upload that finished late
+        delays the deletion of later ones.
         """
         for _ in range(_PURGED_PER_WRITE):
             row_key = self._rows.first_key(keys.FINISHED_UPLOAD)
@@ -158,9 +160,9 @@ class UploadWriter:
     def _drop_first(self, bucket_id: int, key: bytes, uploads: Sequence[UploadId]) -> None:
         """Remove the first uploads of a key, and release their parts.
 
-        The row that lists the key's uploads can take a megabyte. It is deleted first and rewritten
-        once at the end, because every search for parts that ended next to it would verify its
-        checksum.
+        The row that lists the key's uploads can take a megabyte. A search for parts can end next to
+        that row, and then verifies its checksum. The row is therefore deleted first, and rewritten
+        once at the end.
         """
         row_key = keys.tree_key(UPLOADS, bucket_id, key)
         all_of_key = self._rows.require_row(row_key, upload_records.decode_joined_uploads)

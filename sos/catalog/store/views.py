@@ -77,8 +77,9 @@ class View(RowReader):
         super().__init__(transaction)
         self.generation = generation
         self._state: CatalogState = self.require_row(keys.STATE_KEY, _read_state)
-        self.applied_index = self._state.index  # of the last log entry that this view includes
-        self.position = (generation, self.applied_index)  # identifies one state of the catalog
+        self.applied_index = self._state.index  # The last log entry that this view includes.
+        # This identifies one state of the catalog.
+        self.position = (generation, self.applied_index)
 
     def __enter__(self) -> View:
         return self
@@ -116,9 +117,7 @@ class View(RowReader):
         return self.require_row(keys.FORMAT_KEY, records.decode_number_and_bytes)[0]
 
     def gc_watermark(self) -> int:
-        """Return the GC watermark. Uncommitted blobs below it can be deleted and never
-        referenced.
-        """
+        """Return the GC watermark. An unreferenced file below it can never become referenced."""
         return self._state.gc_watermark
 
     # --- lists ------------------------------------------------------------------------------------
@@ -215,9 +214,7 @@ class View(RowReader):
         return page
 
     def last_blob(self) -> bytes:
-        """Return the greatest blob id, or b"". A scan stops there even if new blobs keep
-        arriving.
-        """
+        """Return the greatest blob id, or b"". A scan stops there even if new blobs arrive."""
         if not self._state.blob_count:
             return b""
         cursor = self.transaction.cursor()
@@ -227,9 +224,7 @@ class View(RowReader):
         return records.decode_blob(cursor.key(), cursor.value()).blob
 
     def is_releasing(self) -> bool:
-        """Return whether parts or abandoned uploads are waiting for later entries to release
-        them.
-        """
+        """Return whether parts or abandoned uploads wait for later entries to release them."""
         tables = (keys.RELEASING, keys.ABANDONED)
         return any(next(self.scan_rows(table, table), None) is not None for table in tables)
 

@@ -74,7 +74,7 @@ class KeyRewrapper:
         }
 
     def note_writes(self, performed: Iterable[Any]) -> None:
-        """Demand another pass if a row was written with a key that is not the current one.
+        """Request another pass if a row was written with a key that is not the current one.
 
         A copy, a completed upload, a new version or a rollback can move such a key behind the pass.
         """

@@ -59,16 +59,16 @@ class RowWriter(RowReader):
         self._put = transaction.put
         self._pop = transaction.pop
         self.trail: list[bytes] = []
-        self.changed_feeds: set[int] = set()  # Bucket ids. The reader empties the set.
+        self.changed_feeds: set[int] = set()  # Bucket ids, until ``Batch.take_changed_feeds``.
         self.feature_level = self.level()
         self._sum = state.record_sum
         self._buckets: dict[str, BucketRecord | None] = {}
         self._changed_buckets: dict[str, None] = {}
         self._access_keys: dict[AccessKeyId, AccessKeyRecord | None] = {}
         self._settings: dict[tuple[int, BucketSetting], bytes | None] = {}
-        self._copies: dict[NodeId, MemberReplicas | None] = {}
-        self._changed_copies: dict[NodeId, None] = {}
-        self._voters: tuple[Member, ...] | None = None
+        self._replica_counters: dict[NodeId, MemberReplicas | None] = {}
+        self._changed_replica_counters: dict[NodeId, None] = {}
+        self._members: tuple[Member, ...] | None = None
         self._proved_absent: set[bytes] = set()
 
     # --- what rules see, cached where most operations look ----------------------------------------
@@ -103,14 +103,14 @@ class RowWriter(RowReader):
         return cached
 
     def members(self) -> tuple[Member, ...]:
-        if self._voters is None:
-            self._voters = super().members()
-        return self._voters
+        if self._members is None:
+            self._members = super().members()
+        return self._members
 
     def member_replicas(self, node: NodeId) -> MemberReplicas | None:
-        if node not in self._copies:
-            self._copies[node] = super().member_replicas(node)
-        return self._copies[node]
+        if node not in self._replica_counters:
+            self._replica_counters[node] = super().member_replicas(node)
+        return self._replica_counters[node]
 
     def gc_watermark(self) -> int:
         return self.state.gc_watermark
@@ -143,12 +143,12 @@ class RowWriter(RowReader):
                 self.take(keys.bucket_key(name))
             else:
                 self.replace(keys.bucket_key(name), records.encode_bucket(bucket))
-        for node in self._changed_copies:
-            copies = self._copies[node]
-            if copies is None:
+        for node in self._changed_replica_counters:
+            counters = self._replica_counters[node]
+            if counters is None:
                 self.take(keys.member_key(node))
             else:
-                self.replace(keys.member_key(node), records.encode_member(copies))
+                self.replace(keys.member_key(node), records.encode_member(counters))
         state = self.state
         state.record_sum = self._sum % SUM_MODULUS
         self._put(keys.STATE_KEY, seal(keys.STATE_KEY, records.encode_state(state)))
@@ -241,7 +241,8 @@ class RowWriter(RowReader):
             self.trail.append(pack(records.history_fields(record.history, record.switch)))
 
     def _remove_bucket(self, write: writes.RemoveBucket) -> None:
-        removed = self.bucket(write.name)  # It has objects if a fork is getting its real name.
+        # A fork that is renamed to its real name still has its objects.
+        removed = self.bucket(write.name)
         assert removed is not None, "a bucket that is removed has no row"
         if not is_staging(write.name):
             self.state.object_count -= removed.object_count
@@ -303,14 +304,14 @@ class RowWriter(RowReader):
         since_index, sequence, blobs, size_bytes = fields
         assert blobs >= 0, "a member has a negative number of missing blobs"
         assert size_bytes >= 0, "a member has a negative number of missing bytes"
-        self._copies[node] = MemberReplicas(
+        self._replica_counters[node] = MemberReplicas(
             node=node,
             since_index=since_index,
             report_sequence=sequence,
             blobs_missing=blobs,
             bytes_missing=size_bytes,
         )
-        self._changed_copies[node] = None
+        self._changed_replica_counters[node] = None
 
     def count_missing(
         self, node: NodeId, blobs: int, size_bytes: int, *, is_total: bool = False
@@ -323,14 +324,14 @@ class RowWriter(RowReader):
             size_bytes = before.bytes_missing + size_bytes
         self.set_copies(node, (before.since_index, before.report_sequence, blobs, size_bytes))
 
-    def drop_copies(self, node: NodeId) -> None:
+    def delete_replica_counters(self, node: NodeId) -> None:
         """Delete the replica counters of a removed member."""
-        self._copies[node] = None
-        self._changed_copies[node] = None
+        self._replica_counters[node] = None
+        self._changed_replica_counters[node] = None
 
     def set_members(self, members: tuple[Member, ...]) -> None:
         """Update the cached member list."""
-        self._voters = members
+        self._members = members
 
     def write_access_key(self, write: writes.PutAccessKey) -> None:
         record = write.record

@@ -1047,7 +1047,11 @@ MUTANTS: Final = (
         bug="A drop counts verified holders that are no longer listed.",
         promises=("P26",),
         edits=[
-            Edit("decide_drop_replicas", "set(others).intersection(surplus.keep)", "surplus.keep")
+            Edit(
+                "decide_drop_replicas",
+                "set(remaining_holders).intersection(surplus.keep)",
+                "surplus.keep",
+            )
         ],
         tests={"unit": ["test_competing_drops_leave_r_holders"]},
     ),
@@ -1294,7 +1298,7 @@ MUTANTS: Final = (
         name="M98",
         bug="A rollback keeps the keys that were added after the snapshot.",
         promises=("P30",),
-        edits=[Edit("needs_write", "not is_same_object(...)", "ORIGINAL and one.new")],
+        edits=[Edit("needs_write", "not is_same_object(...)", "ORIGINAL and difference.new")],
         tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
     ),
     Mutant(
@@ -1381,7 +1385,7 @@ MUTANTS: Final = (
         name="M109",
         bug="The rows of replaced fragments are never forgotten.",
         promises=("P31",),
-        edits=[Edit("_change_form", "one not in new", "False")],
+        edits=[Edit("_change_form", "fragment not in new", "False")],
         tests={"sim": [f"{_ERASURE_FAULTS}[off]"]},
     ),
     Mutant(

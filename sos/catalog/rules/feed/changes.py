@@ -76,8 +76,12 @@ def decide_trim_feed(view: CatalogView, command: TrimFeed, position: Position) -
         return Decision(Done(existed=False))
     floor = max(feed.floor, command.through)
     oldest = view.event_positions(bucket_id, TRIM_ROWS_MAX + 1)
-    expired = [each for each in oldest[:TRIM_ROWS_MAX] if each <= floor]
-    writes: list[Write] = [DeleteRow(EVENTS, (bucket_id, each)) for each in expired]
+    expired = [
+        event_position for event_position in oldest[:TRIM_ROWS_MAX] if event_position <= floor
+    ]
+    writes: list[Write] = [
+        DeleteRow(EVENTS, (bucket_id, event_position)) for event_position in expired
+    ]
     if len(expired) == len(oldest) and recording_bucket(view, bucket_id, feed) is None:
         writes.append(DeleteRow(FEEDS, bucket_id))
     elif floor != feed.floor:

@@ -47,7 +47,7 @@ def decide_put_webhook(view: CatalogView, command: PutWebhook, position: Positio
 def decide_remove_webhook(
     view: CatalogView, command: RemoveWebhook, position: Position
 ) -> Decision:
-    """Remove a webhook. Configurations that name it stay, and wait for a webhook of that name."""
+    """Remove a webhook. Configurations that name it remain, and resume if the name is reused."""
     names = webhook_names(view)
     if command.name not in names:
         return Decision(Done(existed=False))
@@ -86,7 +86,8 @@ def decide_record_delivery(
 ) -> Decision:
     """Store a webhook's progress, unless the position would move back.
 
-    That ignores the late command of a deposed leader, and one for an earlier bucket of this name.
+    This ignores a delayed command from a deposed leader, and a command for an earlier bucket of the
+    same name.
     """
     row = view.get(DELIVERIES, command.bucket)
     old = None if row is None else row.find(command.webhook)
@@ -99,5 +100,5 @@ def decide_record_delivery(
         new = replace(new, gaps=old.gaps + 1, last_gap_ms=command.now_ms)
     if command.is_skip and reached > old.position:
         new = replace(new, skipped=old.skipped + 1, last_skip_ms=command.now_ms)
-    deliveries = tuple(new if each is old else each for each in row.deliveries)
+    deliveries = tuple(new if delivery is old else delivery for delivery in row.deliveries)
     return Decision(Done(), [PutRow(DELIVERIES, row.bucket, replace(row, deliveries=deliveries))])

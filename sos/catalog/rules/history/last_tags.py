@@ -1,8 +1,9 @@
 """The tags that an object got after a before-image of it was kept. Pure.
 
-Policies judge an old object by these tags too. A key and an ETag identify the object. Each row
-belongs to a before-image, and passes to an older one of the same object when that is trimmed.
-If that one is too far back to search for, the row stays until the key has no before-images.
+A policy that tests tags applies to an old object's later tags too. A key and an ETag identify the
+object. Each row belongs to a before-image. When that before-image is trimmed, the row moves to an
+older before-image of the same object. If the bounded search does not reach one, the row stays until
+the key has no before-images.
 """
 
 from __future__ import annotations
@@ -34,9 +35,10 @@ def last_tags(view: CatalogView, bucket_id: int, key: str, etag: str, number: in
 
 
 def place_for_tags(view: CatalogView, later: ImageId, record: ObjectRecord) -> ImageId | None:
-    """Return where a row covers the object's before-images that precede ``later``, if it has any.
+    """Return the before-image that should hold the object's tags row, or None if it has none.
 
-    Readers use the newest row, so the place never precedes an existing one.
+    Only before-images that precede ``later`` count. Readers use the newest row, so the result never
+    precedes an existing row.
     """
     bucket_id, digest, _ = later
     until = max(_image_before(view, later, record), _row_before(view, later, record.etag))

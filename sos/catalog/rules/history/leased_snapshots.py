@@ -25,7 +25,9 @@ def leased(view: Rows, bucket: BucketRecord, leases: Iterable[MirrorLease]) -> l
     """Return the snapshots of ``leases``, except those that a user has deleted."""
     numbers = (number for lease in leases for number in lease.snapshots)
     found = (view.get(SNAPSHOT_ORDER, (bucket.bucket_id, n, snapshot_name(n))) for n in numbers)
-    return [one for one in found if one is not None and one.owner == SNAPSHOT_OWNER]
+    return [
+        snapshot for snapshot in found if snapshot is not None and snapshot.owner == SNAPSHOT_OWNER
+    ]
 
 
 def is_confirmed(view: CatalogView, bucket: BucketRecord, lease: MirrorLease) -> bool:
@@ -39,7 +41,7 @@ def removable(
 ) -> list[BucketSnapshot]:
     """Return the snapshots of ``leases`` that no rollback or fork is reading."""
     found = leased(view, bucket, leases)
-    return [one for one in found if one.name not in pinned_snapshots(view, bucket)]
+    return [snapshot for snapshot in found if snapshot.name not in pinned_snapshots(view, bucket)]
 
 
 def expired_snapshots(view: CatalogView, name: str, now_ms: int) -> list[BucketSnapshot]:

@@ -1,8 +1,9 @@
 """Decides what a rollback does with an object whose data is known to be lost. Pure.
 
 An object is lost if the catalog lists too few holders for its blob, or for one of its parts. An
-inline body is in the catalog itself, and becomes a blob without holders once a repair gives it up.
-Learners do not count, because apply cannot know them.
+inline body is never lost, because it is in the catalog itself. If `sos recover` cannot repair an
+inline body, it turns the body into a blob without holders. Learners do not count as holders,
+because apply cannot know them.
 
 A fork replaces nothing, so it shares lost objects like all others.
 """
@@ -17,7 +18,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import LostObject
 
 
 class Losses:
-    """The losses that one view of the catalog knows."""
+    """Finds the objects that are lost according to one view of the catalog."""
 
     def __init__(self, view: CatalogView) -> None:
         self._view = view

@@ -32,13 +32,17 @@ from sos.catalog.schema.security.signers import shown_key
 from sos.catalog.schema.snapshots.history import BucketSnapshot
 from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
 
-# A new snapshot leaves this many others, so that one late request cannot end the running round.
-_KEPT: Final = 2
+# When a lease takes a snapshot, it keeps this many earlier ones. One delayed request can then not
+# delete the snapshot that the running round reads.
+_EARLIER_SNAPSHOTS_KEPT: Final = 2
 
 
 @rule_for(SetMirrorLease)
 def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Position) -> Decision:
-    """Change the caller's own lease. No other snapshot can be named."""
+    """Renew or end the caller's lease, and delete the snapshots that it no longer needs.
+
+    The command can affect only the snapshots of that lease.
+    """
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -48,7 +52,7 @@ def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Posit
     lease = row.find(command.mirror, command.holder)
     if not lease.snapshots and not command.takes_snapshot:
         return Decision(Done(existed=False))
-    others = _make_room(view, bucket, row, lease)
+    others = _other_leases(view, bucket, row, lease)
     if others is None:
         return Decision(Rejection.SNAPSHOTS_TOO_MANY)
     writes: list[Write] = []
@@ -57,26 +61,33 @@ def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Posit
         if isinstance(added, Rejection):
             return Decision(added)
         bucket, writes = added
-    held = tuple(one.number for one in leased(view, bucket, [lease]))
+    held = tuple(snapshot.number for snapshot in leased(view, bucket, [lease]))
     renewed = _renewed(lease, held, command, position.number)
     if command.records_progress:
         renewed = replace(renewed, reached_ms=_reached_ms(view, bucket, row, command))
     needed = _still_needed(held, command, renewed.advanced_ms)
-    surplus = [one for one in removable(view, bucket, [lease]) if one.number not in needed]
+    surplus = [
+        snapshot for snapshot in removable(view, bucket, [lease]) if snapshot.number not in needed
+    ]
     changed = others._replace(leases=(*others.leases, renewed))
     assert len(changed.leases) <= LEASES_MAX
     assert command.lease_s or not needed, "an ended lease keeps no earlier snapshot"
     return Decision(Done(), writes + _store_without(view, bucket, changed, surplus, position))
 
 
-def _make_room(
+def _other_leases(
     view: CatalogView, bucket: BucketRecord, row: MirrorLeases, lease: MirrorLease
 ) -> MirrorLeases | None:
-    """Return the other leases, with room for ``lease``, or None if too many hold snapshots."""
-    others = [one for one in row.leases if one != lease]
+    """Return the bucket's other leases, leaving a free slot for ``lease``.
+
+    At the limit, a lease without snapshots is evicted. Returns None if every lease has snapshots.
+    """
+    others = [other_lease for other_lease in row.leases if other_lease != lease]
     if len(others) < LEASES_MAX:
         return row._replace(leases=tuple(others))
-    ended = next((one for one in others if not leased(view, bucket, [one])), None)
+    ended = next(
+        (other_lease for other_lease in others if not leased(view, bucket, [other_lease])), None
+    )
     if ended is None:
         return None
     others.remove(ended)
@@ -86,7 +97,7 @@ def _make_room(
 def _renewed(
     lease: MirrorLease, held: tuple[int, ...], command: SetMirrorLease, number: int
 ) -> MirrorLease:
-    """Return the lease with its new term, and with the snapshot ``number`` if one is taken."""
+    """Return the lease with a new period, and with the snapshot ``number`` if one is taken."""
     renewed = replace(lease, renewed_ms=command.now_ms, lease_s=command.lease_s, snapshots=held)
     if not command.takes_snapshot:
         return renewed
@@ -98,12 +109,16 @@ def _renewed(
 def _reached_ms(
     view: CatalogView, bucket: BucketRecord, row: MirrorLeases, command: SetMirrorLease
 ) -> int:
-    """Return the last known time at which the base, which the mirror has applied, was current."""
-    own = [one for one in row.leases if one.mirror == command.mirror]  # Also of earlier keys.
-    times_ms = [one.reached_ms for one in own]
-    for base in (one for one in leased(view, bucket, own) if one.number == command.base):
-        times_ms.append(base.time_ms)
-        if not any(spans_after(view, bucket.bucket_id, base.number)):
+    """Return the last time at which the mirror's base is known to have been the current state."""
+    # This includes the leases that the mirror took with earlier access keys.
+    own_leases = [lease for lease in row.leases if lease.mirror == command.mirror]
+    times_ms = [lease.reached_ms for lease in own_leases]
+    for snapshot in leased(view, bucket, own_leases):
+        if snapshot.number != command.base:
+            continue
+        times_ms.append(snapshot.time_ms)
+        is_still_current = not any(spans_after(view, bucket.bucket_id, snapshot.number))
+        if is_still_current:
             times_ms.append(command.now_ms)
     return max(times_ms, default=0)
 
@@ -117,10 +132,11 @@ def _still_needed(held: tuple[int, ...], command: SetMirrorLease, advanced_ms: i
     later = [number for number in held if number > command.base]
     if not command.takes_snapshot:
         return base + later
-    # A mirror that applies no snapshot for a whole term must not retain old objects forever.
+    # A mirror that applies no snapshot for a whole lease period loses its base. Otherwise it would
+    # retain old objects forever.
     is_stuck = advanced_ms + command.lease_s * 1000 <= command.now_ms
     by_priority = later[::-1] if is_stuck else base + later[::-1]
-    return by_priority[:_KEPT]
+    return by_priority[:_EARLIER_SNAPSHOTS_KEPT]
 
 
 def _new_snapshot(command: SetMirrorLease, number: int) -> BucketSnapshot:
@@ -137,7 +153,10 @@ def _new_snapshot(command: SetMirrorLease, number: int) -> BucketSnapshot:
 
 @rule_for(EndMirrorLeases)
 def decide_end_leases(view: CatalogView, command: EndMirrorLeases, position: Position) -> Decision:
-    """The result says whether there was anything to do."""
+    """Delete the snapshots of expired leases, or of all leases if the command revokes them.
+
+    The result says whether there was anything to do.
+    """
     bucket = view.bucket(command.bucket)
     ending = expired_snapshots(view, command.bucket, command.now_ms)
     if bucket is None or not (ending or command.revokes):
@@ -161,10 +180,15 @@ def _store_without(
     for snapshot in snapshots:
         bucket, removal = remove_snapshot(view, bucket, snapshot, position)
         writes += removal
-    gone = {one.number for one in snapshots}
-    if bucket.history is not None and bucket.history.newest in gone:  # No removal saw the others.
-        left = (one.number for one in snapshots_of(view, bucket.bucket_id) if one not in snapshots)
+    gone = {snapshot.number for snapshot in snapshots}
+    # Each removal above read the view, which still has all snapshots. ``newest`` may therefore name
+    # a snapshot that this command also removes.
+    if bucket.history is not None and bucket.history.newest in gone:
+        existing = snapshots_of(view, bucket.bucket_id)
+        left = (snapshot.number for snapshot in existing if snapshot not in snapshots)
         bucket = replace(bucket, history=bucket.history._replace(newest=max(left, default=0)))
-    leases = (replace(one, snapshots=tuple(sorted({*one.snapshots} - gone))) for one in row.leases)
+    leases = (
+        replace(lease, snapshots=tuple(sorted({*lease.snapshots} - gone))) for lease in row.leases
+    )
     row = row._replace(leases=tuple(leases))
     return [*writes, PutBucket(bucket), PutRow(MIRROR_LEASES, bucket.bucket_id, row)]

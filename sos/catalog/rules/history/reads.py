@@ -67,12 +67,12 @@ def owning_bucket(view: CatalogView, owner: HistoryOwner) -> BucketRecord | None
 
 # --- snapshots ------------------------------------------------------------------------------------
 def find_snapshot(view: Rows, bucket: BucketRecord, name: str) -> BucketSnapshot | None:
-    """Return the bucket's snapshot with this name, which can be any text."""
+    """Return the bucket's snapshot with this name, or None. The name need not be valid."""
     return view.get(SNAPSHOTS, alias_of(bucket.name, name)) if is_snapshot_name(name) else None
 
 
 def find_alias(view: Rows, alias: str) -> BucketSnapshot | None:
-    """Return the snapshot with this alias, which can be any text."""
+    """Return the snapshot with this alias, or None. The alias need not be valid."""
     return view.get(SNAPSHOTS, alias) if is_alias(alias) else None
 
 
@@ -196,9 +196,9 @@ def diff(
     return DiffPage(found, None)
 
 
-def is_same_object(one: ObjectRecord | None, other: ObjectRecord | None) -> bool:
+def is_same_object(first: ObjectRecord | None, second: ObjectRecord | None) -> bool:
     """Compare content, metadata, tags and encryption, but not times, versions, ACLs or locks."""
-    return _content(one) == _content(other)
+    return _content(first) == _content(second)
 
 
 def _content(record: ObjectRecord | None) -> tuple[object, ...]:
@@ -206,6 +206,7 @@ def _content(record: ObjectRecord | None) -> tuple[object, ...]:
         return ()
     protection: object = None
     if (encryption := record.encryption) is not None:
-        # The same bytes under another customer key are lost to the holder of the first key.
+        # With SSE-C, the key is part of the comparison: a client that has only the first key cannot
+        # read the same bytes under another key.
         protection = encryption if encryption.mode is EncryptionMode.SSE_C else encryption.mode
     return record.etag, record.size_bytes, record.checksum, record.headers, record.tags, protection

@@ -51,7 +51,7 @@ class ImageRecorder:
         self._number = number
         self._now_ms = now_ms
         self._keys: set[str] = set()
-        self._kept_etags: dict[str, str] = {}  # Of this command's before-images, by key.
+        self._kept_etags: dict[str, str] = {}  # The ETags of this command's before-images, by key.
 
     def keep(self, key: str, record: ObjectRecord) -> bool:
         """Keep ``record`` if a snapshot or the window shows it, and return whether it is kept."""

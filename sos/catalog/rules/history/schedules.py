@@ -5,9 +5,9 @@ then at each multiple of the interval, by the clocks of a majority. Missed times
 deletes only its own oldest snapshots, and none while lifecycle rules are paused for the whole
 cluster.
 
-From ``LEVEL_TRUSTED_TIME`` on, a schedule survives a fast clock. A due time that is more than one
-interval away is due at once, and a snapshot makes no older one surplus until the trusted time has
-reached its date.
+From ``LEVEL_TRUSTED_TIME`` on, a schedule recovers from a clock that was ahead. If its next due
+time is more than one interval away, the snapshot is due at once. A snapshot that is dated after the
+trusted time does not count toward the number to keep, so it displaces no older snapshot.
 """
 
 from __future__ import annotations
@@ -78,13 +78,19 @@ def _is_time_to_snapshot(view: CatalogView, schedule: SnapshotSchedule, now_ms: 
 
 
 def _may_delete(view: CatalogView, schedule: SnapshotSchedule) -> bool:
-    """A restored cluster keeps the snapshots of its backup until the operator ends the pause."""
+    """Return whether surplus snapshots may be deleted now.
+
+    A restored cluster keeps the snapshots from its backup until the operator ends the pause.
+    """
     return schedule.has_surplus and view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is None
 
 
 @rule_for(RunSchedule)
 def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Position) -> Decision:
-    """Take one step. A missed time is not made up for, and a refused snapshot is skipped."""
+    """Delete surplus snapshots, or else take the snapshot that is due.
+
+    A missed or refused snapshot is skipped, and the schedule continues at its next interval.
+    """
     schedule = view.get(SCHEDULES, command.bucket)
     bucket = view.bucket(command.bucket)
     now_ms = command.now_ms
@@ -111,7 +117,10 @@ def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Posit
 
 
 def _free_name(view: CatalogView, bucket: BucketRecord, time_s: int) -> str:
-    """Name a snapshot for this second, or for the next one whose name no fast clock has taken."""
+    """Return an unused name for this second, or for the next second whose name is free.
+
+    A clock that was ahead may already have used the name.
+    """
     while True:
         name = f"auto-{datetime.fromtimestamp(time_s, UTC):%Y%m%d-%H%M%S}"
         is_taken = view.get(SNAPSHOTS, alias_of(bucket.name, name)) is not None
@@ -123,12 +132,14 @@ def _free_name(view: CatalogView, bucket: BucketRecord, time_s: int) -> str:
 def _delete_surplus(
     view: CatalogView, bucket: BucketRecord, schedule: SnapshotSchedule, position: Position
 ) -> list[Write]:
-    """Delete the schedule's oldest snapshots. One that is in use waits an interval."""
-    own = [one for one in snapshots_of(view, bucket.bucket_id) if one.owner == _OWNER]
+    """Delete the schedule's oldest snapshots. A snapshot in use waits for the next interval."""
+    scheduled = [
+        snapshot for snapshot in snapshots_of(view, bucket.bucket_id) if snapshot.owner == _OWNER
+    ]
     if (time := view.get(TRUSTED_TIME, None)) is not None and time.offset_ms > 0:
-        own = [snapshot for snapshot in own if snapshot.created_ms <= time.trusted_ms]
-    pinned = snapshots_in_use(view, bucket)
-    surplus = [one for one in own[: -schedule.keep] if one.name not in pinned]
+        scheduled = [snapshot for snapshot in scheduled if snapshot.created_ms <= time.trusted_ms]
+    in_use = snapshots_in_use(view, bucket)
+    surplus = [snapshot for snapshot in scheduled[: -schedule.keep] if snapshot.name not in in_use]
     schedule = replace(schedule, has_surplus=len(surplus) > _DELETED_MAX)
     writes: list[Write] = [PutRow(SCHEDULES, bucket.name, schedule)]
     for snapshot in surplus[:_DELETED_MAX]:

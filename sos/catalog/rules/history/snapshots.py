@@ -94,7 +94,10 @@ def add_snapshot(
 def decide_delete_snapshot(
     view: CatalogView, command: DeleteSnapshot, position: Position
 ) -> Decision:
-    """Delete a snapshot."""
+    """Delete a snapshot, unless a website or a running task uses it.
+
+    The data that only this snapshot holds is released later, by ``TrimHistory``.
+    """
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -112,7 +115,8 @@ def remove_snapshot(
 ) -> tuple[BucketRecord, list[Write]]:
     """Return the bucket's new row, which the caller stores, and the other writes.
 
-    A command that removes the newest snapshot must not remove another.
+    The new value of ``history.newest`` comes from the view, which lacks this command's other
+    writes. A command that removes the newest snapshot and also another one must correct that value.
     """
     history = bucket.history
     bucket_id = bucket.bucket_id
@@ -125,7 +129,8 @@ def remove_snapshot(
             SNAPSHOT_ORDER.prefix + packed(bucket_id), SNAPSHOT_ORDER.row_key(place)
         )
         newest = 0 if row is None else SNAPSHOT_ORDER.decode(*row).number
-    # A later before-image that this snapshot shows is also shown by the following one.
+    # Trimming can stop at the following snapshot. If this snapshot shows a before-image that was
+    # written after that one, the following snapshot shows it too.
     end = position.number if following is None else following.number
     writes = snapshot_removal(view, bucket_id, snapshot, end)
     history = history._replace(snapshot_count=history.snapshot_count - 1, newest=newest)

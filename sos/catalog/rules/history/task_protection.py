@@ -1,4 +1,7 @@
-"""Decides which protection a rollback or fork gives an object, and counts what differs. Pure."""
+"""Decides which object lock and encryption a rollback or fork gives an object. Pure.
+
+It also counts the objects whose protection ends up different from that in the snapshot.
+"""
 
 from __future__ import annotations
 
@@ -18,27 +21,38 @@ from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskEffect, TaskKind
 
 
-def needs_write(view: CatalogView, task: BucketTask, target: BucketRecord, one: Difference) -> bool:
-    """A rollback skips a key whose object is right, unless that would lose a lock."""
-    if task.kind is not TaskKind.ROLLBACK or not is_same_object(one.old, one.new):
+def needs_write(
+    view: CatalogView, task: BucketTask, target: BucketRecord, difference: Difference
+) -> bool:
+    """Return whether the task must write this key.
+
+    A rollback skips a key that already has the snapshot's object, unless the object lacks a lock
+    that the rollback must restore.
+    """
+    if task.kind is not TaskKind.ROLLBACK or not is_same_object(difference.old, difference.new):
         return True
-    lock = restored_lock(view, task, target, one)
-    return lock is not None and not _is_locked_by(view, task, one.old, lock)
+    lock = restored_lock(view, task, target, difference)
+    return lock is not None and not _is_locked_by(view, task, difference.old, lock)
 
 
 def restored_lock(
-    view: CatalogView, task: BucketTask, target: BucketRecord, one: Difference
+    view: CatalogView, task: BucketTask, target: BucketRecord, difference: Difference
 ) -> ObjectLock | None:
-    """Return the snapshot's lock if its version is gone, and if the target enforces locks."""
-    if task.options is None or one.new is None or not has_lock(target):
+    """Return the lock that the restored object must get, or None.
+
+    If the snapshot's version still exists in the target, that version keeps protecting the data,
+    and the restored object needs no lock. A target without object lock gets no locks.
+    """
+    if task.options is None or difference.new is None or not has_lock(target):
         return None
-    version = view.version(target.bucket_id, one.key, one.new.version)
-    if version is not None and version.order == one.new.order:  # Null versions share one id.
+    version = view.version(target.bucket_id, difference.key, difference.new.version)
+    if version is not None and version.order == difference.new.order:  # Null versions share one id.
         return None
-    return _active_lock(view, task, one.new)
+    return _active_lock(view, task, difference.new)
 
 
 def _active_lock(view: CatalogView, task: BucketTask, record: ObjectRecord) -> ObjectLock | None:
+    """Return the part of the record's lock that was still in force when the task started."""
     lock = enforced_lock(view, record)
     if lock is None or is_retained(lock, expiry_time_ms(view, task.started_ms)):
         return lock
@@ -59,7 +73,11 @@ def _is_locked_by(
 def encryption_conflict(
     view: CatalogView, task: BucketTask, target: BucketRecord, record: ObjectRecord
 ) -> Rejection | None:
-    """Sharing a body cannot change its encryption. A fork's own default is for later writes."""
+    """Return why the target's default encryption forbids sharing this record's body, or None.
+
+    Sharing a body cannot change its encryption. A fork is checked only against the cluster's
+    default, because its own default applies only to later writes.
+    """
     if task.kind is TaskKind.MIRROR:  # The record was checked when it was staged.
         return None
     if task.kind is TaskKind.FORK:
@@ -76,20 +94,23 @@ def count_effects(
     if task.options is None:
         return task
     counts = Counter(dict(task.effects))
-    counts.update(effect for one in batch for effect in _effects(view, task, target, one))
+    counts.update(
+        effect for difference in batch for effect in _effects(view, task, target, difference)
+    )
     return replace(task, effects=tuple(counts.items()))
 
 
 def _effects(
-    view: CatalogView, task: BucketTask, target: BucketRecord, one: Difference
+    view: CatalogView, task: BucketTask, target: BucketRecord, difference: Difference
 ) -> Iterator[TaskEffect]:
-    key, old, new = one
+    key, old, new = difference
     if new is None:
         return
-    # A removed mirror has locks that it neither enforces nor shows, so its rollback loses none.
+    # A former mirror without object lock can still store locks from its source. It neither enforces
+    # nor shows them, so a rollback does not report them as lost.
     is_hidden = task.kind is TaskKind.ROLLBACK and not has_lock(target)
     lock = None if is_hidden else _active_lock(view, task, new)
-    if old is not None and not needs_write(view, task, target, one):
+    if old is not None and not needs_write(view, task, target, difference):
         if (old.acl, old.owner) != (new.acl, new.owner):
             yield TaskEffect.ACL_NOT_REVERTED if old.acl or old.owner else TaskEffect.ACL_DROPPED
         if lock is not None and not _is_locked_by(view, task, old, lock):
@@ -100,7 +121,7 @@ def _effects(
         return
     if new.acl or new.owner:
         yield TaskEffect.ACL_DROPPED
-    restored = restored_lock(view, task, target, one)
+    restored = restored_lock(view, task, target, difference)
     if lock is not None and restored is None:
         yield TaskEffect.LOCK_ON_OLD_VERSION if has_lock(target) else TaskEffect.LOCK_DROPPED
     has_retention = restored is not None and restored.mode is not None
@@ -108,7 +129,8 @@ def _effects(
         yield TaskEffect.DEFAULT_RETENTION
     if encryption_conflict(view, task, target, new):
         yield TaskEffect.OLD_ENCRYPTION
-    # A rule that is not due yet cannot have deleted the object, and gives it its full time again.
+    # Warn only if a lifecycle rule is already due for the snapshot's object. A rule that is not due
+    # cannot have deleted the object, and the restored object starts with a new age.
     expiry = first_expiry(lifecycle(view, target), key, new)
     if expiry is not None and expiry.when_ms <= task.updated_ms:
         yield TaskEffect.EXPIRES_AGAIN

@@ -5,8 +5,8 @@ follows the bucket's changes, including those outside its prefix. It skips a key
 metadata and tags are already right.
 
 A restored object has a new Last-Modified, no ACL and the bucket's default retention. If versioning
-is enabled or suspended, a rollback adds only numbered versions and delete markers, so it never
-meets a lock. From feature level 21 on, it never replaces a readable object with a lost one.
+is enabled or suspended, a rollback only adds numbered versions and delete markers, so no object
+lock can block it. From feature level 21 on, it never replaces a readable object with a lost one.
 """
 
 from __future__ import annotations
@@ -46,14 +46,18 @@ STEP_PARTS_MAX: Final = 1024  # A search for lost objects ends its batch after t
 def next_batch(view: CatalogView, task: BucketTask) -> tuple[list[Difference], bytes]:
     """Return the next keys that may differ, and the cursor after them, or b"" at the end."""
     if task.kind is TaskKind.ROLLBACK:
-        parts_max = STEP_PARTS_MAX if _knows_losses(view, task) else NUMBER_MAX
+        parts_max = STEP_PARTS_MAX if _checks_for_losses(view, task) else NUMBER_MAX
         return _changed_keys(view, task, since=task.number, until=task.task_id, parts_max=parts_max)
     if task.kind is TaskKind.FORK:
         rows, cursor = _objects(view, task.bucket_id, task.number, task.cursor)
         return [Difference(key, None, new) for key, new in rows if new is not None], cursor
     staged, cursor = _objects(view, task.number, NUMBER_MAX, task.cursor)
     batch = [Difference(key, view.object(task.bucket_id, key), new) for key, new in staged]
-    return [one for one in batch if one.new or (one.old and not one.old.is_marker)], cursor
+    return [
+        difference
+        for difference in batch
+        if difference.new or (difference.old and not difference.old.is_marker)
+    ], cursor
 
 
 def _objects(
@@ -83,15 +87,18 @@ def _changed_keys(
     return batch, spans[-1][0] if len(spans) == STEP_ROWS_MAX else b""
 
 
-def _knows_losses(view: CatalogView, task: BucketTask) -> bool:
+def _checks_for_losses(view: CatalogView, task: BucketTask) -> bool:
     return task.kind is TaskKind.ROLLBACK and view.level() >= LEVEL_TRUSTED_TIME
 
 
-def _without_kept(
+def _without_harmful_restores(
     view: CatalogView, task: BucketTask, target: BucketRecord, batch: list[Difference]
 ) -> tuple[list[Difference], list[LostObject]]:
-    """Return the batch without the keys that keep their readable object, and its lost objects."""
-    if not _knows_losses(view, task):
+    """Remove the keys where a lost object would replace a readable one.
+
+    Returns the rest of the batch, and all lost objects that the batch contained.
+    """
+    if not _checks_for_losses(view, task):
         return batch, []
     losses = Losses(view)
     found = (
@@ -108,8 +115,8 @@ def check_batch(
     view: CatalogView, task: BucketTask, target: BucketRecord, batch: list[Difference]
 ) -> BucketTask:
     """Return the task with the batch added to its totals, or with a refusal."""
-    batch, _ = _without_kept(view, task, target, batch)
-    batch = [one for one in batch if needs_write(view, task, target, one)]
+    batch, _ = _without_harmful_restores(view, task, target, batch)
+    batch = [difference for difference in batch if needs_write(view, task, target, difference)]
     if task.options is None or not task.options.keeps_encryption:
         for key, _, new in batch:
             if new is not None and (refusal := encryption_conflict(view, task, target, new)):
@@ -126,14 +133,14 @@ def apply_batch(
 ) -> tuple[BucketTask, BucketRecord, list[Write]]:
     """Return the task's and the target's new rows, which the caller stores, and other writes."""
     # A blob may have been lost or restored since the check.
-    batch, lost_objects = _without_kept(view, task, target, batch)
+    batch, lost_objects = _without_harmful_restores(view, task, target, batch)
     task = replace(
         task,
         lost_count=task.lost_count + len(lost_objects),
         lost_objects=(*task.lost_objects, *lost_objects)[:LOST_NAMED_MAX],
     )
     task = count_effects(view, task, target, batch)
-    batch = [one for one in batch if needs_write(view, task, target, one)]
+    batch = [difference for difference in batch if needs_write(view, task, target, difference)]
     if not batch:
         return task, target, []
     versioning = target.versioning
@@ -157,8 +164,8 @@ def apply_batch(
     assert isinstance(counters, PutBucket)
     if task.kind is TaskKind.MIRROR:
         writes += index_batch(view, task, batch)
-    deleted = task.deleted + sum(one.new is None for one in batch)
-    restored = task.restored + sum(one.new is not None for one in batch)
+    deleted = task.deleted + sum(difference.new is None for difference in batch)
+    restored = task.restored + sum(difference.new is not None for difference in batch)
     total = max(task.total, restored + deleted)
     task = replace(task, restored=restored, deleted=deleted, total=total)
     target = replace(counters.record, versioning=versioning)
@@ -172,7 +179,7 @@ def apply_batch(
 def revert_batch(
     view: CatalogView, task: BucketTask, target: BucketRecord, position: Position
 ) -> tuple[BucketTask, BucketRecord, list[Write]]:
-    """Like ``apply_batch``, but take back the next writes of a cancelled task.
+    """Like ``apply_batch``, but undo the next writes of a cancelled task.
 
     No reader has seen these writes, so their locks do not count.
     """
@@ -205,10 +212,14 @@ def _counted(
 ) -> BucketTask:
     """Add a batch to the task's remaining amounts, or subtract it. Delete markers are free."""
     if task.kind is TaskKind.MIRROR:
-        batch = [one for one in batch if not is_revision(view, one.old, one.new)]
-    added = [one.new.size_bytes for one in batch if one.new is not None]
+        batch = [
+            difference
+            for difference in batch
+            if not is_revision(view, difference.old, difference.new)
+        ]
+    added = [difference.new.size_bytes for difference in batch if difference.new is not None]
     replaced = batch if target.versioning is Versioning.NEVER else []
-    freed = [one.old.size_bytes for one in replaced if one.old is not None]
+    freed = [difference.old.size_bytes for difference in replaced if difference.old is not None]
     return replace(
         task,
         adds_bytes=max(task.adds_bytes + sign * sum(added), 0),

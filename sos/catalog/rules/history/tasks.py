@@ -117,8 +117,10 @@ def decide_start_fork(view: CatalogView, command: StartFork, position: Position)
         return Decision(refusal)
     if source.drops_leading_slash and identities_deny_slash(view, command.target, owner):
         return Decision(Rejection.SLASH_IN_DENY)
-    documents = ((one, view.setting(source.bucket_id, one)) for one in FORKED_SETTINGS)
-    inherited = tuple((one, document) for one, document in documents if document is not None)
+    documents = ((setting, view.setting(source.bucket_id, setting)) for setting in FORKED_SETTINGS)
+    inherited = tuple(
+        (setting, document) for setting, document in documents if document is not None
+    )
     creation = CreateBucket(
         access_key=command.access_key,
         bucket=HIDDEN_PREFIX + command.target,
@@ -191,7 +193,7 @@ def _snapshot_at_start(task: BucketTask, name: str, owner: str = "") -> BucketSn
 
 @rule_for(CancelTask)
 def decide_cancel_task(view: CatalogView, command: CancelTask, position: Position) -> Decision:
-    """Start to revert a task whose result no reader has seen. A repetition changes nothing."""
+    """Start to revert a task whose result no reader has seen. Repeating this has no effect."""
     bucket = None if command.is_operator else authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)

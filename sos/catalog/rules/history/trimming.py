@@ -3,9 +3,9 @@
 A before-image is needed while its span includes a snapshot or reaches into the window. Deleting a
 snapshot queues the range of ``history_log`` up to the next snapshot.
 
-Marks do not expire during a switch, or while lifecycle is paused for the whole cluster.
-DeleteBucket is refused while a bucket has a window, or a snapshot that is not a mirror's. It does
-not wait for trimming, which finds the remaining rows through ``histories``.
+Time marks do not expire during a switch, or while lifecycle is paused for the whole cluster.
+DeleteBucket is refused while a bucket has a window, or a snapshot that no mirror owns. DeleteBucket
+does not wait for trimming: the table ``histories`` still leads to the rows of a deleted bucket.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 
 
 def queue_trim(view: CatalogView, bucket_id: int, start: int, end: int) -> Write:
-    """Return the write that has the before-images after ``start`` and through ``end`` examined."""
+    """Return the write that queues the before-images in ``(start, end]`` for trimming."""
     if (queued := view.get(TRIM_RANGES, (bucket_id, start))) is not None:
         end = max(end, queued.end)
     return PutRow(TRIM_RANGES, (bucket_id, start), TrimRange(start, end))
@@ -117,7 +117,8 @@ def decide_trim_history(view: CatalogView, command: TrimHistory, position: Posit
 def _trim_range(
     view: CatalogView, bucket_id: int, history: History, queued: TrimRange
 ) -> tuple[History, list[Write]]:
-    # The window's own before-images are queued when they leave it.
+    """Delete the next batch of a queued range, except the before-images that are still needed."""
+    # Stop at the start of the window. Later before-images are queued again when they leave it.
     end = queued.end if history.window is None else min(queued.end, history.window.floor)
     spans = islice(spans_after(view, bucket_id, queued.start, queued.cursor), TRIM_ROWS_MAX)
     batch = list(takewhile(lambda row: row[1].until <= end, spans))
@@ -159,8 +160,9 @@ def _expired_marks(
     marks = islice(bucket_rows(view, TIME_MARKS, bucket_id), limit)
     if bucket is None or (window := bucket.window) is None:
         return list(marks)
-    # A switch still writes marks for its own number, so the floor must not pass it. The pause
-    # keeps a cluster that was restored from an old backup from losing its window at once.
+    # A running switch still writes marks for its own number, so the window's floor must not pass
+    # that number. A cluster that was restored from an old backup starts with a cluster-wide pause.
+    # Without this check, it would lose its whole window at once.
     if bucket.switch is not None or view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None:
         return []
     start = (window.opened, now_ms // 1000 - window.keep_s)

@@ -38,7 +38,10 @@ def website_of(view: CatalogView, bucket: BucketRecord) -> Website | None:
 
 
 def pinned_snapshot(view: Rows, bucket: BucketRecord, pin: Pin) -> BucketSnapshot | None:
-    """Return the snapshot, or None if a move did not carry it. The website is then off."""
+    """Return the pinned snapshot, or None if it does not exist, which turns the website off.
+
+    The snapshot is missing if the bucket was moved here without its snapshots.
+    """
     snapshot = find_snapshot(view, bucket, pin.name) if pin.number else None
     return snapshot if snapshot is not None and snapshot.number == pin.number else None
 
@@ -59,7 +62,10 @@ def snapshots_in_use(view: CatalogView, bucket: BucketRecord) -> set[str]:
 
 @rule_for(SetWebsite)
 def decide_set_website(view: CatalogView, command: SetWebsite, position: Position) -> Decision:
-    """Merge the extensions here, so that a concurrent request cannot undo a switch."""
+    """Store a website configuration, merged with the extensions of the stored one.
+
+    The merge happens in apply, so that a concurrent request cannot undo a switch of the snapshot.
+    """
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -85,7 +91,11 @@ def decide_set_website(view: CatalogView, command: SetWebsite, position: Positio
 def decide_deploy_website(
     view: CatalogView, command: DeployWebsite, position: Position
 ) -> Decision:
-    """Compare with the present here, so that a concurrent deletion cannot be published."""
+    """Pin the website to a snapshot.
+
+    The comparison with the current objects happens in apply, so that a concurrent deletion cannot
+    be published.
+    """
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -108,7 +118,10 @@ def decide_deploy_website(
 
 
 def _shows_present(view: CatalogView, bucket: BucketRecord, snapshot: BucketSnapshot) -> bool:
-    """Whether all of its objects are still current. Over one page of changes counts as no."""
+    """Whether all objects of the snapshot are still current.
+
+    To bound the work, the result is False if the changes fill more than one page.
+    """
     page = diff(view, bucket, snapshot.number)
     return page.cursor is None and all(change.old is None for change in page.differences)
 

@@ -1,4 +1,4 @@
-"""Keeps time marks that a wrong clock wrote from leading to a wrong state. Pure.
+"""Prevents time marks from a wrong clock from selecting the wrong state of a bucket. Pure.
 
 A mark is written with the date of a change. Two things can be wrong with the marks:
 
@@ -30,7 +30,7 @@ from sos.catalog.schema.trusted_time import TOLERANCE_MS, TrustedTime, WrongDate
 def is_state_unknown(
     view: Rows, time: TrustedTime | None, bucket: BucketRecord, at_ms: int, now_ms: int
 ) -> bool:
-    """Return whether the marks may show another state than the bucket had at ``at_ms``."""
+    """Return whether the marks may select a state that the bucket did not have at ``at_ms``."""
     window = bucket.window
     if time is None or window is None:
         return False

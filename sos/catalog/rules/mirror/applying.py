@@ -79,7 +79,7 @@ def index_batch(view: CatalogView, task: BucketTask, batch: list[Difference]) ->
     """Return the writes that let later rounds find the bodies of an applied batch."""
     mirror = view.get(MIRRORS, task.target)
     assert mirror is not None, "a mirror ended during its task"
-    return [write for one in batch for write in reindex(mirror.mirror_id, *one)]
+    return [write for difference in batch for write in reindex(mirror.mirror_id, *difference)]
 
 
 def end_round(

@@ -137,7 +137,10 @@ def _take_bucket(
 
 @rule_for(ChangeMirror)
 def decide_change_mirror(view: CatalogView, command: ChangeMirror, position: Position) -> Decision:
-    """Keep the base and the open round. Resuming, or a new source, clears the finding."""
+    """Change a mirror's settings, and keep its base and its open round.
+
+    Resuming the mirror, or giving it a new source, clears its finding.
+    """
     mirror = view.get(MIRRORS, command.bucket)
     if mirror is None:
         return Decision(Rejection.NO_SUCH_MIRROR)

@@ -92,7 +92,11 @@ def _update(
 
 
 def _with_long_history(bucket: BucketRecord) -> BucketRecord:
-    """S3 clients empty a bucket before they delete it, so the history may hold the only copy."""
+    """Return the bucket with the longer history window of a stopped mirror.
+
+    The source bucket may have been deleted. S3 clients empty a bucket before they delete it, so the
+    mirror's history may then hold the only copy.
+    """
     if bucket.history is None or bucket.window is None:
         return bucket
     window = bucket.window._replace(keep_s=max(bucket.window.keep_s, HISTORY_STOPPED_S))

@@ -38,7 +38,9 @@ def switch_access(
 ) -> tuple[BucketRecord, MirrorRecord, list[Write]]:
     """Set the bucket's access settings aside, or put them back, as the new ``access`` requires."""
     stored = {
-        one: view.setting(bucket.bucket_id, one) for one in BucketSetting if one in ACCESS_SETTINGS
+        setting: view.setting(bucket.bucket_id, setting)
+        for setting in BucketSetting
+        if setting in ACCESS_SETTINGS
     }
     own = {setting: document for setting, document in stored.items() if document is not None}
     is_guarded = mirror.access is MirrorAccess.SOURCE
@@ -63,7 +65,7 @@ def with_current_epoch(
 
 
 def basis_of(bucket: BucketRecord, mirror: MirrorRecord) -> bytes:
-    """Return a digest of what a handover is planned from. New objects do not change it."""
+    """Return a digest of the settings that a handover was planned from. Objects do not count."""
     states = {
         (state.versioning.value, *((setting.value, data) for setting, data in state.settings))
         for state in mirror.states
@@ -87,7 +89,9 @@ def released_handover(bucket: BucketRecord, mirror: MirrorRecord) -> Handover:
     policy = documents.get(BucketSetting.POLICY)
     if names_identities(policy) if policy else bucket.access_epoch > mirror.mirror_id:
         taken -= ACCESS_SETTINGS
-    settings = tuple((one, documents.get(one)) for one in BucketSetting if one in taken)
+    settings = tuple(
+        (setting, documents.get(setting)) for setting in BucketSetting if setting in taken
+    )
     return Handover(
         basis=basis_of(bucket, mirror), settings=settings, versioning=mirror.base.versioning
     )

@@ -55,8 +55,8 @@ def reindex(
         return [HeldBody(owner_id, record.origin.digest, key)]
 
     return [
-        *(DeleteRow(HELD_BODIES, one) for one in held(old)),
-        *(PutRow(HELD_BODIES, one, one) for one in held(new)),
+        *(DeleteRow(HELD_BODIES, body) for body in held(old)),
+        *(PutRow(HELD_BODIES, body, body) for body in held(new)),
     ]
 
 
@@ -134,7 +134,7 @@ def _with_held_body(
 
 
 def discard_round(mirror: MirrorRecord) -> list[Write]:
-    """Return the write that has the staging bucket of the open round deleted, if there is one."""
+    """Return the write that queues the open round's staging bucket for deletion, if any."""
     if mirror.round is None:
         return []
     leftover = Leftover(mirror.round.round_id, mirror.staging)
@@ -149,7 +149,7 @@ def decide_sweep_mirror(view: CatalogView, command: SweepMirror, position: Posit
         return Decision(Done(existed=False))
     owner_id, name = LEFTOVERS.decode(*rows[0])
     held = list(islice(bucket_rows(view, HELD_BODIES, owner_id), STAGED_MAX))
-    writes: list[Write] = [DeleteRow(HELD_BODIES, one) for one in held]
+    writes: list[Write] = [DeleteRow(HELD_BODIES, body) for body in held]
     is_last = len(held) < STAGED_MAX
     if name:
         staging = existing_bucket(view, name)
