@@ -1,6 +1,8 @@
 """Marks members as out or back, and keeps the survey of ``workers/repair`` running.
 
-The scheduler keeps no state that the next leader would need. See docs/internals/blob-lifecycle.md.
+A member is out once it has been away for the `repair-after` time, and its replicas are then
+restored elsewhere. The survey is the job that finds each member's repair work. The scheduler keeps
+no state that the next leader would need. See docs/internals/blob-lifecycle.md.
 """
 
 from __future__ import annotations
@@ -29,9 +31,13 @@ from sos.link.jobs import JobFailed
 from sos.workers.repair.messages import Backlog, Rebuild, Survey, Tally, WatchReplicas
 
 _RETRY_S: Final = 1.0
-_MOVING_S: Final = 5.0
-_ENCODING_TURN_S: Final = 60.0
-_FREE_SHARE_AMPLE: Final = 0.15  # A shortage ends only here, because each change restarts the jobs.
+# Work that has made no progress for this long may be interrupted at once.
+_NO_PROGRESS_S: Final = 5.0
+# Encoding runs at least this long before a change of free space may restart it.
+_ENCODING_RUN_S_MIN: Final = 60.0
+# A shortage of space ends only at this share of free space. The gap to ``FREE_SHARE_MIN`` prevents
+# frequent changes, each of which restarts the jobs.
+_FREE_SHARE_AMPLE: Final = 0.15
 
 
 def next_mark(
@@ -41,23 +47,23 @@ def next_mark(
     if not policy.is_placed:
         return None
     for member in members:
-        entry = policy.node(name_of(member.node))
+        placement = policy.node(name_of(member.node))
         if not member.is_listed:
             continue
-        if entry.is_out and member.is_connected and member.is_fit:
-            return SetNodeOut(name=entry.name, is_out=False)
+        if placement.is_out and member.is_connected and member.is_fit:
+            return SetNodeOut(name=placement.name, is_out=False)
         is_gone = not member.is_connected and away_s.get(member.node, 0.0) >= policy.away_s
-        if is_gone and not entry.is_out:
-            return SetNodeOut(name=entry.name, is_out=True)
+        if is_gone and not placement.is_out:
+            return SetNodeOut(name=placement.name, is_out=True)
     return None
 
 
 def is_space_short(
     reports: Iterable[StorageReport], backlog_bytes: int, *, was_short: bool
 ) -> bool:
-    """Return whether some member has so little room that encoding should not wait for the age.
+    """Return whether a member is so short of space that blobs must be encoded whatever their age.
 
-    The room must also hold another upload as large as ``backlog_bytes``, and its fragment.
+    The free space must also hold another upload of ``backlog_bytes``, and a fragment of it.
     """
     share = _FREE_SHARE_AMPLE if was_short else FREE_SHARE_MIN
     return any(
@@ -67,11 +73,15 @@ def is_space_short(
     )
 
 
-def _with_room(reports: Mapping[NodeId, StorageReport], purpose: Purpose) -> tuple[NodeId, ...]:
+def _members_with_space(
+    reports: Mapping[NodeId, StorageReport], purpose: Purpose
+) -> tuple[NodeId, ...]:
     def has_room(disk: BlobDisk) -> bool:
         return disk.free_bytes >= purpose.kept_bytes(disk.reserve_bytes) + MIB
 
-    return tuple(node for node, one in reports.items() if any(map(has_room, one.file_systems)))
+    return tuple(
+        node for node, report in reports.items() if any(map(has_room, report.file_systems))
+    )
 
 
 class _Meter:
@@ -112,7 +122,7 @@ class _Meter:
 
 
 class BalanceScheduler:
-    """Keeps the survey running on the leader. It serves one ``plan``, so a change restarts it."""
+    """Keeps the survey running on the leader, and restarts it whenever ``plan`` changes."""
 
     def __init__(
         self, *, clock: Clock, open_view: Callable[[], View], jobs: Jobs, resync: ResyncScheduler
@@ -126,7 +136,8 @@ class BalanceScheduler:
         self._backlogs: Mapping[NodeId, Backlog] = {}
         self._rebuilds: Mapping[NodeId, Rebuild] = {}
         self._surveyed_index = 0
-        # For each member with a valid comparison, an index that covers the losses that it found.
+        # For each member with a valid comparison, the applied index when this leader first saw that
+        # comparison. The catalog at that index includes the losses that it found.
         self._compared_index: dict[NodeId, int] = {}
         self._meter: _Meter | None = None
         self._blobs_done = 0  # As of the previous update.
@@ -140,9 +151,14 @@ class BalanceScheduler:
         storage: Mapping[NodeId, StorageReport],
     ) -> SetNodeOut | None:
         """Start or restart the job, and return a command to propose. Called twice a second."""
-        reachable = [one for one in members if one.is_listed and one.is_connected and one.is_fit]
+        reachable = [
+            member
+            for member in members
+            if member.is_listed and member.is_connected and member.is_fit
+        ]
         with self._open_view() as view:
-            policy, listed = placement_policy(view), view.members()
+            policy = placement_policy(view)
+            listed = view.members()
             self._compared_index = {
                 member.node: self._compared_index.get(member.node, view.applied_index)
                 for member in members
@@ -151,19 +167,19 @@ class BalanceScheduler:
             backlog_bytes = encoding_room(view).backlog_bytes if policy.erasure else 0
         conditions = replace(
             self.plan.conditions,
-            reachable=tuple(one.node for one in reachable),
-            learners=tuple(one.node for one in members if not one.is_listed),
+            reachable=tuple(member.node for member in reachable),
+            learners=tuple(member.node for member in members if not member.is_listed),
         )
         if self._may_interrupt() or Plan(conditions, policy, listed) != self.plan:
-            full = tuple(one.node for one in reachable if one.is_disk_low)
-            of_full = {node: storage[node] for node in full if node in storage}
+            full = tuple(member.node for member in reachable if member.is_disk_low)
+            full_reports = {node: storage[node] for node in full if node in storage}
             was_short = conditions.is_space_short
             is_short = is_space_short(storage.values(), backlog_bytes, was_short=was_short)
             conditions = replace(
                 conditions,
                 full=full,
-                may_repair=_with_room(of_full, Purpose.REPAIR),
-                may_exchange=_with_room(of_full, Purpose.EXCHANGE),
+                may_repair=_members_with_space(full_reports, Purpose.REPAIR),
+                may_exchange=_members_with_space(full_reports, Purpose.EXCHANGE),
                 is_space_short=bool(policy.erasure) and is_short,
             )
         before = self.plan
@@ -171,24 +187,29 @@ class BalanceScheduler:
         if self._job.is_running and self.plan != before:
             self._cancel()
         elif not self._job.is_running and self._clock.monotonic() >= self._retry_at:
-            self._is_cancelled, self._started_at = False, self._clock.monotonic()
+            self._is_cancelled = False
+            self._started_at = self._clock.monotonic()
             self._job.start(WatchReplicas(conditions), self._ended, self._take_survey)
         return next_mark(self.plan.policy, members, away_s)
 
     def _may_interrupt(self) -> bool:
         """Return whether a change of free space may restart the jobs now.
 
-        Work that moves must first complete a blob: a large file can itself make a member full, and
-        would be cancelled at the same point of every attempt. Encoding gets longer, because it
-        fills and frees the members all the time, and each cancellation can leave orphans.
+        Work that makes progress must first complete a blob. A large file can itself make a member
+        full, so its transfer would otherwise be cancelled at the same point of every attempt.
+        Encoding must also have run for a minimum time, because it fills and frees the members
+        constantly, and each cancellation can leave orphaned files.
         """
         progress = self.progress()
-        before = self._blobs_done
+        previous_blobs_done = self._blobs_done
         self._blobs_done = progress.blobs_done if progress else 0
-        if progress is None or progress.stalled_s >= _MOVING_S:
+        if progress is None or progress.stalled_s >= _NO_PROGRESS_S:
             return True
-        turn_s = _ENCODING_TURN_S if progress.phase == "encode" else 0
-        return self._blobs_done > before and self._clock.monotonic() - self._started_at >= turn_s
+        run_s_min = _ENCODING_RUN_S_MIN if progress.phase == "encode" else 0
+        return (
+            self._blobs_done > previous_blobs_done
+            and self._clock.monotonic() - self._started_at >= run_s_min
+        )
 
     def reset(self) -> None:
         """Cancel the job and discard its results, because leadership has changed."""
@@ -210,7 +231,8 @@ class BalanceScheduler:
     def _take_survey(self, survey: Survey) -> None:
         if self._is_cancelled:
             return
-        self._backlogs, now = survey.backlogs, self._clock.monotonic()
+        self._backlogs = survey.backlogs
+        now = self._clock.monotonic()
         self._rebuilds = survey.rebuilds
         self._surveyed_index = survey.index
         if survey.tally is None:
@@ -225,7 +247,11 @@ class BalanceScheduler:
         return self._backlogs.get(node, Backlog())
 
     def rebuild(self, node: NodeId) -> Rebuild:
-        """Return what ``node`` lacks. That is unknown until a survey follows its comparison."""
+        """Return the data that ``node`` lacks.
+
+        A survey that began before the node's comparison may have missed losses. Until a later
+        survey arrives, the node is assumed to lack fragments if the cluster may have any.
+        """
         rebuild = self._rebuilds.get(node)
         if rebuild is not None and self._surveyed_index >= self._compared_index.get(node, inf):
             return rebuild
@@ -239,7 +265,8 @@ class BalanceScheduler:
         progress = self._meter.progress(now)
         if progress.phase not in ("repair", "trim"):
             return progress
-        # The survey sees neither a failed pull nor the progress within a large blob.
+        # The survey sees neither a failed transfer nor the progress within a large blob, so take
+        # both from the resync jobs.
         return replace(
             progress,
             last_error=progress.last_error or self._resync.last_error(),

@@ -26,11 +26,11 @@ def changed_capacities(
     for member in members:
         if (report := report_of(member.node)) is None:
             continue
-        entry = policy.node(member.name)
+        recorded = policy.node(member.name)
         weight = max(report.capacity_bytes, 1)
-        is_similar = abs(weight - entry.weight) <= entry.weight * _TOLERATED_SHARE
-        if is_similar or (entry.weight and any(disk.is_broken for disk in report.disks)):
-            weight = entry.weight
-        if (report.zone, weight) != (entry.zone, entry.weight):
+        is_similar = abs(weight - recorded.weight) <= recorded.weight * _TOLERATED_SHARE
+        if is_similar or (recorded.weight and any(disk.is_broken for disk in report.disks)):
+            weight = recorded.weight
+        if (report.zone, weight) != (recorded.zone, recorded.weight):
             changed.append(NodeCapacity(name=member.name, zone=report.zone, capacity_bytes=weight))
     return tuple(changed)

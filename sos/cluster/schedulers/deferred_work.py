@@ -1,6 +1,7 @@
-"""Keeps the log moving while the catalog has work of which each applied entry does one batch.
+"""Proposes empty log entries while the catalog has deferred work.
 
-An idle cluster has no other entries, and clients write none while disks are full.
+Each applied entry does one batch of that work. Without these entries the work would stop in an idle
+cluster, and also while full disks keep clients from writing.
 """
 
 from __future__ import annotations
@@ -33,7 +34,10 @@ def _parts(view: View) -> Iterator[Pending]:
 
 
 def _empty_entry(view: View, pending: Iterable[Pending]) -> Iterator[RaiseGcWatermark]:
-    """Yield a command without effect. A new command for this would rule out a downgrade."""
+    """Yield a command without effect if work is pending.
+
+    It sets the GC watermark to its current value. A new command type would prevent a downgrade.
+    """
     if any(pending):
         yield RaiseGcWatermark(watermark_index=view.gc_watermark())
 

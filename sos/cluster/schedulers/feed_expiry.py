@@ -29,7 +29,7 @@ from sos.cluster.schedulers.steps import StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
 
 _FEEDS_LISTED_MAX: Final = 1000
-FEEDS_EXAMINED_MAX: Final = 50  # For each update, which runs on Raft's event loop.
+FEEDS_EXAMINED_MAX: Final = 50  # The limit for each update, which runs on Raft's event loop.
 # A trim waits until the oldest event is overdue by a tenth of the retention, or by this long.
 # A slow stream of writes then costs few log entries.
 _SLACK_MS_MAX: Final = 60_000
@@ -47,7 +47,8 @@ class FeedExpiry:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._next_id = 0
-        self._leases: dict[int, tuple[int, float]] = {}  # The lease, and when it was first seen.
+        # For each bucket id, the lease and the time when this leader first saw it.
+        self._leases: dict[int, tuple[int, float]] = {}
         self.work = StepWork(
             due=self._due,
             following=self._following,
@@ -73,7 +74,7 @@ class FeedExpiry:
 
     def _pending(self, view: View) -> Iterator[Pending]:
         feeds = islice(feeds_from(view, 0), _FEEDS_LISTED_MAX)
-        if any(_has_discarded_events(view, *each) for each in feeds):
+        if any(_has_discarded_events(view, bucket_id, feed) for bucket_id, feed in feeds):
             yield Pending("discarded-events", "cleanup")
 
     def _step(
@@ -117,9 +118,11 @@ class FeedExpiry:
         overdue_ms = expired_ms - min(keep_ms // 10, _SLACK_MS_MAX)
         last: EventPosition | None = None
         for count, (position, event) in enumerate(events_after(view, bucket, feed.floor)):
-            is_inside = last is not None and event.in_transaction and position.number == last.number
+            continues_transaction = (
+                last is not None and event.in_transaction and position.number == last.number
+            )
             due_ms = overdue_ms if last is None else expired_ms
-            if not is_inside and (
+            if not continues_transaction and (
                 count >= TRIM_ROWS_MAX or _age_start_ms(view, event.time_ms, time) > due_ms
             ):
                 break
@@ -128,7 +131,11 @@ class FeedExpiry:
 
 
 def _age_start_ms(view: View, date_ms: int, time: ClusterTime) -> int:
-    """An event that a fast clock dated in the future would keep all later events from expiring."""
+    """Return the time from which the age of an event dated ``date_ms`` counts.
+
+    An event that a fast clock dated in the future counts from the end of the period of wrong dates.
+    It would otherwise keep all later events from expiring.
+    """
     if time.record is not None and date_ms > time.later_ms + TOLERANCE_MS:
         for period in reversed(time.record.wrong_dates):
             if date_ms <= period.end_ms + period.late_ms + TOLERANCE_MS:

@@ -1,7 +1,8 @@
-"""Times what delays garbage collection: the watermark, and the leases of holds. Pure.
+"""Decides when the GC watermark may rise and when the lease of a hold has expired. Pure.
 
-The watermark is the lowest log index at which a committable upload began.
-See docs/internals/blob-lifecycle.md.
+The watermark is the lowest log index at which an upload may have begun and still commit. An
+unreferenced file below it can never become referenced, so garbage collection may unlink it. See
+docs/internals/blob-lifecycle.md.
 """
 
 from __future__ import annotations
@@ -28,13 +29,17 @@ class WatermarkSamples:
         self._applied_index = self._watermark = 0  # As of the previous call of ``sample``.
 
     def sample(self, applied_index: int, watermark: int = 0) -> None:
-        """Record the applied index, unless only the watermark's own entries have advanced it.
+        """Record the applied index, unless only an entry that raised the watermark has advanced it.
 
-        Otherwise each such entry would cause another one ``age_s`` later, forever. The last of
-        them does count, because an upload may begin and fail in an idle cluster.
+        Raising the watermark is itself a log entry. If that entry were always sampled, it would
+        cause another such entry ``age_s`` later, and an idle cluster would write forever.
+
+        The entry is sampled if the watermark has reached the newest sample. An upload may begin and
+        fail in an idle cluster, and its file is collected only once the watermark has passed the
+        index at which it began.
         """
-        own_entries = int(watermark > self._watermark)
-        has_other_entries = applied_index - self._applied_index > own_entries
+        watermark_entries = int(watermark > self._watermark)
+        has_other_entries = applied_index - self._applied_index > watermark_entries
         self._applied_index = applied_index
         self._watermark = watermark
         if has_other_entries or not self._samples or watermark >= self._samples[-1][1]:
@@ -42,13 +47,14 @@ class WatermarkSamples:
 
     def floor(self) -> int | None:
         """Return the newest index that was applied at least ``age_s`` ago, or None."""
-        oldest_allowed = self._clock.monotonic() - self._age_s
-        floor = None
-        while self._samples and self._samples[0][0] <= oldest_allowed:
-            floor = self._samples.popleft()[1]
-        if floor is not None:
-            self._samples.appendleft((oldest_allowed, floor))
-        return floor
+        cutoff_s = self._clock.monotonic() - self._age_s
+        index = None
+        while self._samples and self._samples[0][0] <= cutoff_s:
+            index = self._samples.popleft()[1]
+        # Keep the result as a sample, so that the next call returns at least this index.
+        if index is not None:
+            self._samples.appendleft((cutoff_s, index))
+        return index
 
 
 class HoldLeases:
@@ -60,7 +66,7 @@ class HoldLeases:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._seen_at_s: dict[GcHold, float] = {}  # A renewal makes a different key.
+        self._seen_at_s: dict[GcHold, float] = {}  # Each renewal of a hold is a different key.
 
     def reset(self) -> None:
         """Forget all times, because this node has gained or lost leadership."""

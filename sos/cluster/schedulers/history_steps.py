@@ -28,14 +28,16 @@ from sos.cluster.health.status_types import Pending
 from sos.cluster.schedulers.steps import StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
 
-BUCKETS_EXAMINED_MAX: Final = 100  # For each table and update, which runs on Raft's event loop.
+# The limit for each table in each update, which runs on Raft's event loop.
+BUCKETS_EXAMINED_MAX: Final = 100
 
-_ExpiringStep = TrimHistory | EndMirrorLeases  # These get the earlier time, and others the later.
+# These steps delete data, so they get the cluster's earlier time. All others get the later time.
+_ExpiringStep = TrimHistory | EndMirrorLeases
 _Step = AdvanceTask | RunSchedule | RepairMarks | SweepMirror | _ExpiringStep
 
 
 class HistorySteps:
-    """Finds the running tasks, and what is due in the next few buckets."""
+    """Finds the steps of running tasks, and the steps that are due in the next few buckets."""
 
     def __init__(self) -> None:
         self._last_schedule = ""

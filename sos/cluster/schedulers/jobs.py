@@ -25,7 +25,7 @@ class Jobs:
         self._running: dict[int, tuple[GatewayConnection, _Listener]] = {}
 
     def start(self, job: Job[Any, Any], listener: _Listener) -> int | None:
-        """Start a job and return its id, or None without gateway 0."""
+        """Start a job and return its id. Return None if gateway 0 is not connected."""
         gateway = self._link.first_gateway()
         if gateway is None:
             return None

@@ -18,14 +18,14 @@ _RETRY_S: Final = 30.0
 
 @value()
 class LeaderJob:
-    """When the leader's core starts a job in its gateway 0.
+    """Declares a job that the leader's core repeats in its gateway 0.
 
-    A change of leader cancels the job, and the new leader starts it at once. So the job must be
-    safe to interrupt, and to overlap with its predecessor.
+    A change of leader cancels the job, and the new leader starts it at once. The job must therefore
+    be safe to interrupt, and to overlap with the previous leader's job.
     """
 
-    # Returns the job to start, if any. It gets the time by which things expire, or None if that
-    # is unknown. It runs on the core's event loop, so it must be quick.
+    # Returns the job to start, if any. The second argument is the cluster time to use for expiry,
+    # or None if that is unknown. The function runs on the core's event loop, so it must be quick.
     next_job: Callable[[View, int | None], Job[Any, Any] | None]
     pause_s: Callable[[Config], float]  # From the end of a job to the next call of ``next_job``.
     failure_event: str  # The name under which the core logs a failure.

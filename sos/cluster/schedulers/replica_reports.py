@@ -56,11 +56,12 @@ class ReplicaReportQueue:
         self._is_boot_report_due = False
         self._sequence = boot << _COUNTER_BITS
         self._are_counted = are_counted
-        self._on_doubt = on_overflow
+        self._on_overflow = on_overflow
         self._last_sequence = last_sequence
-        # The index at which each blob's file was found, or None if lost. The latest report wins.
+        # For each blob, the applied index at which its file was found, or None if the file is lost.
+        # The latest report of a blob wins.
         self._pending: dict[BlobId, int | None] = {}
-        self._losses: set[BlobId] = set()  # Those that are pending or in flight.
+        self._losses: set[BlobId] = set()  # The lost blobs whose reports are pending or in flight.
         self._answers: list[Answered] = []
         self._task: asyncio.Task[None] | None = None
 
@@ -91,7 +92,7 @@ class ReplicaReportQueue:
         attempt fails.
         """
         if len(self._pending) + len(gained) + len(lost) > _PENDING_MAX:
-            self._on_doubt()
+            self._on_overflow()
             answered(False)
             return
         for blob in gained:
@@ -115,13 +116,13 @@ class ReplicaReportQueue:
             batch = {
                 blob: self._pending.pop(blob) for blob in list(islice(self._pending, _BLOBS_MAX))
             }
-            is_all = not self._pending
+            is_last_batch = not self._pending
             error = await self._send(batch)
             self._losses.difference_update(blob for blob in batch if blob not in self._pending)
             if error is not None and not is_failing:
                 log.warning("core.holders.unreported", blobs=len(batch), why=error)
             is_failing = error is not None
-            if is_all or is_failing:
+            if is_last_batch or is_failing:
                 for answered in waiting:
                     answered(not is_failing)
                 waiting = []
@@ -139,9 +140,10 @@ class ReplicaReportQueue:
             try:
                 result = await self._propose(command)
             except FeatureNotEnabled as error:
-                # The level does not allow ``lists_lost_as_missing`` yet, so report the rest. A
-                # comparison that depends on it fails and reports again. Queuing the batch again
-                # would make every later report fail too.
+                # The feature level does not allow ``lists_lost_as_missing`` yet, so send the report
+                # without that flag. A comparison that needs the flag fails, and reports again
+                # later. The batch is not queued again, because every later report would then fail
+                # too.
                 result = await self._propose(replace(command, lists_lost_as_missing=False))
                 if not isinstance(result, Rejection):
                     return str(error)

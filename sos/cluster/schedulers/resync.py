@@ -57,11 +57,13 @@ _LOW_RETRY_S: Final = 120.0
 _LOST_RETRY_S: Final = 60.0
 _LOST_RETRY_TIMES: Final = 4
 _LOST_RETRY_S_MAX: Final = 3600.0
-# The comparison of a small store ends within this time, and may find files that need no repair.
+# A member's repair waits this long for its comparison. In a small store, the comparison ends within
+# this time, and may find files that make the repair unnecessary.
 _HEAD_START_S: Final = 2.0
-# So few missing replicas are cheap to retry, and one may replace a corrupt replica.
+# A member that is low on disk space is retried sooner if it misses at most this many replicas. The
+# attempt is then cheap, and a new replica may fit because it replaces a corrupt one.
 _FEW_BLOBS: Final = 256
-_SHOWN: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
+_PROGRESS_FIELDS: Final = ("blobs_done", "blobs_total", "bytes_done", "bytes_total")
 # The limit on concurrent comparisons, which leaves most disk bandwidth to clients.
 _JOBS_MAX: Final = 2
 # A job that has run this long no longer counts towards ``_JOBS_MAX``. It may take days, and it is
@@ -70,7 +72,8 @@ _LONG_JOB_S: Final = 30.0
 # A job that reports nothing for this long is stalled. The slowest usable link transfers one block a
 # minute.
 STALLED_S: Final = 300.0
-# Other members stand in for one whose job has failed, or has not moved for this long.
+# Other members take over the share of a member whose job has failed, or has reported nothing for
+# this long.
 _STUCK_S: Final = 30.0
 _STUCK_MAX: Final = 2  # If more members are stuck, the fault is probably at the source.
 # Failures are reported only after this many in a row, over ``_FAILING_S``, so that a node restart
@@ -91,8 +94,9 @@ class MemberView:
     is_fit: bool
     is_caught_up: bool  # The node is close enough to the end of the log to start a resync.
     is_up_to_date: bool  # False also while its disk has stalled.
-    inventory_generation: int  # The inventory generation. A change invalidates the last comparison.
-    blobs_missing: int  # The missing replicas. There are none while the replica count is a number.
+    inventory_generation: int  # A change invalidates the last comparison.
+    # The number of missing replicas. The catalog tracks them only under full replication.
+    blobs_missing: int
     bytes_missing: int
     backlog: Backlog = field(default_factory=Backlog)
     is_disk_low: bool = False
@@ -101,11 +105,14 @@ class MemberView:
     # False for a learner. The catalog tracks no missing replicas for a learner, so it misses the
     # blobs that are written meanwhile.
     is_listed: bool = True
-    # The index of the last change between full and partial replication. The latter counts no
-    # missing replicas, so a change invalidates the last comparison.
+    # The index of the last change between full and partial replication. Partial replication tracks
+    # no missing replicas, so a change invalidates the last comparison.
     mode_index: int = 0
-    epoch: int = 0  # `sos recover` raises it, and may have dropped replica reports.
-    comparison: Comparison | None = None  # As in ``NodeReport``.
+    epoch: int = 0  # `sos recover` raises the epoch, and may have dropped replica reports.
+    # The comparison that the member has kept. See ``NodeReport``.
+    comparison: Comparison | None = None
+    # The kept comparison does not count yet: the member has uncommitted losses, or has not yet
+    # checked its boot number against the catalog.
     is_comparison_on_hold: bool = False
     has_stalled_disk: bool = False
 
@@ -122,12 +129,12 @@ class MemberView:
 
     @property
     def misses_only_lost(self) -> bool:
-        """Whether no missing blob has a good replica anywhere, so there is nothing to wait for."""
+        """Whether the member misses blobs, but only those that no member can supply."""
         return 0 < self.blobs_missing == self.backlog.lost.blobs - self.backlog.lost.encoded
 
 
 class Plan(NamedTuple):
-    """What decides which member gets which replica."""
+    """The inputs that decide which member gets which replica."""
 
     conditions: Conditions = Conditions()
     policy: PlacementPolicy = FULL_REPLICATION
@@ -136,9 +143,9 @@ class Plan(NamedTuple):
 
 @dataclass(slots=True)
 class _Attempt:
-    """A member's running job, or else its last one."""
+    """A member's running job, or else its most recent job."""
 
-    member: MemberView  # The member when the job began.
+    member: MemberView  # The member's state when the job began.
     plan: Plan
     started_at: float
     started_at_ms: int
@@ -146,7 +153,7 @@ class _Attempt:
     rate: RecentRate
     compares: bool = False
     counts_as_comparison: bool = False  # Cleared if a newer comparison is requested meanwhile.
-    replaced: Sequence[NodeId] = ()  # The stuck members for which the job stands in.
+    replaced: Sequence[NodeId] = ()  # The stuck members whose share the job takes over.
     is_cancelled: bool = False
     ended_at: float = 0.0
     counts: Counts = field(default_factory=Counts)
@@ -159,11 +166,13 @@ class _JobSeries:
     job: JobSlot[Counts, Counts]
     attempt: _Attempt
     retry: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
-    retry_s_max: float = inf  # Finite from a client's request until the next job.
+    # Limits the back-off from a client's request until the next job starts.
+    retry_s_max: float = inf
     # Why the last job left work undone without copying anything. Empty once no work is due.
     error: str = ""
-    # The number of consecutive such jobs, and the time of the first. They do not count while
-    # another warning explains them: the disk is low, the blobs are lost, or a member is away.
+    # The number of consecutive jobs that ended with such an error, and the time of the first. A
+    # failure resets the number if another warning explains it: the member is low on disk space, or
+    # another member is away.
     failures: int = 0
     failing_since: float = 0.0
 
@@ -206,12 +215,15 @@ class _ResyncState:
     comparisons: _JobSeries
     comparison_due_since: float = inf
     comparison: _Attempt | None = None  # The last comparison that completed, while it is valid.
-    missing_since: float | None = None  # None unless a replica is missing that has a source.
-    # Whenever a blob joins ``lost``, a rebuild from corrupt replicas is tried at once, and then
-    # with back-off.
+    # When the oldest missing replica was noticed. None if no replica is missing that another member
+    # could supply.
+    missing_since: float | None = None
+    # The blobs without a holder. Whenever a blob is added, a rebuild from corrupt replicas is tried
+    # at once, and then with back-off.
     lost: Lost = field(default_factory=Lost)
     lost_pause_s: float = 0.0
     lost_tried_at: float = 0.0
+    # Another warning explains failed transfers: the member is low on space, or a member is away.
     is_explained: bool = False
     # Samples of (time, commit index).
     commit_samples: deque[tuple[float, int]] = field(
@@ -229,17 +241,24 @@ class _ResyncState:
         elif self.missing_since is None:
             self.missing_since = now
         else:
-            before = (at for at, index in self.commit_samples if index < member.backlog.from_index)
-            self.missing_since = max([self.missing_since, *before])
+            # Every missing replica was written at ``from_index`` or later. None of them can have
+            # been missing at a time when the commit index was still lower.
+            earlier_times = (
+                sampled_at
+                for sampled_at, index in self.commit_samples
+                if index < member.backlog.from_index
+            )
+            self.missing_since = max([self.missing_since, *earlier_times])
 
     def record_lost(self, member: MemberView) -> None:
-        before = self.lost
+        previous = self.lost
         self.lost = member.backlog.lost
-        is_new = self.lost != before and self.lost.blobs >= before.blobs
-        if is_new:  # A scrub may be waiting for the repair.
+        has_new_losses = self.lost != previous and self.lost.blobs >= previous.blobs
+        if has_new_losses:  # A scrub may be waiting for the repair.
             self.retry_soon()
-        # Only the disk's state before the job counts, because the job itself may fill the disk.
-        if is_new or (self.repairs.attempt.member.is_disk_low and not member.is_disk_low):
+        # Also retry at once if the disk was low when the last job began, and no longer is. Its
+        # state during the job does not count, because the job itself may fill the disk.
+        if has_new_losses or (self.repairs.attempt.member.is_disk_low and not member.is_disk_low):
             self.lost_pause_s = 0.0
 
     def is_rebuild_due(self, now: float) -> bool:
@@ -250,7 +269,9 @@ class _ResyncState:
         if member.is_disk_low and member.blobs_missing:
             pause_s = _RETRY_S_MAX if member.blobs_missing <= _FEW_BLOBS else _LOW_RETRY_S
         is_due = member.backlog.is_due
-        if self.missing_since is not None:  # The counters suffice if the survey is slow.
+        # The member's counters show missing replicas. Start the repair even if the survey is slow
+        # to confirm them, but wait longer in that case.
+        if self.missing_since is not None:
             is_due = now - self.missing_since >= (_LATE_REPLICA_S if is_due else _IN_SYNC_MISSING_S)
         has_paused = now - self.repairs.attempt.ended_at >= pause_s
         return (is_due or self.is_rebuild_due(now)) and has_paused
@@ -260,8 +281,8 @@ class _ResyncState:
         return self.repairs, self.comparisons
 
     @property
-    def comparison_repairs(self) -> bool:
-        """Whether a comparison runs that ends with a repair, as under full replication."""
+    def is_comparison_repairing(self) -> bool:
+        """Whether a running comparison also repairs, which it does under full replication."""
         policy = self.comparisons.attempt.plan.policy
         return self.comparisons.job.is_running and policy.replicas is None
 
@@ -271,8 +292,8 @@ class _ResyncState:
 
     def silent_s(self, now: float) -> float:
         times = [series.silent_s(now) for series in self.series if series.job.is_running]
-        # Two jobs that both repair take turns.
-        return min(times) if self.comparison_repairs else max(times, default=0.0)
+        # If both jobs repair, one waits for the other, so a report from either shows progress.
+        return min(times) if self.is_comparison_repairing else max(times, default=0.0)
 
     def failing_series(self, now: float) -> _JobSeries | None:
         return next((series for series in self.series if series.keeps_failing(now)), None)
@@ -288,7 +309,10 @@ class _ResyncState:
 
 
 class ResyncScheduler:
-    """Starts resync jobs. The leader calls ``update`` twice a second, and ``reset`` at the end."""
+    """Starts resync jobs. The leader calls ``update`` twice a second.
+
+    ``reset`` must be called when leadership ends.
+    """
 
     def __init__(
         self,
@@ -330,11 +354,13 @@ class ResyncScheduler:
         self._is_removing = is_removing
         now = self._clock.monotonic()
         connected = {member.node: member for member in members if member.is_connected}
-        is_one_away = len(connected) < len(members)
+        is_any_away = len(connected) < len(members)
         # If every member holds every blob, its share does not depend on the other members.
-        is_shared = plan.policy.is_placed
-        stuck = [n for n, one in connected.items() if is_shared and self._is_stuck(one, now)]
-        has_new_shares = is_shared and (plan, stuck) != (self._plan, self._stuck)
+        is_placed = plan.policy.is_placed
+        stuck = [
+            node for node, member in connected.items() if is_placed and self._is_stuck(member, now)
+        ]
+        has_new_shares = is_placed and (plan, stuck) != (self._plan, self._stuck)
         if has_new_shares or connected.keys() != self._states.keys():
             for state in self._states.values():
                 state.retry_soon()
@@ -354,16 +380,20 @@ class ResyncScheduler:
             state.record_missing(member, now, commit_index)
             if not self._is_restoring:  # Only the backup can supply the blobs that have no holder.
                 state.record_lost(member)
-            state.is_explained = member.is_disk_low or is_one_away
+            state.is_explained = member.is_disk_low or is_any_away
             if state.missing_since is None and not member.backlog.is_due:
-                state.repairs.clear_failures()  # No further job may run that would reset them.
+                # No further job may run, and only a job would otherwise clear the failures.
+                state.repairs.clear_failures()
                 if not state.is_rebuild_due(now):
                     state.repairs.retry_soon()
             if member.is_caught_up and member.is_fit:
                 self._start_due_jobs(member, state, now)
 
     def compare_again(self, nodes: Set[NodeId]) -> None:
-        """Invalidate the comparisons of ``nodes``, including running ones, which keep copying."""
+        """Invalidate the comparisons of ``nodes``.
+
+        A running comparison continues to copy replicas, but its result does not count.
+        """
         self._to_compare.update(nodes)
         for node in self._states.keys() & nodes:
             state = self._states[node]
@@ -378,12 +408,17 @@ class ResyncScheduler:
                 series.retry_s_max = _CLIENT_WAITING_RETRY_S
 
     def _is_stuck(self, member: MemberView, now: float) -> bool:
+        """Return whether the member has repair work that it is not doing."""
         state = self._states.get(member.node)
         has_stopped = state is not None and (bool(state.error) or state.silent_s(now) >= _STUCK_S)
         return member.backlog.is_due and (has_stopped or not member.is_caught_up)
 
     def _has_resumed(self, node: NodeId) -> bool:
-        """Only a completed blob counts, or each failing attempt would interrupt the substitutes."""
+        """Return whether a member that was stuck is repairing again.
+
+        Only a completed blob counts. Otherwise each failing attempt would restart the jobs of the
+        members that have taken over its share.
+        """
         state = None if node in self._stuck else self._states.get(node)
         return state is not None and state.repairs.attempt.counts.blobs_done > 0
 
@@ -395,9 +430,11 @@ class ResyncScheduler:
         plan = self._plan
         for series in state.series:
             attempt = series.attempt
-            # The job's peer may have died silently, and the job would wait until its deadline.
+            # The member or its gateway may have died without closing the connection, and the job
+            # would then wait until its deadline.
             has_restarted = member.inventory_generation != attempt.member.inventory_generation
-            # A second loss must take priority at once.
+            # Restart a repair whose share has changed, so that the blobs that a second failure has
+            # put at risk come first. A comparison does not depend on the shares.
             has_new_share = plan.policy.is_placed and plan != attempt.plan and not attempt.compares
             has_new_share |= not attempt.compares and any(map(self._has_resumed, attempt.replaced))
             if (has_restarted or has_new_share) and not attempt.is_cancelled:
@@ -405,16 +442,18 @@ class ResyncScheduler:
                 series.job.cancel()
 
     def _trusts_kept_comparison(self, member: MemberView) -> bool:
-        # An earlier leader may have begun the removal, and not finished its comparisons.
+        # While a member is leaving, no kept comparison counts. An earlier leader may have begun the
+        # removal, and not finished the comparisons that it needs.
         needs_newer = self._is_removing or member.node in self._to_compare
         return member.kept_comparison is not None and member.is_listed and not needs_newer
 
     def _adopt_comparison(self, member: MemberView, state: _ResyncState, now: float) -> None:
+        """Accept the comparison that the member has kept, which saves a new one after an election."""
         is_ready = member.is_fit and member.is_caught_up and not member.is_comparison_on_hold
         if state.comparison is None and is_ready and self._trusts_kept_comparison(member):
             state.comparison = self._attempt(member, now)
             if member.blobs_missing and not member.misses_only_lost:
-                state.missing_since = -inf  # They may have been missing for days.
+                state.missing_since = -inf  # The replicas may have been missing for days.
 
     def _needs_comparison(self, member: MemberView, state: _ResyncState, now: float) -> bool:
         if state.comparison is None:
@@ -433,11 +472,14 @@ class ResyncScheduler:
         else:
             state.comparison_due_since = inf
             state.comparisons.clear_failures()
-        is_repairing = state.comparison_repairs and state.comparisons.attempt.counts.blobs_total
+        is_repairing = (
+            state.is_comparison_repairing and state.comparisons.attempt.counts.blobs_total
+        )
         if not is_repairing and state.repairs.may_start(now) and state.is_repair_due(member, now):
             self._start(member, state, now, compares=False)
 
     def _new_comparison_count(self, now: float) -> int:
+        """Return the number of running comparisons that count towards ``_JOBS_MAX``."""
         return sum(
             series.job.is_running and now - series.attempt.started_at < _LONG_JOB_S
             for series in (state.comparisons for state in self._states.values())
@@ -458,6 +500,8 @@ class ResyncScheduler:
     ) -> None:
         series = state.comparisons if compares else state.repairs
         conditions = self._plan.conditions
+        # The job treats the stuck members as full, which passes their share to the next members in
+        # each blob's ranking.
         replaced = [node for node in self._stuck[:_STUCK_MAX] if node != member.node]
         # Only under full replication does a repair follow the comparison in the same job.
         retries_lost = self._plan.policy.replicas is None if compares else state.is_rebuild_due(now)
@@ -467,7 +511,9 @@ class ResyncScheduler:
             compares=compares,
             retries_lost=retries_lost,
         )
-        if not series.job.start(job, partial(self._ended, state, job), partial(self._note, series)):
+        if not series.job.start(
+            job, partial(self._ended, state, job), partial(self._record_progress, series)
+        ):
             return
         series.attempt = self._attempt(member, now)
         series.attempt.compares = series.attempt.counts_as_comparison = compares
@@ -478,7 +524,7 @@ class ResyncScheduler:
             state.lost_pause_s = min(pause_s, _LOST_RETRY_S_MAX)
         log.info("core.resync.started", member=member.node, full=compares)
 
-    def _note(self, series: _JobSeries, counts: Counts) -> None:
+    def _record_progress(self, series: _JobSeries, counts: Counts) -> None:
         attempt = series.attempt
         now = self._clock.monotonic()
         if counts.bytes_done > attempt.counts.bytes_done:
@@ -500,11 +546,12 @@ class ResyncScheduler:
             return
         if job.retries_lost:
             state.lost_tried_at = now
-        # Blobs that could not be copied are known to be missing, so another comparison would find
-        # nothing new.
+        # A comparison counts even if some blobs could not be copied. They are known to be missing,
+        # so another comparison would find nothing new.
         if job.compares:
             self._record_comparison(state)
-            if not state.repairs.job.is_running:  # The next repair pauses as after another repair.
+            # Record the job as a repair too, so that the next repair waits for the usual pause.
+            if not state.repairs.job.is_running:
                 series = state.repairs
                 series.attempt = attempt
         if failed := outcome.failed:
@@ -513,7 +560,7 @@ class ResyncScheduler:
             why = f"no holder could supply {failed} blobs, or the member has no space for them"
             self._failed(series, why, is_explained=state.is_explained)
             return
-        figures = {name: getattr(outcome, name) for name in _SHOWN}
+        figures = {name: getattr(outcome, name) for name in _PROGRESS_FIELDS}
         log.info("core.resync.done", member=job.node, full=job.compares, failed=0, **figures)
         series.clear_failures()
         if outcome.blobs_total or job.compares or not attempt.plan.policy.is_placed:
@@ -573,11 +620,11 @@ class ResyncScheduler:
         }
 
     def last_error(self) -> str:
-        """Return why some member's last job achieved nothing, or ""."""
+        """Return the error of a member's last job that copied nothing, or "" if there is none."""
         return next((state.error for state in self._states.values() if state.error), "")
 
     def is_compared(self, member: MemberView) -> bool:
-        """Return whether the catalog's account of the member's replicas can be trusted."""
+        """Return whether the catalog's list of the member's replicas can be trusted."""
         state = self._states.get(member.node) if member.is_listed else None
         return state is not None and _is_comparison_valid(state, member)
 
@@ -607,16 +654,18 @@ class ResyncScheduler:
     def resync(self, node: NodeId) -> ResyncProgress | None:
         """Return the progress and rate of the running resync of ``node``, or None."""
         state = self._states.get(node)
-        for series in () if state is None else state.series:
+        if state is None:
+            return None
+        for series in state.series:
             attempt = series.attempt
             if series.job.is_running and attempt.counts.blobs_total:
-                figures = {name: getattr(attempt.counts, name) for name in _SHOWN}
+                figures = {name: getattr(attempt.counts, name) for name in _PROGRESS_FIELDS}
                 bytes_s = attempt.rate.bytes_s(self._clock.monotonic())
                 return ResyncProgress(**figures, bytes_s=round(bytes_s))
         return None
 
     def comparison_steps(self, node: NodeId) -> int:
-        """Return how far a running comparison has come. Repeated failures are no progress."""
+        """Return how much a running comparison has examined, or 0 if comparisons keep failing."""
         state = self._states.get(node)
         if state is None or not state.comparisons.job.is_running:
             return 0
@@ -632,11 +681,14 @@ class ResyncScheduler:
 
 
 def _is_comparison_valid(state: _ResyncState, member: MemberView) -> bool:
-    """Return whether the member cannot have lost replicas silently since its last comparison."""
-    before = None if state.comparison is None else state.comparison.member
+    """Return whether the last comparison is still valid.
+
+    It is invalid after any event in which the member could have lost replicas without a report.
+    """
+    compared = None if state.comparison is None else state.comparison.member
     return (
-        before is not None
+        compared is not None
         and member.is_fit
-        and member.scope == before.scope
-        and member.inventory_generation == before.inventory_generation
+        and member.scope == compared.scope
+        and member.inventory_generation == compared.inventory_generation
     )

@@ -68,7 +68,8 @@ class ScrubScheduler:
 
     def update(self) -> None:
         """Start the jobs that are due, and broadcast this node's state."""
-        if not self._is_restoring:  # The job would log each blob that is still to come as damaged.
+        # During a restore, the scrub would log each blob that is not restored yet as damaged.
+        if not self._is_restoring:
             self._background.start(ScrubForever(), lambda _: None, self._take_figures)
         if self._is_pending and self._manual.start(ScrubNow(), self._ended, self._take_figures):
             self._is_pending = False
@@ -98,7 +99,7 @@ class ScrubScheduler:
     def start_now(self, request: str | None = None) -> str:
         """Ask every connected node to scrub all its replicas now, and return the request id.
 
-        A running pass misses new damage to the files that it has read, so another one follows it.
+        If a pass is running, a new pass follows it, because it misses damage to files already read.
         ``request`` resends an earlier id, which only affects nodes that have not seen it.
         """
         if request is None:

@@ -42,18 +42,16 @@ _FAILURE_SHOWN_S: Final = 10.0
 
 
 def encode_point(point: SnapshotPoint) -> bytes:
-    """Encode a snapshot boundary, for storage beside the snapshot and for messages between
-    cores.
-    """
+    """Encode a snapshot boundary, to store beside the snapshot or to send to another core."""
     return pack([point.index, point.term, [list(entry) for entry in point.entries]])
 
 
 def installed_at(boundary: Callable[[], bytes | None]) -> SnapshotPoint | None:
-    """Return the boundary at which the catalog was installed. ``boundary`` reads the stored one.
+    """Return the boundary of the snapshot from which the catalog was installed.
 
-    Return None if the catalog was never installed from a snapshot, or if the stored boundary is
-    corrupt. The boundary is needed only if the journal does not match the catalog, which then
-    counts as damage.
+    ``boundary`` reads the stored bytes. Return None if the catalog was never installed from a
+    snapshot, or if those bytes are corrupt. Corruption is no error here: the boundary is needed
+    only if the journal does not match the catalog, and that mismatch then counts as damage.
     """
     try:
         data = boundary()
@@ -119,7 +117,8 @@ class SnapshotFetch:
         self._failures: Counter[NodeId] = Counter()
         # The leader that triggered the running fetch, and its source.
         self._running: tuple[NodeId, NodeId] | None = None
-        self._downloaded = Downloaded(0, 0)  # By the running or the last fetch.
+        # The progress of the running fetch, or else of the last one.
+        self._downloaded = Downloaded(0, 0)
         self._rate = RecentRate(self._loop.time())
         self._failure: _Failure | None = None  # Set if the last fetch failed.
         self._on_installed = on_installed
@@ -165,16 +164,15 @@ class SnapshotFetch:
         return failure if failure and self._loop.time() - failure.at <= _FAILURE_SHOWN_S else None
 
     def need(self, leader: NodeId, index: int) -> None:
-        """Start a fetch. Raft calls this when ``leader`` has compacted entries that this node
-        lacks.
+        """Start a fetch, because ``leader`` has compacted entries that this node lacks.
 
-        The leader is the first source. After a failure, the other members are tried in turn,
-        because the leader's catalog may be corrupt or its disk full.
+        Raft calls this. The leader is the first source. After a failure, the other members are
+        tried in turn, because the leader's catalog may be corrupt or its disk full.
         """
         sources = [leader, *(node for node in self._sources() if node != leader)]
         if self._running is not None:
-            led, source = self._running
-            if led != leader or source not in sources:
+            previous_leader, source = self._running
+            if previous_leader != leader or source not in sources:
                 # The source may be paused, and the job would keep waiting for it.
                 self._slot.cancel()
         if self._task is None:
@@ -194,8 +192,8 @@ class SnapshotFetch:
         self._running = (leader, source)
         self._downloaded = Downloaded(0, 0)
         self._failure = self._recent_failure()
-        # The source must keep the entries at the snapshot's boundary, and the leader those after
-        # it.
+        # The source must keep the log entries at the snapshot's boundary, and the leader must keep
+        # the entries after it.
         holders = sorted({source, leader})
         holding = self._loop.create_task(self._hold_log(holders, self._fetches))
         is_installed = False
@@ -236,22 +234,22 @@ class SnapshotFetch:
     async def _install(self, peer: NodeId, path: str) -> bool:
         """Verify and install the snapshot at ``path``, and return whether that succeeded."""
         try:
-            copy = await asyncio.to_thread(check_snapshot, path)
-            copied = await asyncio.to_thread(snapshot_members, path)
+            snapshot = await asyncio.to_thread(check_snapshot, path)
+            member_list = await asyncio.to_thread(snapshot_members, path)
         except Corruption as error:
             log.error("core.snapshot.damaged", peer=peer, why=str(error))
             return self._fail(peer, str(error))
         except Shortage as error:
             log.warning("core.snapshot.failed", peer=peer, why=str(error))
             return self._fail(peer, str(error))
-        point = await self._ask_point(peer, copy.index)
-        if point is None or (point.index, point.term) != (copy.index, copy.term):
-            log.warning("core.snapshot.detached", peer=peer, index=copy.index)
+        point = await self._ask_point(peer, snapshot.index)
+        if point is None or (point.index, point.term) != (snapshot.index, snapshot.term):
+            log.warning("core.snapshot.detached", peer=peer, index=snapshot.index)
             return self._fail(peer, "its source did not give the log entries at which it stands")
         self._failure = None
         decision = self._raft.install(
             point,
-            MemberList.of(copied.members, epoch=copied.epoch),
+            MemberList.of(member_list.members, epoch=member_list.epoch),
             lambda: _swap(self._store, path, point),
         )
         log.info("core.snapshot.installed", index=point.index, decision=decision.value)

@@ -24,12 +24,13 @@ class StepWork:
     """
 
     due: Callable[[View, ClusterTime | None], Iterable[Command]]
-    # Returns the step that follows a committed one at once, without a search by ``due``.
+    # Returns the step that directly follows a committed step, so that ``due`` need not search.
     following: Callable[[View, ClusterTime | None, Command, Result], Command | None] = lambda *_: (
         None
     )
     pending: Callable[[View], Iterable[Pending]] = lambda _: ()  # Any node may call this.
-    reset: Callable[[], None] = lambda: None  # Forgets what was observed in the last term.
+    # Discards what this node observed while it was the leader.
+    reset: Callable[[], None] = lambda: None
     failure_event: str = "core.propose.later"
 
 
@@ -59,7 +60,10 @@ class StepRunner:
         self.work.reset()
 
     def update(self, view: View, time: ClusterTime | None) -> None:
-        """Start the steps that are due, or let them join the next turn of the running ones."""
+        """Start the steps that are due.
+
+        If steps are running, their next batch includes the search.
+        """
         self._is_search_due = self.running is not None and not self.running.done()
         if not self._is_search_due and (steps := list(self.work.due(view, time))):
             self.running = asyncio.get_running_loop().create_task(self._run(steps))
@@ -72,12 +76,13 @@ class StepRunner:
             for step in steps:
                 try:
                     committed.append((step, await self._propose(step)))
-                except (Unavailable, OutcomeUnknown) as error:  # A later update finds it again.
+                # A later update finds the step again.
+                except (Unavailable, OutcomeUnknown) as error:
                     log.info(self.work.failure_event, command=type(step).__name__, why=str(error))
                     return
-            steps = self._next_turn(committed)
+            steps = self._next_batch(committed)
 
-    def _next_turn(self, committed: list[tuple[Command, Result]]) -> list[Command]:
+    def _next_batch(self, committed: list[tuple[Command, Result]]) -> list[Command]:
         time = self._read_time()
         with self._open_view() as view:
             following = (

@@ -24,5 +24,6 @@ class RecentRate:
 
     def bytes_s(self, now: float) -> float:
         """Return the recent rate, which decays while no progress is recorded."""
-        (since, before), (_, done) = self._marks[0], self._marks[-1]
+        since, before = self._marks[0]
+        _, done = self._marks[-1]
         return max(done - before, 0) / max(now - since, 0.001)
