@@ -1,16 +1,16 @@
-"""Answers `sos member may-stop` on fresh evidence that the disks of the other members work.
+"""Answers `sos member may-stop`, based on fresh evidence that the other members' disks work.
 
-A status cannot give that evidence: a disk may have failed a moment ago, or hours ago in its sleep.
-Each remaining member must therefore complete two kinds of synced writes that began after the
-question:
+The status is not such evidence: a disk may have failed a moment ago, or hours ago while it was spun
+down. Each remaining member must therefore complete two kinds of synced write that began after the
+request.
 
-- It applies a new log entry that changes nothing. A member of any release does that, and only
-  after it has synced the entry.
-- From feature level 21 on, it also writes to each of its blob directories, and samples the sizes
-  of its files if it has not since its start (``write_checks``).
+First, the member applies a new log entry that changes nothing. A member of any release does that,
+and only after it has synced the entry. Second, a member that supports feature level 21 writes to
+each of its blob directories. It also samples the sizes of its files if it has not done so since its
+start (``write_checks``).
 
-Neither raises the cluster's level. The pure ``reasons_not_to_stop`` then decides, and treats the
-members without evidence as failed.
+Neither write raises the cluster's level. The pure ``reasons_not_to_stop`` then decides, and treats
+the members without evidence as failed.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _NOT_COMMITTED: Final = "no majority has synced a test write to the log"
 
 
 class StopChecks:
-    """Concurrent questions share their log entries and their reads of the status."""
+    """Runs the checks. Concurrent requests share their log entries and their status reads."""
 
     def __init__(
         self, member: LocalMember, status: Callable[[], Awaitable[dict[str, Any]]]
@@ -47,9 +47,11 @@ class StopChecks:
         self._entries = SharedRuns(self._try_commit, pause_s=CHECK_PAUSE_S)
 
     async def reasons_not_to_stop(self, name: str) -> list[str]:
-        """Return why the cluster needs the member ``name`` now, within ``write_check_s_max``.
+        """Return why the cluster needs the member ``name`` now. An empty list means that it may
+        stop.
 
-        No disk is woken if the status alone decides.
+        The answer takes at most ``write_check_s_max``. No sleeping disk is woken if the status
+        alone decides.
         """
         status = parse_status(await self._statuses.next_result())
         if (reasons := reasons_not_to_stop(status, name)) or is_down(status.members, name):
@@ -65,8 +67,9 @@ class StopChecks:
             if _takes_write_checks(row)
         }
         try:
-            # The writes themselves can put a member behind for a moment, as while its disk spins
-            # up. So a refusal is final only at the deadline, or once a write has failed.
+            # The test writes can put a member behind for a moment, for example while its disk spins
+            # up. A refusal is therefore final only at the deadline, or once a write has failed and
+            # no other evidence is outstanding.
             while True:
                 status = parse_status(await self._statuses.next_result())
                 index = entry.result() if entry.done() else None
@@ -76,7 +79,7 @@ class StopChecks:
                     for row in _remaining(status.members, name)
                     if not _has_evidence(row, index, results)
                 ]
-                # A node exits at an I/O error, so only the supervisor of its drive can tell.
+                # A node exits on an I/O error, so only the supervisor of its drive can report it.
                 broken = {
                     drive.name for drive in status.drives if drive.state == DriveState.IO_ERRORS
                 }
@@ -118,7 +121,11 @@ def _takes_write_checks(row: MemberStatus) -> bool:
 
 
 def _has_evidence(row: MemberStatus, index: int | None, results: Mapping[str, bool]) -> bool:
-    """``index`` is None until the entry commits, for which a working member is not to blame."""
+    """Return whether the member has completed the test writes that it can have completed.
+
+    ``index`` is None until the log entry commits. A member cannot apply the entry before that, so
+    only its write check counts then.
+    """
     has_written = results.get(row.node, False)
     if index is None:
         return has_written

@@ -22,8 +22,8 @@ def default_scheme(drive_count: int) -> Scheme:
 
 
 def growth_note(status: ClusterStatus) -> str:
-    """Say whether the data is redundant, and what these or further drives would allow."""
-    staying = [one for one in status.members if one.is_listed and not one.leaving]
+    """Describe whether the data is redundant, and what these or more drives would allow."""
+    staying = [row for row in status.members if row.is_listed and not row.leaving]
     fewest = status.replication.fewest_replicas if status.replication else None
     is_on_several_drives = fewest is not None and fewest > 1
     if status.replication is None or (
@@ -38,11 +38,16 @@ def growth_note(status: ClusterStatus) -> str:
     redundant = "All data is redundant. " if status.survives_disk_loss else ""
     if status.survives_disk_loss is None:
         redundant = "All data is redundant if the drives share no disk. "
-    return redundant + (_unused(staying, status.replication) or _further(len(staying)))
+    return redundant + (
+        _advice_for_present_drives(staying, status.replication)
+        or _advice_for_more_drives(len(staying))
+    )
 
 
-def _unused(staying: Sequence[MemberStatus], replication: ReplicationStatus) -> str:
-    """Advise the commands that give these drives the protection and the space of a new store."""
+def _advice_for_present_drives(
+    staying: Sequence[MemberStatus], replication: ReplicationStatus
+) -> str:
+    """Return the commands that give these drives the layout of a new store, or "" if none do."""
     count = len(staying)
     scheme = replication.scheme
     best = default_scheme(len(staying))
@@ -56,7 +61,7 @@ def _unused(staying: Sequence[MemberStatus], replication: ReplicationStatus) -> 
     return f"These drives allow {_benefit(count)}: run `{' && '.join(commands)}`."
 
 
-def _further(count: int) -> str:
+def _advice_for_more_drives(count: int) -> str:
     more = next((size for size in (3, 5, 6) if size > count), None)
     return f"{more} drives would allow {_benefit(more)}." if more else "Further drives add space."
 
@@ -69,5 +74,5 @@ def _benefit(count: int) -> str:
 
 def promotions(staying: Sequence[MemberStatus], wanted: int) -> list[str]:
     """Return the names of the drives that bring the number of voters up to ``wanted``."""
-    lacking = max(wanted - sum(one.voter for one in staying), 0)
-    return [one.name for one in staying if one.reachable and not one.voter][:lacking]
+    missing_voters = max(wanted - sum(row.voter for row in staying), 0)
+    return [row.name for row in staying if row.reachable and not row.voter][:missing_voters]

@@ -26,20 +26,27 @@ class Retirement:
 
 
 def plan_retirement(status: ClusterStatus, drive: MemberStatus, erasure: str | None) -> Retirement:
-    """``erasure`` is the operator's choice, if any. Raises: Conflict."""
+    """Plan the retirement of ``drive``. ``erasure`` is the operator's choice of scheme, if any.
+
+    Raises: Conflict, if the drive cannot be retired now.
+    """
     assert status.replication is not None
     rows, _ = only_working(status.members, status.replication, status.drives)
     drive = rows[status.members.index(drive)]
-    rest = [one for one in rows if one.is_listed and one.name != drive.name]
-    working = [one for one in rest if one.reachable]
+    rest = [row for row in rows if row.is_listed and row.name != drive.name]
+    working = [row for row in rest if row.reachable]
     _check_others(status, drive, rest)
     if len(working) < 2:
         raise Conflict("a store keeps at least two working drives: add a drive first")
-    present = status.replication.scheme
-    if status.unreachable_blobs and present and len(working) < min(present.total, len(rest)):
+    current_scheme = status.replication.scheme
+    if (
+        status.unreachable_blobs
+        and current_scheme
+        and len(working) < min(current_scheme.total, len(rest))
+    ):
         raise Conflict(
-            f"unreadable blobs cannot be converted from erasure {present}, which needs "
-            f"{present.total} working drives: put another failed drive back first, or mount an "
+            f"unreadable blobs cannot be converted from erasure {current_scheme}, which needs "
+            f"{current_scheme.total} working drives: put another failed drive back first, or mount an "
             "empty one at its path if it is lost for good"
         )
     scheme = parse_scheme(erasure or status.replication.erasure)
@@ -47,53 +54,67 @@ def plan_retirement(status: ClusterStatus, drive: MemberStatus, erasure: str | N
         if erasure:
             raise Conflict(f"erasure {scheme} needs {scheme.total} drives, and {len(working)} stay")
         scheme = default_scheme(len(working)) if len(working) >= REPLICAS else None
-    copies = min(status.replica_number or len(working), len(working))
-    if lacking := _lacking_bytes(status, working, scheme, copies):
+    replicas = min(status.replica_number or len(working), len(working))
+    if lacking := _lacking_bytes(status, working, scheme, replicas):
         raise Conflict(
             f"the other drives lack {format_bytes(lacking)} to hold the data with erasure "
             f"{scheme or 'off'}: add a drive, or delete objects"
         )
     settings: dict[str, int | str] = {}
-    if status.replica_number not in (None, copies):
-        settings["replicas"] = copies
+    if status.replica_number not in (None, replicas):
+        settings["replicas"] = replicas
     if scheme != status.replication.scheme:
         settings["erasure"] = str(scheme or "off")
     return Retirement(drives_left=len(rest), roles=_roles(drive, rest), settings=settings)
 
 
 def _check_others(status: ClusterStatus, drive: MemberStatus, rest: Sequence[MemberStatus]) -> None:
-    """Only a dead drive may go while another has failed, and none while another is in transit."""
-    staying = {one.name for one in rest if one.reachable and not one.leaving}
-    expected = {*(one.name for one in rest), *status.may_come_back}
+    """Raise Conflict if another drive must be dealt with first.
+
+    Another drive that has failed blocks only the retirement of a reachable drive. Another drive
+    that is unreachable or leaving without having failed blocks every retirement.
+    """
+    staying = {row.name for row in rest if row.reachable and not row.leaving}
+    expected = {*(row.name for row in rest), *status.may_come_back}
     for other in status.drives:
         if other.name in expected - staying and (drive.reachable or not other.has_failed):
             raise Conflict(f"{other.describe()}, which comes first: {other.remedy}")
 
 
 def _roles(drive: MemberStatus, rest: Sequence[MemberStatus]) -> list[tuple[str, str]]:
-    """Keep as many voters as the rest allows, in an odd number. A successor votes first."""
-    if len(rest) == 2:  # A third vote helps for as long as it lasts.
+    """Return the role changes that keep the number of voters odd, and as high as possible.
+
+    Promotions come before demotions, so that the number of voters does not dip in between.
+    """
+    # Both remaining drives must vote. The retiring drive is not demoted, because its vote lets the
+    # store survive a failure until it is removed.
+    if len(rest) == 2:
         return [("promote", name) for name in promotions(rest, 2)]
-    voters = sorted((one for one in rest if one.voter), key=lambda one: not one.reachable)
+    voters = sorted((row for row in rest if row.voter), key=lambda row: not row.reachable)
     possible = min(len(voters) + drive.voter, len(rest))
     wanted = max(possible if possible % 2 else possible - 1, 3)
     return [
         *(("promote", name) for name in promotions(rest, wanted)),
-        *(("demote", one.name) for one in (drive, *voters[wanted:]) if one.voter),
+        *(("demote", row.name) for row in (drive, *voters[wanted:]) if row.voter),
     ]
 
 
 def _lacking_bytes(
-    status: ClusterStatus, working: Sequence[MemberStatus], scheme: Scheme | None, copies: int
+    status: ClusterStatus, working: Sequence[MemberStatus], scheme: Scheme | None, replicas: int
 ) -> int:
-    """Estimate what does not fit, given that a drive holds at most one file of each blob."""
+    """Estimate how many bytes do not fit on ``working``.
+
+    A drive holds at most one file per blob.
+    """
     assert status.replication is not None
-    stored = sum(one.replica_bytes or 0 for one in status.members)
+    stored = sum(row.replica_bytes or 0 for row in status.members)
     replicated = max(stored - (status.replication.fragment_bytes or 0), 0)
-    whole = replicated // (status.replica_number or len(status.members))
-    files, data_files = (scheme.total, scheme.data) if scheme else (copies, 1)
-    share = (status.replication.encoded_bytes or 0) // data_files
-    rooms = room_by_member(working)
-    spaces = ((one.replica_bytes or 0) + rooms.get(one.name, 0) for one in working)
-    fitting = sum(min(space, whole + share) for space in spaces)
-    return max(whole * copies + share * files - fitting, 0)
+    replica_bytes_per_drive = replicated // (status.replica_number or len(status.members))
+    file_count, data_file_count = (scheme.total, scheme.data) if scheme else (replicas, 1)
+    encoded_bytes_per_drive = (status.replication.encoded_bytes or 0) // data_file_count
+    free_bytes = room_by_member(working)
+    spaces = ((row.replica_bytes or 0) + free_bytes.get(row.name, 0) for row in working)
+    fitting = sum(min(space, replica_bytes_per_drive + encoded_bytes_per_drive) for space in spaces)
+    return max(
+        replica_bytes_per_drive * replicas + encoded_bytes_per_drive * file_count - fitting, 0
+    )

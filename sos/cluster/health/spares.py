@@ -1,8 +1,8 @@
-"""Decides which members count as spares. Pure.
+"""Decides which members count towards the failure tolerance. Pure.
 
-Health, tolerance, doctor, `may-stop` and the retirement of a drive all ask here. A member counts
-only on evidence that its disk works, because its node answers heartbeats, and serves reads from the
-page cache, long after the disk has stopped.
+Health, tolerance, doctor, `may-stop` and the retirement of a drive all use this module. A member
+counts only if there is evidence that its disk works. Being reachable is not enough: a node answers
+heartbeats, and serves reads from the page cache, long after its disk has stopped.
 """
 
 from __future__ import annotations
@@ -42,17 +42,17 @@ def only_working(
     holders = [row for row in in_doubt if row.is_listed]
     replication = replace(
         replication,
-        fewest_replicas=_less(replication.fewest_replicas, len(holders)),
-        fewest_zones=_less(replication.fewest_zones, len({row.failure_zone for row in holders})),
+        fewest_replicas=_reduced(replication.fewest_replicas, len(holders)),
+        fewest_zones=_reduced(replication.fewest_zones, len({row.failure_zone for row in holders})),
     )
     return [_as_unreachable(row) if row in in_doubt else row for row in rows], replication
 
 
 def has_drive_failed(drive: DriveStatus, row: MemberStatus) -> bool:
-    """Whether the supervisor's view of a member's drive shows a failure."""
+    """Return whether the supervisor reports a failure of the member's drive."""
     # A drive that is full or catching up fails its health checks too.
-    is_explained = drive.state == DriveState.HUNG and (row.disk_full or row.catalog_copy)
-    return drive.has_failed and not is_explained
+    is_full_or_catching_up = drive.state == DriveState.HUNG and (row.disk_full or row.catalog_copy)
+    return drive.has_failed and not is_full_or_catching_up
 
 
 def disks_blocking_writes(rows: Sequence[MemberStatus]) -> list[str]:
@@ -65,7 +65,7 @@ def disks_blocking_writes(rows: Sequence[MemberStatus]) -> list[str]:
     return stalled if 2 * working <= len(voters) else []
 
 
-def _less(count: int | None, lost: int) -> int | None:
+def _reduced(count: int | None, lost: int) -> int | None:
     return None if count is None else max(count - lost, 0)
 
 

@@ -14,7 +14,7 @@ NOT_SERVING: Final = "the node that was asked does not serve, so it cannot tell"
 def reasons_not_to_stop(
     status: ClusterStatus | UnformedStatus, name: str, *, unproven: Collection[str] = ()
 ) -> list[str]:
-    """Return why the cluster needs the node ``name`` now. What is unknown counts as a reason.
+    """Return why the cluster needs the node ``name`` now. Missing data counts as a reason.
 
     ``unproven`` names the members that have not confirmed a test write. The Helm chart's jobs of
     other releases import this function.
@@ -31,10 +31,10 @@ def reasons_not_to_stop(
 
 
 def is_down(rows: Sequence[MemberStatus], name: str) -> bool:
-    """Whether the cluster already does without the node ``name``, whose stop changes nothing.
+    """Return whether the node ``name`` is already down, so that stopping it changes nothing.
 
     A member whose disk hangs is shown as unreachable, but is not down. It still confirms read
-    barriers, which keeps the leader in office, and it serves what it has cached.
+    barriers, without which the leader may step down, and it serves what it has cached.
     """
     return not any(
         row.name == name and row.is_listed and (row.reachable or row.has_stalled_disk)
@@ -45,6 +45,7 @@ def is_down(rows: Sequence[MemberStatus], name: str) -> bool:
 def _shortfalls(
     status: ClusterStatus | UnformedStatus, name: str, unproven: Collection[str]
 ) -> list[str]:
+    """Return each quorum or replica count that would be too small without the node ``name``."""
     if not (isinstance(status, ClusterStatus) and status.ready):
         return [NOT_SERVING]
     tolerance = status.tolerance
@@ -53,7 +54,8 @@ def _shortfalls(
         return ["the node that was asked has no replica counts from a leader"]
     if is_down(status.members, name):
         return []
-    # A drive whose blob directory has failed may still be needed for its vote.
+    # ``name`` itself is assumed to work, because a drive whose blob directory has failed may still
+    # be needed for its vote.
     rows, replication = only_working(
         status.members, replication, status.drives, unproven=unproven, assumed_working=name
     )
@@ -73,13 +75,15 @@ def _shortfalls(
             f"too few members would be in sync and have room: {writable}, and an upload needs "
             f"{replication.write_quorum}"
         )
-    # The census does not say which member has a blob's last replica, so it could be this one.
-    # It leaves out the replicas of a hung member.
+    # The census does not say which member holds a blob's last replica, so it could be this member.
+    # The exception is an unreachable member, such as one whose disk hangs, because the census
+    # leaves out its replicas.
     fewest = replication.fewest_replicas
     is_counted = any(row.name == name and row.reachable for row in members)
     if tolerance.blobs is None:
         reasons.append("the leader has not finished counting the replicas")
-    # The tolerance is lower than the count where drives share a disk, which a stop does not affect.
+    # Prefer the replica count to the tolerance. The tolerance is lower where drives share a disk,
+    # but a stop affects only one drive.
     elif is_counted and (tolerance.blobs + 1 if fewest is None else fewest) < 2:
         reasons.append(replication.describe_no_spare())
     elif fewest == 0:

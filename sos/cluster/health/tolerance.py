@@ -17,24 +17,29 @@ def failure_tolerance(
 ) -> FailureTolerance:
     """Return the tolerance for the leader's member rows and replica counts."""
     voters = [row for row in members if row.voter]
-    able = [row for row in voters if row.reachable and not (row.disk_full or row.disk_old)]
-    spare = max(len(able) - (len(voters) // 2 + 1), 0)
+    able_voters = [row for row in voters if row.reachable and not (row.disk_full or row.disk_old)]
+    spare_voters = max(len(able_voters) - (len(voters) // 2 + 1), 0)
     zones = None
     if replication.fewest_zones is not None and any(row.zone for row in members):
-        largest_first = sorted(Counter(row.failure_zone for row in able).values(), reverse=True)
-        spare_zones = sum(lost <= spare for lost in accumulate(largest_first))
+        largest_first = sorted(
+            Counter(row.failure_zone for row in able_voters).values(), reverse=True
+        )
+        spare_zones = sum(lost <= spare_voters for lost in accumulate(largest_first))
         zones = min(spare_zones, max(replication.fewest_zones - 1, 0))
     fewest = replication.fewest_replicas
     holders = [row for row in members if row.reachable]
     return FailureTolerance(
         blobs=None if fewest is None else _spare_disks(max(fewest - 1, 0), holders),
-        catalog=_spare_disks(spare, able),
+        catalog=_spare_disks(spare_voters, able_voters),
         zones=zones,
     )
 
 
 def _spare_disks(spare_members: int, members: Sequence[MemberStatus]) -> int:
-    """Return how many failures take at most ``spare_members``, if shared disks fail first."""
+    """Return how many disks may fail before more than ``spare_members`` members are lost.
+
+    This assumes the worst order, in which the disks that carry the most members fail first.
+    """
     losses = members_per_disk(members) + [1] * spare_members
     return sum(lost <= spare_members for lost in accumulate(losses))
 
@@ -42,7 +47,10 @@ def _spare_disks(spare_members: int, members: Sequence[MemberStatus]) -> int:
 def _depends_on_shared_disk(
     members: Sequence[MemberStatus], replication: ReplicationStatus
 ) -> bool:
-    """Whether one disk may hold too much of a blob, or all voters that have the latest writes."""
+    """Return whether one disk may hold all replicas of a blob, or a majority of the voters.
+
+    A majority of the voters may be the only members that have the latest writes.
+    """
     voters = [row for row in members if row.voter]
     if any(2 * count > len(voters) for count in members_per_disk(voters)):
         return True

@@ -1,5 +1,5 @@
-"""What a member remembers of its last comparison of blob files with the catalog.
+"""The result that a member keeps of the last comparison of its blob files with the catalog.
 
-``state`` is the record, and ``clean_mark`` carries it across a clean stop. The comparison itself is
-``sos.workers.inventory``.
+``state`` holds the result, and ``clean_mark`` carries it across a clean stop. The comparison itself
+is in ``sos.workers.inventory``.
 """

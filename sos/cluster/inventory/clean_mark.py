@@ -28,7 +28,9 @@ _VERSION: Final = 1
 # A disk that hangs must not block a start or a stop.
 _READ_S_MAX: Final = 30.0
 _WRITE_S_MAX: Final = 2.0
-_CLOCK_TICK_S: Final = 0.01  # Two changes within a tick of the kernel's clock get the same time.
+# Two changes within one tick of the kernel's clock get the same change time. ``write`` waits this
+# long, so that any later change to a directory alters the digest.
+_CLOCK_TICK_S: Final = 0.01
 _SECOND_NS: Final = 10**9
 
 
@@ -46,7 +48,10 @@ class CleanMark:
     def __init__(
         self, disk: Disk, identity: Identity, directories: Sequence[str], *, slowdown: Slowdown
     ) -> None:
-        """``directories`` are the blob directories in service, that of the data directory first."""
+        """``directories`` are the blob directories in service.
+
+        The first is in the data directory.
+        """
         self._disk = disk
         self._slowdown = slowdown
         self._identity = identity
@@ -54,7 +59,10 @@ class CleanMark:
         self._path = f"{directories[0]}/{_NAME}"
 
     async def read(self) -> Comparison | None:
-        """Return the previous run's comparison, if it stopped cleanly and no file left since."""
+        """Return the previous run's comparison, or None if it cannot be trusted.
+
+        It is trusted if that run stopped cleanly and no blob directory has changed since.
+        """
         try:
             mark = self._load()
             if mark is None or mark.next_boot != self._identity.boot:
@@ -99,13 +107,17 @@ class CleanMark:
             file.close()
 
     def _digest(self) -> str:
-        """Raises: OSError, or ValueError if a change could go unnoticed."""
+        """Return a digest that changes whenever a file is added to or removed from a blob
+        directory.
+
+        Raises: OSError, or ValueError if the file system's change times could miss a change.
+        """
         digest = sha256()
         for directory in self._directories:
             stamps = [self._disk.change_stamp(f"{directory}/{name}") for name in FAN_OUT]
-            is_coarse = not any(changed_ns % _SECOND_NS for _, changed_ns in stamps)
-            # A union such as mergerfs shows the times of only one of its disks.
-            if is_coarse or location_if_inodes_change(directory):
+            has_whole_second_times = not any(changed_ns % _SECOND_NS for _, changed_ns in stamps)
+            # A union file system such as mergerfs shows the change times of only one of its disks.
+            if has_whole_second_times or location_if_inodes_change(directory):
                 raise ValueError(f"the file system of {directory} has no reliable change times")
             digest.update(ascii((directory, stamps)).encode())
         return digest.hexdigest()

@@ -23,7 +23,7 @@ from sos.cluster.membership.verdicts import (
     Verdict,
     candidate_of,
     done,
-    lost_disk_text,
+    lost_blobs_suffix,
     member_of,
     names_of,
     obstacle_suffix,
@@ -62,10 +62,10 @@ def evaluate_addition(name: str, address: str, role: Role | None, situation: Lea
     if isinstance(step, ProposeList):
         return working(f"{name} is to become a member", step)
     assert isinstance(step, Wait)
-    if step.needs_person:
+    if step.needs_operator:
         return stuck(step.reason, step)
-    copy = situation.snapshot_transfers.get(candidate.node)
-    eta_s = situation.eta_s.get(candidate.node) if copy is None else copy.eta_s
+    transfer = situation.snapshot_transfers.get(candidate.node)
+    eta_s = situation.eta_s.get(candidate.node) if transfer is None else transfer.eta_s
     return working(step.reason, step, eta_s=eta_s)
 
 
@@ -75,17 +75,21 @@ def after_rebalancing(added: Verdict, situation: LeaderView) -> Verdict:
     if not is_done or not situation.is_rebalancing:
         return added
     joined = added.answer.reason
-    moving = situation.progress
-    if moving is None:
+    move_progress = situation.progress
+    if move_progress is None:
         return working(f"{joined}; rebalancing starts")
-    if moving.last_error and moving.stalled_s >= _BLOCKED_S:
-        return done(f"{joined}; rebalancing continues later: {moving.last_error}")
+    if move_progress.last_error and move_progress.stalled_s >= _BLOCKED_S:
+        return done(f"{joined}; rebalancing continues later: {move_progress.last_error}")
     progress = {
-        "blobs left": moving.blobs_total - moving.blobs_done,
-        "MiB copied": moving.bytes_done // MIB,
+        "blobs left": move_progress.blobs_total - move_progress.blobs_done,
+        "MiB copied": move_progress.bytes_done // MIB,
     }
-    first = "" if moving.phase == "rebalance" else f", after the {moving.phase}"
-    return working(f"{joined}; rebalancing{first}", progress=progress, eta_s=moving.eta_s)
+    earlier_phase = (
+        "" if move_progress.phase == "rebalance" else f", after the {move_progress.phase}"
+    )
+    return working(
+        f"{joined}; rebalancing{earlier_phase}", progress=progress, eta_s=move_progress.eta_s
+    )
 
 
 def _judge_absent(name: str, address: str, situation: LeaderView) -> Verdict:
@@ -94,7 +98,7 @@ def _judge_absent(name: str, address: str, situation: LeaderView) -> Verdict:
     absent = situation.absent.get(name)
     if absent is None or absent.address != address:
         return stuck(f"waiting for {where} to connect")
-    if absent.is_hopeless:
+    if absent.is_permanent:
         return refused(f"{where}: {absent.why}")
     return stuck(f"waiting for {where} to connect: {absent.why}")
 
@@ -117,25 +121,27 @@ def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdic
     if node in situation.in_sync and situation.may_change:
         if node in situation.awaiting_fragments:
             return _judge_fragments(member, situation)
-        return done(f"{name} at {address} is a member and in sync{lost_disk_text(node, situation)}")
+        return done(
+            f"{name} at {address} is a member and in sync{lost_blobs_suffix(node, situation)}"
+        )
     if node not in situation.connected:
         return stuck(_why_unreachable(member, situation))
     missing = situation.blobs_missing.get(node)
-    but = obstacle_suffix(MemberList(members=(member,)), situation)
-    text = f"{name} is a member and {'gets the blobs' if missing else 'catches up'}{but}"
+    obstacle = obstacle_suffix(MemberList(members=(member,)), situation)
+    text = f"{name} is a member and {'gets the blobs' if missing else 'catches up'}{obstacle}"
     if node in situation.disk_full or (missing and node in situation.disk_low):
         return stuck(text + _stopped_writes(member, situation))
     if node in situation.failing:
         return stuck(f"{name} is a member, but its resync keeps failing: {situation.failing[node]}")
     if missing is None:
-        text = f"{name} is a member; its blobs are compared, and it gets what it lacks{but}"
+        text = f"{name} is a member; its blobs are compared, and it gets what it lacks{obstacle}"
         return working(text, eta_s=situation.eta_s.get(node))
-    holders = [one for one, held in situation.census.held.items() if held]
+    holders = [holder for holder, held in situation.census.held.items() if held]
     if holders and missing == situation.census.unreachable:
         text = (
             f"{name} is a member; it lacks {missing} blobs until {names_of(holders)} can be reached"
         )
-        silent_s = min(situation.unreachable_s.get(one, 0.0) for one in holders)
+        silent_s = min(situation.unreachable_s.get(holder, 0.0) for holder in holders)
         return done(text) if silent_s >= MEMBER_GONE_S and situation.may_change else working(text)
     progress = {"blobs owed": missing} if missing else {}
     return working(text, progress=progress, eta_s=situation.eta_s.get(node))
@@ -144,14 +150,16 @@ def _judge_listed(member: Member, address: str, situation: LeaderView) -> Verdic
 def _judge_fragments(member: Member, situation: LeaderView) -> Verdict:
     """Wait for the fragments of a member that has its replicas, unless repair is blocked."""
     joined = f"{member.name} at {member.address} is a member"
-    moving = situation.progress
-    if moving and moving.last_error and moving.stalled_s >= _BLOCKED_S:
-        return done(f"{joined}, but still lacks fragments: {moving.last_error}")
-    return working(f"{joined} and gets its fragments", eta_s=moving.eta_s if moving else None)
+    move_progress = situation.progress
+    if move_progress and move_progress.last_error and move_progress.stalled_s >= _BLOCKED_S:
+        return done(f"{joined}, but still lacks fragments: {move_progress.last_error}")
+    return working(
+        f"{joined} and gets its fragments", eta_s=move_progress.eta_s if move_progress else None
+    )
 
 
 def _stopped_writes(new: Member, situation: LeaderView) -> str:
-    """Return a message suffix if adding ``new`` raised the write quorum beyond reach."""
+    """Return a message suffix if writes have lost their quorum only because ``new`` was added."""
     members = situation.members
     if situation.has_write_quorum(members) or not situation.has_write_quorum(
         members.without(new.node)

@@ -20,9 +20,10 @@ def moved(member: Member, address: str) -> Member:
     The blob and S3 addresses are derived from the new address. They are a guess, which holds until
     the member announces its real addresses.
     """
-    before, after = parse_address(member.address), parse_address(address)
+    before = parse_address(member.address)
+    after = parse_address(address)
 
-    def follow(text: str) -> str:
+    def on_new_host(text: str) -> str:
         try:
             old = parse_address(text)
         except ValueError:
@@ -35,10 +36,12 @@ def moved(member: Member, address: str) -> Member:
     try:
         offset = parse_address(blob).port - before.port
         port = after.port + offset
-        blob = str(replace(parse_address(follow(blob)), port=port if 0 < port < 65536 else 1))
+        blob = str(replace(parse_address(on_new_host(blob)), port=port if 0 < port < 65536 else 1))
     except ValueError:
         blob = member.blob_address
-    return replace(member, address=address, blob_address=blob, s3_address=follow(member.s3_address))
+    return replace(
+        member, address=address, blob_address=blob, s3_address=on_new_host(member.s3_address)
+    )
 
 
 def is_out_of_reach(member: Member, address: str, situation: LeaderView) -> bool:
@@ -51,7 +54,7 @@ def is_out_of_reach(member: Member, address: str, situation: LeaderView) -> bool
     return (
         is_loopback(address)
         and len(members) > 1
-        and not any(is_loopback(one.address) for one in members)
+        and not any(is_loopback(other.address) for other in members)
         and (announced is None or announced.address != address)
     )
 
@@ -66,17 +69,19 @@ def follow(situation: LeaderView) -> Step | None:
             or not situation.can_commit(situation.members)
         ):
             continue
-        now = replace(member, blob_address=announced.blob_address, s3_address=announced.s3_address)
+        corrected = replace(
+            member, blob_address=announced.blob_address, s3_address=announced.s3_address
+        )
         # The only member of a cluster is also the authority on its node address.
         if len(situation.members.members) == 1:
-            now = replace(now, address=announced.address)
-        if now != member:
+            corrected = replace(corrected, address=announced.address)
+        if corrected != member:
             why = (
-                f"{member.name} is at {now.address}, with blob address {now.blob_address} and S3 "
+                f"{member.name} is at {corrected.address}, with blob address {corrected.blob_address} and S3 "
                 "address "
-                f"{now.s3_address}"
+                f"{corrected.s3_address}"
             )
-            return ProposeList(members=situation.members.with_member(now), why=why)
+            return ProposeList(members=situation.members.with_member(corrected), why=why)
     return None
 
 
@@ -113,7 +118,7 @@ def _mismatch_advice(member: Member, address: str) -> str:
     A node that was started without its --seeds listens on loopback, so a move there is never
     advised.
     """
-    back = f"start it with --listen {member.address}"
+    restart_advice = f"start it with --listen {member.address}"
     if is_loopback(address) and not is_loopback(member.address):
-        return back
-    return f"{move_advice(member, address)}, or {back}"
+        return restart_advice
+    return f"{move_advice(member, address)}, or {restart_advice}"

@@ -80,7 +80,7 @@ class ChangeResponse:
 
     - ``reason``: a sentence that explains a final state.
     - ``step``, ``progress``: the current step and its counters.
-    - ``needs_person``: the step cannot end until an operator starts a node or fixes the problem
+    - ``needs_operator``: the step cannot end until an operator starts a node or fixes the problem
       that ``step`` names.
     """
 
@@ -89,7 +89,7 @@ class ChangeResponse:
     step: str = ""
     progress: Mapping[str, int] = field(default_factory=dict)
     eta_s: float | None = None
-    needs_person: bool = False
+    needs_operator: bool = False
 
 
 def parse_change(document: object) -> Change:

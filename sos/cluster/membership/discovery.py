@@ -54,7 +54,7 @@ _PERMANENT_REFUSALS: Final = frozenset(
     }
 )
 # Outcomes which mean that the address has no listener, or the wrong one.
-_NOT_THERE: Final = frozenset(
+_WRONG_OR_NO_LISTENER: Final = frozenset(
     {
         None,
         RefusalCode.OTHER_CLUSTER,
@@ -63,8 +63,9 @@ _NOT_THERE: Final = frozenset(
         RefusalCode.NOT_A_NODE,
     }
 )
-# By this time, a peer that accepts that its disk was rolled back has a new incarnation.
-_OLDER_MAJORITY_S: Final = 5.0
+# A peer that accepts that its disk was rolled back gets a new incarnation within this time. A
+# majority that is still refused after this time has kept running on its old data.
+_ROLLED_BACK_MAJORITY_S: Final = 5.0
 _OTHER_ADDRESS_S: Final = 3.0  # How long each of a peer's two addresses is tried.
 # A node that takes part in Raft reports its last log index as soon as it connects.
 _FIRST_MESSAGE_S: Final = 0.5
@@ -91,7 +92,7 @@ class PeerDiscovery:
         # The node that is being added. It is dialed so that a failure can be explained.
         self.expected: dict[str, str] = {}
         self.removed: frozenset[NodeId] = frozenset()
-        # When each peer connected, for peers that have sent nothing since.
+        # The connection time of each peer that has sent no message yet.
         self.silent_since: dict[NodeId, float] = {}
         self.s3_address = str(config.s3.listen)
         self._node = node
@@ -106,7 +107,7 @@ class PeerDiscovery:
         # The list that a member sent while this node is not a member.
         self._received_members: tuple[Member, ...] = ()
         self._unreachable_since: dict[NodeId, float] = {}
-        # Since when this node has refused a majority as rolled back.
+        # The time since which this node has refused a majority of the voters as rolled back.
         self._refuses_since = clock.monotonic()
         self._peers = peers
         self.rollback = RollbackDetector(config.node.name, clock, slowdown=slowdown)
@@ -125,9 +126,10 @@ class PeerDiscovery:
         """
         nodes = [NodeId(member.node) for member in self._raft.members.members]
         with self._store.view() as view:
-            self.removed = frozenset(one.node for one in view.removals()) - set(nodes)
+            self.removed = frozenset(removal.node for removal in view.removals()) - set(nodes)
         if self._is_removed():
-            if self._config.drive:  # The supervisor of the drives knows what comes next.
+            # The supervisor of the drives decides the next step, so no advice is added.
+            if self._config.drive:
                 raise NodeRemoved(f"this node ({self._node}) was removed from the cluster")
             raise NodeRemoved(
                 f"this node ({self._node}) was removed from the cluster; to add it again: `sos "
@@ -135,7 +137,7 @@ class PeerDiscovery:
                 f"{self._config.node.data}`, which keeps its blobs; start it; `sos member add`"
             )
         names = {name_of(node) for node in nodes}
-        if self.rollback.must_rebuild(self._standing(names)):
+        if self.rollback.must_rebuild(self._observe_cluster(names)):
             raise FatalStop(
                 f"{min(self.rollback.accusers)} saw a later start of this node: its directory was "
                 "rolled back to an older state",
@@ -159,19 +161,21 @@ class PeerDiscovery:
         return sorted(known.intersection(self._transport.connected()))
 
     def are_enough(self, peers: Collection[str]) -> bool:
-        """Return whether this node is a member, and it and ``peers`` include a majority."""
+        """Return whether this node is a member and forms a majority together with ``peers``."""
         members = self._raft.members
         return self.is_listed and members.is_majority({*peers, self._node})
 
     def may_elect(self, index: int, term: int) -> bool:
-        """Return whether this node may support a candidate, or itself, whose log ends as given.
+        """Return whether this node may vote for a candidate whose log ends at ``index`` and
+        ``term``.
 
-        A log that lacks a committed entry can win only with votes from rolled-back disks (Raft
-        dissertation 3.6.1), and this node's disk may be one. The refusal therefore never affects a
-        healthy cluster.
+        The candidate may be this node. A log that lacks a committed entry can win only with votes
+        from rolled-back disks (Raft dissertation 3.6.1), and this node's disk may be rolled back.
+        The check therefore never affects a healthy cluster.
         """
         members = self._raft.members
-        if not self.rollback.has_all and self._accusers() & {one.name for one in members.members}:
+        names = {member.name for member in members.members}
+        if not self.rollback.has_acknowledged_entries and self._accusers() & names:
             return False  # The next call of ``update`` stops this node.
         return not self._peers.have_applied_more(members.nodes, index=index, term=term)
 
@@ -179,15 +183,15 @@ class PeerDiscovery:
         return {member.name for member in self._raft.members.members if member.is_voter}
 
     def _log_role(self) -> None:
-        """Log each new role of this node. The member list decides it, whatever --role says."""
+        """Log a change of this node's role if the new role differs from ``--role``."""
         members = self._raft.members.members
-        given = Role(self._config.node.role)
+        configured_role = Role(self._config.node.role)
         role = next((member.role for member in members if member.node == self._node), self._role)
-        if role is not self._role and role is not given:
+        if role is not self._role and role is not configured_role:
             log.info(
                 "core.role.differs",
                 role=role.value,
-                why=f"--role {given.value} applies only to the first join",
+                why=f"--role {configured_role.value} applies only to the first join",
             )
         self._role = role
 
@@ -199,7 +203,7 @@ class PeerDiscovery:
             if link.refusal is code and link.refused_by_peer
         }
 
-    def _standing(self, names: Set[str]) -> ClusterObservation:
+    def _observe_cluster(self, names: Set[str]) -> ClusterObservation:
         """Collect the input for rollback detection.
 
         Only the members in ``names`` count, because another node may remember an outdated cluster.
@@ -209,7 +213,9 @@ class PeerDiscovery:
         connected = self._transport.connected()
         accusers = self._accusers()
         disks = {name_of(peer): peers.disk(NodeId(peer)) for peer in connected}
-        sound = {name for name, disk in disks.items() if disk is None or not disk.is_rolled_back}
+        not_rolled_back = {
+            name for name, disk in disks.items() if disk is None or not disk.is_rolled_back
+        }
         leader = None if raft.leader is None else NodeId(raft.leader)
         table = (peers.table(leader) if leader in connected else None) or LeaderTable()
         return ClusterObservation(
@@ -220,15 +226,18 @@ class PeerDiscovery:
             if raft.is_leader
             else table.acknowledged_index,
             rows=table.members or (),
-            others=frozenset((sound | accusers) & self._voter_names()),
+            others=frozenset((not_rolled_back | accusers) & self._voter_names()),
             majority=raft.members.majority,
         )
 
     def _follows_majority(self) -> bool:
+        """Return whether this node has a live leader and is connected to a majority of the voters."""
         connected = self._transport.connected()
-        is_heard = self._raft.leader_silent_s < self._slowdown.stretched(LEADER_SILENT_S_MAX)
+        has_heard_leader = self._raft.leader_silent_s < self._slowdown.stretched(
+            LEADER_SILENT_S_MAX
+        )
         has_leader = self._raft.leader in (self._node, *connected)
-        return is_heard and has_leader and self.are_enough(connected)
+        return has_heard_leader and has_leader and self.are_enough(connected)
 
     def refuse_rolled_back(self, peer: NodeId) -> None:
         """Refuse ``peer``, whose disk was rolled back, until it returns as an empty member."""
@@ -236,9 +245,10 @@ class PeerDiscovery:
         self._transport.refuse_rolled_back(peer)
 
     def _check_later_members(self, names: Set[str]) -> None:
-        """Stop if this node was rolled back to before the peers that refuse it became members.
+        """Stop if the refusals of newer members show that this node's directory was rolled back.
 
-        Its outdated member list would otherwise create a second cluster. Raises: FatalStop.
+        The directory then dates from before those members joined. The node would otherwise run a
+        second cluster from its outdated member list. Raises: FatalStop.
         """
         superseded_by = self._transport.superseded_by
         self._transport.superseded_by = {}
@@ -246,18 +256,18 @@ class PeerDiscovery:
             return
         with self._store.view() as view:
             # The effective list drops a member before the catalog records the removal.
-            earlier = self.removed | {one.node for one in view.members()}
-        later = [
+            former_or_current = self.removed | {member.node for member in view.members()}
+        newer_members = [
             name
             for node, code in superseded_by.items()
-            if node not in earlier
+            if node not in former_or_current
             and (name := name_of(node)) not in names
             and (code is RefusalCode.OLD_BOOT or len(names) == 1)
         ]
-        if not later:
+        if not newer_members:
             return
         why = (
-            f"{min(later)} became a member later, and serves without this node: its directory was "
+            f"{min(newer_members)} became a member later, and serves without this node: its directory was "
             "rolled back to an older state"
         )
         if len(names) > 1:
@@ -282,7 +292,7 @@ class PeerDiscovery:
         now = self._clock.monotonic()
         if len(refused & names) < self._raft.members.majority:
             self._refuses_since = now
-        elif now - self._refuses_since > _OLDER_MAJORITY_S:
+        elif now - self._refuses_since > _ROLLED_BACK_MAJORITY_S:
             listed = ", ".join(sorted(refused & names))
             raise MajorityLostWrites(
                 f"{listed} run on disks that were rolled back to an older state, and are a majority"
@@ -340,27 +350,28 @@ class PeerDiscovery:
 
         This keeps the reported error stable while the two addresses are tried in turn.
         """
-        if link.connected or link.refusal not in _NOT_THERE:
+        if link.connected or link.refusal not in _WRONG_OR_NO_LISTENER:
             return link
         return self._listed_failures.get(link.name, link)
 
     def _dial(self) -> None:
         listed = {member.name: member.address for member in self._known_members()}
         links = self._transport.status()
-        away = {link.name for link in links if not link.connected}
+        disconnected = {link.name for link in links if not link.connected}
         self._listed_failures = {
             link.name: link
             for link in (*self._listed_failures.values(), *links)
-            if link.name in away and link.trouble and link.address == listed.get(link.name)
+            if link.name in disconnected and link.trouble and link.address == listed.get(link.name)
         }
         self._dialed = self._addresses()
         self._transport.set_peers(self._dialed)
         self._transport.excluded.set(self._excluded_addresses() - {*self._dialed.values()})
 
     def _excluded_addresses(self) -> set[str]:
-        """Return the addresses at which seeds that a recovery excluded may start again.
+        """Return the addresses at which a seed that `sos recover` excluded may start again.
 
-        Their seed list may name no survivor, so they would form a second cluster unless dialed.
+        The seed list of such a node may name no survivor. If the node starts empty and no survivor
+        dials it, it forms a second cluster.
         """
         members = self._raft.members
         config = self._config.node
@@ -397,19 +408,19 @@ class PeerDiscovery:
         members = self._known_members()
         addresses = self.expected | {member.name: member.address for member in members}
         seeds = {seed.name: str(seed.address) for seed in self._config.node.seeds}
-        found = {name_of(peer) for peer in self._transport.connected()} | self._accusers()
-        takes_seed = int(self._clock.monotonic() / _OTHER_ADDRESS_S) % 2 == 1
+        responding = {name_of(peer) for peer in self._transport.connected()} | self._accusers()
+        is_seed_turn = int(self._clock.monotonic() / _OTHER_ADDRESS_S) % 2 == 1
         for name, address in seeds.items():
-            if name in found and name in self._dialed and name in addresses:
+            if name in responding and name in self._dialed and name in addresses:
                 addresses[name] = self._dialed[name]
             elif (name not in addresses and not self.is_listed) or (
-                name in addresses and takes_seed
+                name in addresses and is_seed_turn
             ):
                 addresses[name] = address
         addresses |= {
-            over.name: str(over.address)
-            for over in self._config.test.dial
-            if over.name in addresses
+            override.name: str(override.address)
+            for override in self._config.test.dial
+            if override.name in addresses
         }
         addresses.pop(self._config.node.name, None)
         # The formation record of a restored cluster has no addresses.
@@ -431,27 +442,28 @@ class PeerDiscovery:
         """
         config = self._config
         members = self._known_members()
-        listed = next((m for m in members if m.name == config.node.name), None)
+        listed = next((member for member in members if member.name == config.node.name), None)
         is_member = listed is not None and listed.node == self._node
         if listed is not None:
             self._own.compare(listed.address, is_member=is_member, is_alone=len(members) == 1)
-        own = JoinCandidate(
+        announcement = JoinCandidate(
             node=self._node,
             address=self._own.node,
             blob_address=self._own.blob,
             s3_address=self.s3_address,
-            asks=bool(config.node.join or config.hosts) and config.membership.admit == "auto",
+            requests_promotion=bool(config.node.join or config.hosts)
+            and config.membership.admit == "auto",
             version=__version__,
             level=features.LEVEL,
             role=Role(config.node.role),
         )
         if listed is not None and is_member:
             if len(members) > 1:
-                own = replace(own, address=self._own.started_at(listed.address))
-            self.relocated.take(own)
-            if _addresses_of(own) == _addresses_of(listed):
+                announcement = replace(announcement, address=self._own.started_at(listed.address))
+            self.relocated.take(announcement)
+            if _addresses_of(announcement) == _addresses_of(listed):
                 return
-        payload = messages.Join.of(own).encode()
+        payload = messages.Join.of(announcement).encode()
         for peer in self._transport.connected():
             self._raft.send_app(peer, payload)
 
@@ -463,7 +475,7 @@ class PeerDiscovery:
         if candidate.node in self.removed:
             return
         if self._config.membership.admit != "auto":
-            candidate = replace(candidate, asks=False)
+            candidate = replace(candidate, requests_promotion=False)
         self.announcements.take(candidate)
         if self.is_listed:
             payload = messages.Members.of(self._raft.members.members).encode()
@@ -491,7 +503,7 @@ class PeerDiscovery:
             link.name: Absent(
                 address=link.address,
                 why=link.trouble,
-                is_hopeless=link.refusal in _PERMANENT_REFUSALS,
+                is_permanent=link.refusal in _PERMANENT_REFUSALS,
             )
             for link in self._transport.status()
             if link.name and link.trouble is not None and not link.connected
@@ -505,8 +517,10 @@ class PeerDiscovery:
         """
         listed = self._raft.members.nodes
         names = {name_of(node) for node in listed}
-        before = self._clock.monotonic() - _FIRST_MESSAGE_S
-        states = {peer: "damaged" for peer, since in self.silent_since.items() if since < before}
+        connected_before = self._clock.monotonic() - _FIRST_MESSAGE_S
+        states = {
+            peer: "damaged" for peer, since in self.silent_since.items() if since < connected_before
+        }
         states |= dict.fromkeys(self.announcements.known(), "empty")
         return {
             name: states[peer]
@@ -523,25 +537,25 @@ class PeerDiscovery:
                 f"happen automatically, run `sos member add {name}=HOST:PORT` on a member"
             )
             return [StatusWarning(WarningCode.OTHER, text)]
-        lost = [
+        without_data = [
             StatusWarning(
                 WarningCode.PEER_WITHOUT_DATA,
-                f"{name} runs, but its directory is {how}, and rebuilding it requires a leader: "
+                f"{name} runs, but its directory is {state}, and rebuilding it requires a leader: "
                 "start the members that are down, with their data directories; if that is "
                 "impossible: `sos recover`",
                 peer=name,
             )
-            for name, how in self.without_data().items()
+            for name, state in self.without_data().items()
         ]
-        newer = [
+        unknown_peers = [
             f"{name} runs, and is not a member that this node knows: if it was added while this "
             "node was down, it has newer data: run `sos doctor` there, and begin a `sos recover` "
             "there"
-            for name in self._unknown()
+            for name in self._unknown_peer_names()
         ]
-        return lost + coded(WarningCode.OTHER, newer)
+        return without_data + coded(WarningCode.OTHER, unknown_peers)
 
-    def _unknown(self) -> list[str]:
+    def _unknown_peer_names(self) -> list[str]:
         """Return the connected peers that have an unknown name and are not join candidates."""
         names = {name_of(node) for node in self._raft.members.nodes}
         peers = self._transport.connected() - self.announcements.known().keys() - self.removed
@@ -567,10 +581,12 @@ class PeerDiscovery:
         connected = self._transport.connected()
         listed = self._raft.members.nodes
         rows = [
-            (node, one.address, one.blob_address, one.s3_address) for node, one in learners.items()
+            (node, learner.address, learner.blob_address, learner.s3_address)
+            for node, learner in learners.items()
         ]
         rows += [
-            (NodeId(m.node), m.address, m.blob_address, m.s3_address) for m in self._known_members()
+            (NodeId(member.node), member.address, member.blob_address, member.s3_address)
+            for member in self._known_members()
         ]
         return tuple(
             MemberState(

@@ -19,11 +19,11 @@ class OwnAddress:
 
     def __init__(self, config: NodeConfig) -> None:
         own = [seed.address for seed in config.seeds if seed.name == config.name]
-        self._names = {str(address) for address in (config.address, *own)}
+        self._configured_addresses = {str(address) for address in (config.address, *own)}
         self._listen = config.blob_listen
-        self._is_anywhere = config.listen.host in ANY_HOSTS
-        self._is_agreed = False
-        self.node = self._started = str(config.address)
+        self._listens_on_wildcard = config.listen.host in ANY_HOSTS
+        self._has_matched_list = False
+        self.node = self._configured_address = str(config.address)
 
     def compare(self, listed: str, *, is_member: bool, is_alone: bool) -> None:
         """Adopt ``listed``, the member list's address for this node's name, if that is safe.
@@ -36,14 +36,18 @@ class OwnAddress:
         follows `sos member move`, because the move may precede the restart. A member that listens
         on a wildcard address follows the list too, because its peers know best how they reach it.
         """
-        follows = self._is_agreed or (self._is_anywhere and not is_alone)
-        if listed in self._names or (is_member and follows):
+        follows_list = self._has_matched_list or (self._listens_on_wildcard and not is_alone)
+        if listed in self._configured_addresses or (is_member and follows_list):
             self.node = listed
-            self._is_agreed = True
+            self._has_matched_list = True
 
     def started_at(self, listed: str) -> str:
         """Return ``listed``, or the configured address if that is certainly a different one."""
-        return listed if self._is_anywhere or listed in self._names else self._started
+        return (
+            listed
+            if self._listens_on_wildcard or listed in self._configured_addresses
+            else self._configured_address
+        )
 
     @property
     def blob(self) -> str:

@@ -35,9 +35,9 @@ class PendingChange:
     def ask(self, change: Change, situation: LeaderView) -> ChangeResponse:
         """Accept or refuse ``change``, or report its progress."""
         now = self._clock.monotonic()
-        busy = self._blocking_change(change, situation, now)
-        if busy is not None:
-            return ChangeResponse(state=ChangeState.REFUSED, reason=busy)
+        blocker = self._blocking_change(change, situation, now)
+        if blocker is not None:
+            return ChangeResponse(state=ChangeState.REFUSED, reason=blocker)
         answer = evaluate_change(change, situation).answer
         if answer.state is ChangeState.WORKING:
             self._change = change
@@ -55,20 +55,23 @@ class PendingChange:
         """Return the leader's next step, or None if there is nothing to do.
 
         An address correction takes priority over waiting, because the change may be waiting for
-        blobs from a member whose listed ports are wrong. So does the demotion of a temporary voter.
+        blobs from a member whose listed ports are wrong. The demotion of a temporary voter also
+        takes priority over waiting.
         """
         change = self._desired(situation)
         verdict = None if change is None else evaluate_change(change, situation)
         if self._change and verdict and verdict.answer.state is ChangeState.DONE:
             # Stop tracking the change now. Its client may have exited, and another node may soon
             # reuse the name.
-            self._change, self._ended = None, self._change
+            self._ended = self._change
+            self._change = None
         step = None if verdict is None else verdict.step
         if (
             _starts_removal(step, situation)
             and self._clock.monotonic() - self._requested_at > _CLIENT_GONE_S
         ):
-            # The client may have been interrupted, and a marked member would be removed without it.
+            # The client may have been interrupted. Do not mark the member as leaving, because the
+            # removal would then run to its end without the client.
             step = None
         if step is None or isinstance(step, Wait):
             return follow(situation) or demote_temporary_voter(situation) or step
@@ -111,6 +114,7 @@ class PendingChange:
         self._change = self._ended = None
 
     def _desired(self, situation: LeaderView) -> Change | None:
+        """Return the requested change until it expires, or else the removal of a leaving member."""
         if self._change is not None and self._clock.monotonic() - self._requested_at > _EXPIRY_S:
             self._change = None
         if self._change is not None:
@@ -131,7 +135,7 @@ class PendingChange:
             # The other change has ended. Its client may have learned that from the removed node.
             return None
         silent_s = now - self._requested_at if self._change is not None else _EXPIRY_S
-        is_stuck = answer.needs_person and not is_marked
+        is_stuck = answer.needs_operator and not is_marked
         if is_stuck and silent_s > _CLIENT_GONE_S:
             return None  # The other client has given up, and this may be its corrected request.
         targets_leaving_member = leaving is not None and change.name == leaving.name

@@ -37,20 +37,21 @@ from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList
 from sos.raft.messages import MEMBERS_MAX
 
+# The leader checks a learner on every Raft tick once it is at most this many entries behind.
 _NEAR_ENTRIES: Final = 1000
 # A learner is promoted when it is at most this many entries behind. The log is ordered, so it
 # receives those entries before the list that adds it. On a busy cluster, a slow learner would never
 # hold every committed entry.
-CLOSE_ENTRIES: Final = 64
+PROMOTION_LAG_ENTRIES_MAX: Final = 64
 
 
 @value()
 class Absent:
-    """The reason why a node does not connect. ``is_hopeless`` means that waiting cannot help."""
+    """The reason why a node does not connect. If ``is_permanent``, waiting cannot help."""
 
     address: str
     why: str
-    is_hopeless: bool
+    is_permanent: bool
 
 
 @value()
@@ -89,20 +90,23 @@ class LeaderView:
     # Join candidates, which are neither listed nor removed.
     candidates: Mapping[NodeId, JoinCandidate] = field(default_factory=dict)
     learners: frozenset[NodeId] = frozenset()  # The candidates that currently receive the log.
-    # Learners whose blob port has not responded to a probe, with the reason.
+    # The reason for each learner whose blob port has not responded to a probe. The reason is empty
+    # until a probe has failed.
     unreached: Mapping[NodeId, str] = field(default_factory=dict)
     match_index: Mapping[NodeId, int] = field(default_factory=dict)  # Covers members and learners.
-    # As last reported by each node.
+    # The applied index that each node last reported.
     applied_index: Mapping[NodeId, int] = field(default_factory=dict)
     in_sync: frozenset[NodeId] = frozenset()
-    awaiting_fragments: frozenset[NodeId] = frozenset()  # ``in_sync`` covers only replicas.
+    # Members that still lack erasure fragments. ``in_sync`` covers only replicas.
+    awaiting_fragments: frozenset[NodeId] = frozenset()
     # The number of missing replicas of each member whose inventory was compared.
     blobs_missing: Mapping[NodeId, int] = field(default_factory=dict)
-    # The number of missing blobs that have no good replica anywhere, for members that miss nothing
-    # else.
+    # The number of lost blobs of each member that misses only lost blobs. A lost blob has no good
+    # replica anywhere.
     blobs_lost: Mapping[NodeId, int] = field(default_factory=dict)
     census: Census = field(default_factory=Census)  # Empty unless it is current.
-    # Members that had a missing or failed disk, and have not been compared with it back.
+    # Members that have reported a missing or failed disk. A member stays in this set until the disk
+    # is back and the member's inventory has been compared.
     disk_broken: frozenset[NodeId] = frozenset()
     # The log index at which each member was added.
     since_index: Mapping[NodeId, int] = field(default_factory=dict)
@@ -126,11 +130,11 @@ class LeaderView:
     disk_stalled: frozenset[NodeId] = frozenset()  # Nodes without evidence that their disks work.
     # The wall clock of each voter that has reported it.
     clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
-    look: RemovalCheckState = field(default_factory=RemovalCheckState)
+    removal_check: RemovalCheckState = field(default_factory=RemovalCheckState)
     replicas: int | None = None  # None under full replication.
     erasure: Scheme | None = None
     may_have_fragments: bool = False
-    is_rebalancing: bool = False  # The pass for the current members has not ended.
+    is_rebalancing: bool = False  # The rebalancing pass for the current members has not ended.
     progress: MoveProgress | None = None
 
     def can_commit(self, members: MemberList) -> bool:
@@ -144,8 +148,8 @@ class LeaderView:
     def has_write_quorum(self, members: MemberList) -> bool:
         """Return whether a new blob can reach its write quorum among ``members``."""
         staying = {member.node for member in members.members if not member.leaving}
-        able = self.connected - self.disk_low - self.disk_full
-        return len(staying & able) >= write_quorum(members.members, self.replicas)
+        writable = self.connected - self.disk_low - self.disk_full
+        return len(staying & writable) >= write_quorum(members.members, self.replicas)
 
     @property
     def is_placed(self) -> bool:
@@ -154,7 +158,7 @@ class LeaderView:
 
     def describe_voters(self, members: MemberList) -> str:
         """Describe why the voters of ``members`` cannot commit."""
-        voters = MemberList(members=tuple(one for one in members.members if one.is_voter))
+        voters = MemberList(members=tuple(member for member in members.members if member.is_voter))
         needed = f"{voters.majority} of {len(voters.members)}"
         return f"{self.describe_obstacles(voters)}, and {needed} are needed"
 
@@ -196,13 +200,13 @@ class Wait:
     """Step: wait, because no progress is possible now.
 
     - ``is_near``: the condition is expected within moments, so it is checked on every tick.
-    - ``needs_person``: the condition requires action by an operator.
+    - ``needs_operator``: the condition requires action by an operator.
     - ``members_to_check``: the removal check must start for these members.
     """
 
     reason: str
     is_near: bool = False
-    needs_person: bool = False
+    needs_operator: bool = False
     members_to_check: frozenset[NodeId] = frozenset()
 
 
@@ -212,7 +216,8 @@ Step = ProposeList | TransferLeadership | Wait
 def learners(situation: LeaderView) -> frozenset[NodeId]:
     """Return the candidates that should receive the log.
 
-    A candidate qualifies if it has a member's name, or if it may join without an operator.
+    A candidate qualifies if it has the name of a member that is not leaving, or if it may join
+    without an operator.
     """
     members = situation.members
     names = {member.name for member in members.members if not member.leaving}
@@ -255,7 +260,7 @@ def warnings(situation: LeaderView) -> list[str]:
 def _steps(situation: LeaderView) -> Iterator[Step]:
     """Yield the next step for each candidate, except one that has a leaving member's name."""
     for candidate in situation.candidates.values():
-        listed = _named(situation.members, candidate.name)
+        listed = _member_named(situation.members, candidate.name)
         if listed is not None:
             if not listed.leaving:
                 yield remove_old_incarnation(listed, candidate, situation)
@@ -273,9 +278,9 @@ def may_join(candidate: JoinCandidate, situation: LeaderView) -> bool:
 
     It may if it requests automatic promotion, or if its name was removed only because of a wipe.
     """
-    if _named(situation.members, candidate.name) is not None:
+    if _member_named(situation.members, candidate.name) is not None:
         return False
-    if candidate.asks:
+    if candidate.requests_promotion:
         return True
     return was_wiped(candidate.name, situation)
 
@@ -287,8 +292,11 @@ def was_wiped(name: str, situation: LeaderView) -> bool:
 
 def returning_role(name: str, situation: LeaderView) -> Role | None:
     """Return the role that ``name`` had before a wipe, or None if it was not wiped."""
-    last = next((one for one in reversed(situation.removals) if name_of(one.node) == name), None)
-    return None if last is None or last.leaving else last.role
+    removals = (
+        removal for removal in reversed(situation.removals) if name_of(removal.node) == name
+    )
+    last_removal = next(removals, None)
+    return None if last_removal is None or last_removal.leaving else last_removal.role
 
 
 def remove_old_incarnation(old: Member, candidate: JoinCandidate, situation: LeaderView) -> Step:
@@ -301,7 +309,7 @@ def remove_old_incarnation(old: Member, candidate: JoinCandidate, situation: Lea
     name = candidate.name
     node = NodeId(old.node)
     if candidate.level < situation.level:
-        return _too_old(candidate)
+        return _wait_for_upgrade(candidate)
     away_s = situation.unreachable_s.get(node, 0.0)
     if candidate.address != old.address:
         return Wait(
@@ -345,26 +353,29 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
     node = candidate.node
     members = situation.members
     if candidate.level < situation.level:
-        return _too_old(candidate)
+        return _wait_for_upgrade(candidate)
     role = returning_role(name, situation) or role or candidate.role
     if (
         role is Role.STORAGE
         and min(situation.supported_level, candidate.level) < LEVEL_TRANSACTIONS
     ):
-        return Wait(reason=f"{name} is not admitted: {ROLES_NEED_UPGRADE}", needs_person=True)
+        return Wait(reason=f"{name} is not admitted: {ROLES_NEED_UPGRADE}", needs_operator=True)
     if len(members.members) >= MEMBERS_MAX:
         return Wait(
             reason=f"{name} is not admitted: a cluster has at most {MEMBERS_MAX} members",
-            needs_person=True,
+            needs_operator=True,
         )
-    taken = next((m.name for m in members.members if m.address == candidate.address), None)
-    if taken is not None:
+    address_owner = next(
+        (member.name for member in members.members if member.address == candidate.address), None
+    )
+    if address_owner is not None:
         return Wait(
-            reason=f"{name} says that its address is {candidate.address}, which is that of {taken}",
-            needs_person=True,
+            reason=f"{name} says that its address is {candidate.address}, which is that of {address_owner}",
+            needs_operator=True,
         )
     wildcard = next(
-        (m for m in members.members if parse_address(m.address).host in ANY_HOSTS), None
+        (member for member in members.members if parse_address(member.address).host in ANY_HOSTS),
+        None,
     )
     if wildcard is not None:
         return Wait(
@@ -373,31 +384,36 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
                 "start it again with "
                 "--listen HOST:PORT, as the others reach it"
             ),
-            needs_person=True,
+            needs_operator=True,
         )
-    if not was_wiped(name, situation) and (mixed := _mixes_loopback(candidate, members)):
-        return Wait(reason=mixed, needs_person=True)
-    # Such a node would exit as soon as it is a member, and could take the quorum with it.
+    if not was_wiped(name, situation) and (mismatch := _loopback_mismatch(candidate, members)):
+        return Wait(reason=mismatch, needs_operator=True)
+    # A node without every master key in use would exit as soon as it is a member, and the cluster
+    # could lose its quorum.
     if (missing := situation.missing_master_keys.get(node, ())) is None:
         return Wait(reason=f"{name} has not reported its master keys yet", is_near=True)
     if missing:
         return Wait(
             reason=f"{name} does not have master key {' and '.join(missing)}: start it with the "
             f"same {MASTER_KEY_SETTING} as the members",
-            needs_person=True,
+            needs_operator=True,
         )
-    match = situation.match_index.get(node, 0)
-    behind = situation.commit_index - match
-    if node not in situation.learners or match <= 0 or behind > CLOSE_ENTRIES:
-        copy = situation.snapshot_transfers.get(node)
+    match_index = situation.match_index.get(node, 0)
+    entries_behind = situation.commit_index - match_index
+    if (
+        node not in situation.learners
+        or match_index <= 0
+        or entries_behind > PROMOTION_LAG_ENTRIES_MAX
+    ):
+        transfer = situation.snapshot_transfers.get(node)
         is_full = node in situation.disk_full
-        entries = f"{max(match, 0)} of {situation.commit_index} log entries"
-        but = f", but the disk of {name} is full" if is_full else ""
+        entries = f"{max(match_index, 0)} of {situation.commit_index} log entries"
+        obstacle = f", but the disk of {name} is full" if is_full else ""
         verb = "joins" if role is Role.STORAGE else "votes"
         return Wait(
-            reason=f"{name} gets the catalog before it {verb}: {copy or entries}{but}",
-            needs_person=is_full or (copy is not None and copy.lacks_space),
-            is_near=node in situation.learners and behind <= _NEAR_ENTRIES,
+            reason=f"{name} gets the catalog before it {verb}: {transfer or entries}{obstacle}",
+            needs_operator=is_full or (transfer is not None and transfer.lacks_space),
+            is_near=node in situation.learners and entries_behind <= _NEAR_ENTRIES,
         )
     proposed = members.with_member(
         Member(
@@ -409,15 +425,16 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
         )
     )
     # A rebuilt member only restores the previous list, and every removal waits for it, so it skips
-    # the next checks. The exception is a cluster of two, where every write needs both members.
+    # the checks of the blob port and the write quorum. The exception is the second member, because
+    # every write in a cluster of two needs both members.
     needs_checks = not was_wiped(name, situation) or len(members.members) == 1
     if node in situation.unreached and needs_checks:
-        return _unreached(candidate, situation.unreached[node])
+        return _wait_for_blob_port(candidate, situation.unreached[node])
     stops_writes = needs_checks and situation.stops_writes(proposed)
     if stops_writes or not situation.can_commit(proposed):
         return Wait(
             reason=f"{name} is not admitted while {situation.describe_obstacles(proposed)}",
-            needs_person=bool(
+            needs_operator=bool(
                 proposed.nodes & situation.connected & (situation.disk_low | situation.disk_full)
             ),
         )
@@ -426,7 +443,7 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
     return ProposeList(members=proposed, why=f"{node} has the log")
 
 
-def _mixes_loopback(candidate: JoinCandidate, members: MemberList) -> str | None:
+def _loopback_mismatch(candidate: JoinCandidate, members: MemberList) -> str | None:
     """Return why the candidate is refused if it would mix loopback and routable addresses.
 
     That the leader can reach the candidate does not prove that the other members can, or that the
@@ -454,29 +471,29 @@ def _mixes_loopback(candidate: JoinCandidate, members: MemberList) -> str | None
     )
 
 
-def _unreached(candidate: JoinCandidate, why: str) -> Wait:
+def _wait_for_blob_port(candidate: JoinCandidate, why: str) -> Wait:
     """Wait until the learner's blob port responds.
 
     Every member counts towards the size of the write quorum, even one that cannot receive blobs.
     """
-    asked = (
+    condition = (
         f"{candidate.name} is admitted once it answers at its blob port, {candidate.blob_address}"
     )
     if not why:
-        return Wait(reason=asked, is_near=True)
+        return Wait(reason=condition, is_near=True)
     return Wait(
-        reason=f"{asked}: open that port, or correct its --listen ({why})", needs_person=True
+        reason=f"{condition}: open that port, or correct its --listen ({why})", needs_operator=True
     )
 
 
-def _too_old(candidate: JoinCandidate) -> Wait:
+def _wait_for_upgrade(candidate: JoinCandidate) -> Wait:
     return Wait(
         reason=(
             f"{candidate.name} runs sos {candidate.version}, which cannot apply what this cluster "
             "has stored: start "
             "it with the version of the other nodes"
         ),
-        needs_person=True,
+        needs_operator=True,
     )
 
 
@@ -484,5 +501,5 @@ def _wait_for_previous_change(name: str) -> Wait:
     return Wait(reason=f"{name} is admitted after the change that is under way", is_near=True)
 
 
-def _named(members: MemberList, name: str) -> Member | None:
+def _member_named(members: MemberList, name: str) -> Member | None:
     return next((member for member in members.members if member.name == name), None)

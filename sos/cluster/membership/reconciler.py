@@ -80,7 +80,7 @@ class MembershipReconciler:
         self._changes = changes
         self._views = views
         self._under_replication = under_replication
-        self._reach = reach
+        self._blob_probes = reach
         self._removal_check = removal_check
         self._progress = progress
         self._awaits_fragments = awaits_fragments
@@ -105,7 +105,7 @@ class MembershipReconciler:
         self.warnings = []
         self._discovery.expected = {}
         self._raft.set_learners(())
-        self._reach.update({})
+        self._blob_probes.update({})
         self._changes.reset()
         self._removal_check.reset()
 
@@ -116,14 +116,17 @@ class MembershipReconciler:
         reports = {view.node: self._peers.report(view.node) for view in views}
         disks = {view.node: self._peers.disk(view.node) for view in views}
         with self._store.view() as catalog:
-            removals, policy = catalog.removals(), placement_policy(catalog)
+            removals = catalog.removals()
+            policy = placement_policy(catalog)
             is_rebalancing = has_passes(policy) and current_pass(catalog).after is not None
         present = [view.node for view in views if view.is_listed and view.is_connected]
         if has_passes(policy):  # Recording a new member's capacity starts another pass.
-            is_rebalancing |= any(policy.node(name_of(one)) not in policy.nodes for one in present)
-        out = {removal.node for removal in removals}
+            is_rebalancing |= any(
+                policy.node(name_of(node)) not in policy.nodes for node in present
+            )
+        removed = {removal.node for removal in removals}
         etas = {view.node: self._resync.eta_s(view.node) for view in views}
-        copies = {view.node: self._peers.catalog_copy(view.node) for view in views}
+        transfers = {view.node: self._peers.catalog_copy(view.node) for view in views}
         census = self._under_replication.refresh(views)
         compared = frozenset(view.node for view in views if self._resync.is_compared(view))
         self._note_broken_disks(present, compared)
@@ -139,10 +142,10 @@ class MembershipReconciler:
                 node: candidate
                 for node, candidate in self._discovery.candidates().items()
                 # A node's last announcement may be more recent than its removal.
-                if node not in out
+                if node not in removed
             },
             learners=frozenset(self.learners),
-            unreached=self._reach.unreached(),
+            unreached=self._blob_probes.unreached(),
             match_index={
                 NodeId(peer.node): peer.match_index or 0 for peer in raft.peers() if peer.connected
             },
@@ -156,7 +159,8 @@ class MembershipReconciler:
                 view.node: view.blobs_missing for view in views if view.node in compared
             },
             blobs_lost={view.node: view.blobs_missing for view in views if view.misses_only_lost},
-            # A member that has not reported yet may have a broken disk.
+            # Withhold a census that found blobs without a holder until every connected member has
+            # reported. A member that has not reported yet may have a broken disk with those blobs.
             census=Census() if census.lost and not all(map(reports.get, present)) else census,
             disk_broken=frozenset(self._disk_broken),
             since_index={
@@ -164,7 +168,9 @@ class MembershipReconciler:
             },
             eta_s={node: eta for node, eta in etas.items() if eta is not None},
             failing=self._resync.failing(),
-            snapshot_transfers={node: copy for node, copy in copies.items() if copy is not None},
+            snapshot_transfers={
+                node: transfer for node, transfer in transfers.items() if transfer is not None
+            },
             removals=removals,
             relocated=self._discovery.relocated.known(),
             absent=self._discovery.absent(),
@@ -172,9 +178,9 @@ class MembershipReconciler:
             supported_level=self._supported_level(),
             missing_master_keys=self._missing_master_keys(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
-            disk_full=frozenset(node for node, one in disks.items() if one and one.is_full),
+            disk_full=frozenset(node for node, disk in disks.items() if disk and disk.is_full),
             clocks_ms=self._peers.clocks_ms(raft.members),
-            look=self._removal_check.state(self._changes.member_to_remove, raft.members),
+            removal_check=self._removal_check.state(self._changes.member_to_remove, raft.members),
             replicas=policy.replicas,
             erasure=policy.erasure,
             may_have_fragments=policy.may_have_fragments,
@@ -183,6 +189,7 @@ class MembershipReconciler:
         )
 
     def _note_broken_disks(self, present: Sequence[NodeId], compared: frozenset[NodeId]) -> None:
+        """Add members with a broken disk to ``_disk_broken``, and remove them once compared again."""
         for node in present:
             if (storage := self._peers.storage(node)) is None:
                 continue
@@ -206,7 +213,7 @@ class MembershipReconciler:
     def update(self, views: Sequence[MemberView]) -> None:
         """Decide and execute the next step. The leader calls this twice a second."""
         self._advance(self.situation(views))
-        self._reach.update(self.learners)
+        self._blob_probes.update(self.learners)
         if self._changes.is_waited_for:
             self._resync.shorten_backoff()
 
@@ -218,14 +225,16 @@ class MembershipReconciler:
         raft = self._raft
         if not (self._is_near and raft.is_leader and raft.may_change_members):
             return
-        close = raft.commit_index - promotion.CLOSE_ENTRIES
-        if not self.learners or any(raft.match_index(node) >= close for node in self.learners):
+        index_min = raft.commit_index - promotion.PROMOTION_LAG_ENTRIES_MAX
+        if not self.learners or any(raft.match_index(node) >= index_min for node in self.learners):
             self._advance(self.situation())
 
     def _advance(self, situation: LeaderView) -> None:
         step = promotion.next_step(situation)
         wanted = self._changes.next_step(situation)
-        is_near = any(isinstance(one, Wait) and one.is_near for one in (step, wanted))
+        is_near = any(
+            isinstance(next_step, Wait) and next_step.is_near for next_step in (step, wanted)
+        )
         step = promotion.first_of(step, wanted)
         # Correct the only member's address first, because a candidate must be able to dial it.
         if len(situation.members.members) == 1:
@@ -259,7 +268,8 @@ class MembershipReconciler:
             if member.is_voter and member.node in others and not member.leaving
         ]
         # A temporary voter would soon have to transfer leadership again.
-        targets = [one.node for one in [one for one in voters if one.role is Role.VOTER] or voters]
+        permanent = [voter for voter in voters if voter.role is Role.VOTER]
+        targets = [voter.node for voter in permanent or voters]
         if not targets or now < self._next_transfer_at_s:
             return
         self._next_transfer_at_s = now + _TRANSFER_INTERVAL_S
@@ -284,7 +294,7 @@ class MembershipReconciler:
         if learners.keys() != self.learners.keys():
             log.info("core.members.learners", nodes=sorted(learners))
             self._raft.set_learners(learners.keys())
-            self._reach.update(learners)
+            self._blob_probes.update(learners)
         self.learners = learners
 
     def _propose(self, step: ProposeList, situation: LeaderView) -> None:

@@ -58,16 +58,18 @@ _NEAR_ENTRIES: Final = 1000
 
 
 def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
+    """Return the state of the removal of ``change.name``, and its next step."""
     name = change.name
     member = member_of(situation, name)
     if member is None:
-        if any(one.name == name and one.asks for one in situation.candidates.values()):
+        candidates = situation.candidates.values()
+        if any(candidate.name == name and candidate.requests_promotion for candidate in candidates):
             return working(f"{name} is being admitted again; it is removed after that{IF_STUCK}")
         # A list without the member can take effect before the catalog records the removal.
         if not situation.may_change:
             return working(BEING_APPLIED)
         if was_removed(name, situation):
-            return done(f"{name} is not a member{_two_left(situation)}")
+            return done(f"{name} is not a member{_two_voters_suffix(situation)}")
         return refused(unknown_text(name, situation))
     rest = situation.members.without(member.node)
     if not rest.members:
@@ -76,11 +78,13 @@ def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
         return refused(f"{name} is the last voter: `sos member promote` another node first")
     if not member.leaving and (verdict := _capacity_verdict(member, rest, situation)):
         return verdict
-    # The census counts the replicas on a stalled disk until it is hung, and so unreachable.
+    # The census still counts the replicas on a stalled disk. It leaves them out only once the disk
+    # counts as hung, which makes its member unreachable. Until then the removal must not rely on
+    # the census.
     if not (situation.disk_stalled & situation.connected).isdisjoint(rest.nodes):
         text = f"{name} is not removed while {situation.describe_obstacles(rest)}"
         return working(text, Wait(reason=text))
-    obstacle = _no_majority(rest, situation)
+    obstacle = _quorum_obstacle(rest, situation)
     if obstacle is not None and not member.leaving:
         return refused(f"without {name} no majority would work: {obstacle}")
     if obstacle is not None:
@@ -94,11 +98,12 @@ def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
         )
         return working(text, Wait(reason=text)) if member.leaving else refused(text)
     rebuilding = [
-        one.name
-        for one in situation.candidates.values()
-        if was_wiped(one.name, situation) and member_of(situation, one.name) is None
+        candidate.name
+        for candidate in situation.candidates.values()
+        if was_wiped(candidate.name, situation) and member_of(situation, candidate.name) is None
     ]
-    # A rebuilding node is in no list, so this removal could leave the data on a single disk.
+    # A wiped member is in no list until it is readmitted, so the checks above did not consider it.
+    # This removal could then leave the data on a single disk.
     if rebuilding:
         text = (
             f"{rebuilding[0]} lost its disk and is being admitted again; {name} is removed after "
@@ -108,40 +113,41 @@ def evaluate_removal(change: Change, situation: LeaderView) -> Verdict:
     if situation.leader == member.node:
         return _transfer_leadership(member, rest, situation)
     if not member.leaving:
-        return _mark(member, rest, change.lost, situation)
+        return _mark_as_leaving(member, rest, change.lost, situation)
     return _finish_removal(member, rest, change.lost, situation)
 
 
 def _capacity_verdict(member: Member, rest: MemberList, situation: LeaderView) -> Verdict | None:
-    """Return a verdict unless ``rest`` can hold all replicas and fragments."""
+    """Return a verdict that blocks the removal, or None if ``rest`` can hold all the data."""
     replicas = situation.replicas
     name = member.name
     if not situation.is_placed:
         return None
-    instead = "add a node first, or lower the count with `sos cluster set replicas`"
+    advice = "add a node first, or lower the count with `sos cluster set replicas`"
     if replicas is None:
-        instead = "or add a node first"
+        advice = "or add a node first"
     elif len(rest.members) < replicas:
         return refused(
             f"without {name} there would be {count_members(len(rest.members))}, and each blob "
-            f"needs {replicas} replicas: {instead}"
+            f"needs {replicas} replicas: {advice}"
         )
     if obstacle := _too_few_for_fragments(len(rest.members), situation):
-        left = count_members(len(rest.members))
-        return refused(f"without {name} there would be {left}, and {obstacle}")
-    if (room := situation.census.room.get(NodeId(member.node))) is None:
+        remaining = count_members(len(rest.members))
+        return refused(f"without {name} there would be {remaining}, and {obstacle}")
+    if (estimate := situation.census.room.get(NodeId(member.node))) is None:
         text = f"the replicas and the free space are counted before {name} leaves"
         return working(text, Wait(reason=text))
-    needed, lacking = room
-    if not lacking:
+    needed_bytes, lacking_bytes = estimate
+    if not lacking_bytes:
         return None
     return refused(
-        f"without {name} there would be too little room: {needed / MIB:,.1f} MiB must be copied, "
-        f"and {lacking / MIB:,.1f} MiB of that fit on no member; free disk space, {instead}"
+        f"without {name} there would be too little room: {needed_bytes / MIB:,.1f} MiB must be copied, "
+        f"and {lacking_bytes / MIB:,.1f} MiB of that fit on no member; free disk space, {advice}"
     )
 
 
 def _too_few_for_fragments(members: int, situation: LeaderView) -> str | None:
+    """Return why ``members`` members cannot hold the fragments of every blob, or None."""
     scheme = situation.erasure
     encoded = situation.census.encoded
     if scheme is not None and members < scheme.total:
@@ -157,7 +163,7 @@ def _too_few_for_fragments(members: int, situation: LeaderView) -> str | None:
     return None
 
 
-def _mark(member: Member, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
+def _mark_as_leaving(member: Member, rest: MemberList, lost: int, situation: LeaderView) -> Verdict:
     """Decide whether ``member`` can be marked as leaving.
 
     A leaving member receives no new blobs, but still counts towards the size of the write quorum.
@@ -165,15 +171,19 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: LeaderView) ->
     the mark is delayed until the removal can follow at once.
     """
     name = member.name
-    if _may_hold_more(member, rest, situation):
+    if _may_hold_unlisted_replicas(member, rest, situation):
         text = f"{name} is compared first: it may have blobs that others lack"
         return working(text, Wait(reason=text))
-    kept = _loss_verdict(member, lost, situation) or _check_verdict(member, rest, situation)
-    if kept is not None:
-        return kept
+    verdict = _loss_verdict(member, lost, situation) or _removal_check_verdict(
+        member, rest, situation
+    )
+    if verdict is not None:
+        return verdict
     marked = situation.members.with_member(replace(member, leaving=True))
-    copying = [NodeId(m.node) for m in rest.members if _may_miss_blobs(NodeId(m.node), situation)]
-    if situation.stops_writes(marked) and len(rest.members) - len(copying) < rest.blob_majority:
+    staying = [NodeId(other.node) for other in rest.members]
+    copying = [node for node in staying if _may_miss_blobs(node, situation)]
+    has_complete_majority = len(staying) - len(copying) >= rest.blob_majority
+    if situation.stops_writes(marked) and not has_complete_majority:
         text = (
             f"{name} leaves once more of the others hold every blob: writes would stop until "
             "then, because "
@@ -185,33 +195,35 @@ def _mark(member: Member, rest: MemberList, lost: int, situation: LeaderView) ->
     return working(f"{name} is to be marked as leaving", step)
 
 
-def _check_verdict(member: Member, rest: MemberList, situation: LeaderView) -> Verdict | None:
+def _removal_check_verdict(
+    member: Member, rest: MemberList, situation: LeaderView
+) -> Verdict | None:
     """Return a verdict while the removal check blocks the removal, or None once it has passed.
 
     ``member`` may hold replicas that the others have lost without noticing.
     """
-    look = situation.look
-    staying = [NodeId(one.node) for one in rest.members]
+    check = situation.removal_check
+    staying = [NodeId(other.node) for other in rest.members]
     names = names_of(staying)
-    if look.is_due:
+    if check.is_due:
         text = f"the replicas of {names} are verified before {member.name} leaves"
         return working(text, Wait(reason=text, members_to_check=frozenset(staying)))
-    if look.unrepaired:
+    if check.unrepaired:
         text = (
             f"{names} repairs its corrupt replicas before {member.name} "
             f"leaves{obstacle_suffix(rest, situation)}"
         )
-        return working(text, Wait(reason=text), {"bad copies": look.unrepaired})
-    if look.read_mib is not None:
+        return working(text, Wait(reason=text), {"bad copies": check.unrepaired})
+    if check.read_mib is not None:
         text = (
             f"{names} reads all its replicas before {member.name} leaves: they will be the only "
             "ones"
         )
-        return working(text, Wait(reason=text), {"MiB read": look.read_mib}, look.eta_s)
-    if look.trouble is not None:
+        return working(text, Wait(reason=text), {"MiB read": check.read_mib}, check.eta_s)
+    if check.trouble is not None:
         return refused(
             f"{names} could not read all its replicas, and they would be the only ones "
-            f"({look.trouble}): fix that, check "
+            f"({check.trouble}): fix that, check "
             "that `sos scrub --now` finds nothing, then repeat this"
         )
     return None
@@ -220,48 +232,55 @@ def _check_verdict(member: Member, rest: MemberList, situation: LeaderView) -> V
 def _may_miss_blobs(node: NodeId, situation: LeaderView) -> bool:
     """Return whether ``node`` may be missing a blob that a reachable member holds."""
     missing = situation.blobs_missing.get(node)
-    has_all = missing is not None and missing <= (situation.census.unreachable or 0)
-    return node not in situation.in_sync and not has_all
+    misses_only_unreachable = missing is not None and missing <= (situation.census.unreachable or 0)
+    return node not in situation.in_sync and not misses_only_unreachable
 
 
 def _loss_verdict(member: Member, lost: int, situation: LeaderView) -> Verdict | None:
-    """Return a verdict if the removal would give up more than ``lost`` blobs."""
+    """Return a verdict that blocks the removal if it would give up more than ``lost`` blobs.
+
+    Two kinds of blob count: those that may be only on a broken disk of ``member``, and those that
+    depend on ``member`` while it is unreachable.
+    """
     node = NodeId(member.node)
     name = member.name
     census = situation.census
     if node in situation.disk_broken and census.lost is None:
         text = f"the blobs that only a missing or failed disk of {name} holds are being counted"
         return working(text, Wait(reason=text))
-    unlisted = _on_broken_disk(node, situation)
+    unlisted = _blobs_on_broken_disk(node, situation)
     count = unlisted + census.held.get(node, 0)
     if not unlisted or count <= lost:
         return _sole_holder_verdict(member, lost, situation)
-    do = "mount the disk" if node in situation.connected else f"start {name} with the disk"
+    advice = "mount the disk" if node in situation.connected else f"start {name} with the disk"
     if member.leaving:  # A leaving member is not compared, so its files would stay unlisted.
-        do += f", cancel the removal with `sos member add {name}={member.address}`"
+        advice += f", cancel the removal with `sos member add {name}={member.address}`"
     cause = "a disk went" if node in situation.disk_broken else "a disk may have gone"
     text = (
-        f"{count} blobs may be only on {name}, where {cause} missing or failed: {do}, and "
+        f"{count} blobs may be only on {name}, where {cause} missing or failed: {advice}, and "
         f"repeat this; if the disk is lost for good, repeat this with `--lost {count}`"
     )
     return replace(refused(text), step=Wait(reason=text))
 
 
-def _on_broken_disk(node: NodeId, situation: LeaderView) -> int:
-    """Return how many blobs may be only on a broken disk. The catalog lists no holder for them.
+def _blobs_on_broken_disk(node: NodeId, situation: LeaderView) -> int:
+    """Return how many blobs may exist only on a missing or failed disk of ``node``.
 
-    An unreachable member may have reported the disk only to an earlier leader. Under full
-    replication, one member's disk does not explain a lost blob.
+    The catalog lists no replica on such a disk, so every blob without a holder may be on it.
+
+    If blobs are placed on only some members, the same applies to an unreachable member, because it
+    may have reported a broken disk only to an earlier leader. Under full replication, the disk of
+    one member does not explain a blob without a holder.
     """
-    is_unknown = situation.is_placed and node not in situation.connected
-    return (situation.census.lost or 0) if is_unknown or node in situation.disk_broken else 0
+    are_disks_unknown = situation.is_placed and node not in situation.connected
+    return (situation.census.lost or 0) if are_disks_unknown or node in situation.disk_broken else 0
 
 
 def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Verdict | None:
-    """Return a verdict if an unreachable ``member`` must stay because it alone holds some blobs.
+    """Return a verdict if an unreachable ``member`` must stay because blobs depend on it.
 
-    Return None if it may be removed. Before those blobs are counted, only a member that became
-    unreachable recently is kept.
+    Return None if the member may be removed. While the census has no count of those blobs, this
+    check blocks only a member that became unreachable recently and is not yet marked as leaving.
     """
     node = NodeId(member.node)
     name = member.name
@@ -271,21 +290,21 @@ def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Ve
     count = situation.census.held.get(node)
     if count is None:
         text = f"{name} cannot be reached: the blobs that only it holds are being counted"
-        is_new = away_s < situation.away_s_min and not member.leaving
-        return working(text, Wait(reason=text)) if is_new else None
+        may_be_restarting = away_s < situation.away_s_min and not member.leaving
+        return working(text, Wait(reason=text)) if may_be_restarting else None
     if count <= lost:
         return None
-    others = [one for one, held in situation.census.held.items() if held and one != node]
-    here = candidate_of(situation, name)
-    do = "start it" + (", and its removal goes on" if member.leaving else "")
-    if here is not None:  # The node runs under a new incarnation, and may have kept its blobs.
-        do = (
+    others = [holder for holder, held in situation.census.held.items() if held and holder != node]
+    candidate = candidate_of(situation, name)
+    advice = "start it" + (", and its removal goes on" if member.leaving else "")
+    if candidate is not None:  # The node runs under a new incarnation, and may have kept its blobs.
+        advice = (
             f"add it again with `sos member add {name}={member.address}`, because it may have "
             "kept them"
         )
     depend = "depend on" if situation.may_have_fragments else "are only on"
     text = (
-        f"{count} blobs {depend} {names_of([node, *others])}, which cannot be reached: {do}; if "
+        f"{count} blobs {depend} {names_of([node, *others])}, which cannot be reached: {advice}; if "
         f"the disk of {name} is lost for good, repeat this with `--lost {count}`"
     )
     if away_s < (MEMBER_GONE_S if member.leaving else situation.away_s_min):
@@ -293,19 +312,20 @@ def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Ve
     return replace(refused(text), step=Wait(reason=text))
 
 
-def _may_hold_more(member: Member, rest: MemberList, situation: LeaderView) -> bool:
+def _may_hold_unlisted_replicas(member: Member, rest: MemberList, situation: LeaderView) -> bool:
     """Return whether ``member`` needs an inventory comparison before it is marked as leaving.
 
     A leaving member is no longer compared, so a replica that the catalog does not record would be
     lost with it.
     """
     is_compared = member.node in situation.blobs_missing
-    is_here = member.node in situation.connected
+    is_connected = member.node in situation.connected
     missing = [situation.blobs_missing.get(NodeId(node)) for node in rest.nodes]
-    # A new leader has not compared any inventory yet.
-    is_unknown = 0 not in missing and situation.in_sync.isdisjoint(rest.nodes)
+    # No remaining member is known to hold every blob, for example under a new leader.
+    is_rest_unverified = 0 not in missing and situation.in_sync.isdisjoint(rest.nodes)
     may_have_lost_blobs = bool(situation.census.lost) or member.node in situation.disk_broken
-    return is_here and not is_compared and (any(missing) or is_unknown or may_have_lost_blobs)
+    others_may_lack_blobs = any(missing) or is_rest_unverified or may_have_lost_blobs
+    return is_connected and not is_compared and others_may_lack_blobs
 
 
 def _transfer_leadership(leader: Member, rest: MemberList, situation: LeaderView) -> Verdict:
@@ -313,8 +333,8 @@ def _transfer_leadership(leader: Member, rest: MemberList, situation: LeaderView
 
     Writes are blocked during the transfer, so it must be short.
     """
-    near = situation.commit_index - _NEAR_ENTRIES
-    if any(situation.match_index.get(NodeId(node), -1) >= near for node in rest.voters):
+    index_min = situation.commit_index - _NEAR_ENTRIES
+    if any(situation.match_index.get(NodeId(node), -1) >= index_min for node in rest.voters):
         return working(
             f"{leader.name} is the leader and transfers leadership first",
             TransferLeadership(why=f"{leader.name} is removed"),
@@ -333,18 +353,22 @@ def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Lead
     restarts is waited for. Blobs are given up only with the operator's consent (``lost``).
     """
     # Other members may have been removed since the mark.
-    if len(rest.members) == 1 and (checking := _check_verdict(member, rest, situation)) is not None:
-        return checking
-    if (kept := _loss_verdict(member, lost, situation)) is not None:
-        return kept
+    if (
+        len(rest.members) == 1
+        and (check_verdict := _removal_check_verdict(member, rest, situation)) is not None
+    ):
+        return check_verdict
+    if (loss_verdict := _loss_verdict(member, lost, situation)) is not None:
+        return loss_verdict
     node = NodeId(member.node)
     name = member.name
     text = f"the other members get the replicas of {name}"
     wait = Wait(reason=f"{name} is leaving; its blobs need enough replicas elsewhere first")
     if node not in situation.census.departures:
         return working(text, wait)
+    # ``short`` blobs can still be restored from a reachable member, and ``stranded`` blobs cannot.
     short, stranded = situation.census.departures[node]
-    given_up = stranded + _on_broken_disk(node, situation)
+    given_up = stranded + _blobs_on_broken_disk(node, situation)
     if not short and given_up <= lost:
         loss = f", and with it {given_up} blobs that only it had" if given_up else ""
         text = f"{name} is to be removed{loss}"
@@ -357,18 +381,18 @@ def _finish_removal(member: Member, rest: MemberList, lost: int, situation: Lead
         )
         verdict = refused(text) if situation.census.lost else working(text)
         return replace(verdict, step=Wait(reason=text))
-    moving = situation.progress
-    but = obstacle_suffix(rest, situation)
-    if moving is not None and moving.phase != "repair":
-        moving = None
-    if moving is not None and moving.last_error:
-        but = but or f", but {moving.last_error}"
-    eta_s = max(situation.eta_s.values(), default=None) if moving is None else moving.eta_s
+    repair = situation.progress
+    obstacle = obstacle_suffix(rest, situation)
+    if repair is not None and repair.phase != "repair":
+        repair = None
+    if repair is not None and repair.last_error:
+        obstacle = obstacle or f", but {repair.last_error}"
+    eta_s = max(situation.eta_s.values(), default=None) if repair is None else repair.eta_s
     label = "blobs left" if situation.is_placed else "blobs owed"
-    return working(text + but, wait, {label: short + stranded}, eta_s)
+    return working(text + obstacle, wait, {label: short + stranded}, eta_s)
 
 
-def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
+def _quorum_obstacle(rest: MemberList, situation: LeaderView) -> str | None:
     """Return why ``rest`` could not commit or would lose the write quorum, or None if it works."""
     if situation.can_commit(rest) and not situation.stops_writes(rest):
         return None
@@ -383,7 +407,7 @@ def _no_majority(rest: MemberList, situation: LeaderView) -> str | None:
     )
 
 
-def _two_left(situation: LeaderView) -> str:
+def _two_voters_suffix(situation: LeaderView) -> str:
     members = situation.members
     if len(members.voters) != 2:
         return ""

@@ -28,14 +28,15 @@ class RemovalCheck:
     def __init__(self, resync_scheduler: ResyncScheduler, scrubs: ScrubScheduler) -> None:
         self._resync = resync_scheduler
         self._scrubs = scrubs
+        # The name of the member to remove, and the member list, for which the check runs.
         self._subject: tuple[str | None, Set[str]] | None = None
-        self._is_alone = False
+        self._one_member_stays = False
         self._attempts = 0
 
     def reset(self) -> None:
         """Discard the check, because leadership or the removal has changed."""
         self._subject = None
-        self._is_alone = False
+        self._one_member_stays = False
         self._attempts = 0
 
     def begin(self, staying: Set[NodeId]) -> None:
@@ -44,25 +45,26 @@ class RemovalCheck:
         If only one member stays, that member is this node. It then also scrubs all its replicas,
         because they will be the only ones.
         """
-        self._is_alone = len(staying) == 1
+        self._one_member_stays = len(staying) == 1
         self._attempts += 1
         self._resync.compare_again(staying)
-        if self._is_alone:
+        if self._one_member_stays:
             self._scrubs.start_here()
 
-    def state(self, asked: str | None, members: MemberList) -> RemovalCheckState:
+    def state(self, to_remove: str | None, members: MemberList) -> RemovalCheckState:
         """Return the state of the check for the member named ``asked``, or else the leaving member.
 
         A check for another member or another member list is discarded. The result does not cover
         the inventory comparisons, which the rules wait for like any other comparison.
         """
-        marked = next((member.name for member in members.members if member.leaving), None)
-        if (about := (asked or marked, members.nodes)) != self._subject:
+        leaving = next((member.name for member in members.members if member.leaving), None)
+        if (subject := (to_remove or leaving, members.nodes)) != self._subject:
             self.reset()
-            self._subject = about
-        if not self._is_alone:
+            self._subject = subject
+        if not self._one_member_stays:
             return RemovalCheckState(is_due=not self._attempts)
         scrub = self._scrubs.own()
+        # The scrub has read everything, and waits until the corrupt replicas are repaired.
         if not scrub["is_done"] and scrub.get("reads") == "nothing":
             return RemovalCheckState(
                 read_mib=scrub["last_bytes"] // MIB, unrepaired=scrub["unrepaired"]
@@ -73,7 +75,9 @@ class RemovalCheck:
             )
         if scrub["error"] is not None:
             return RemovalCheckState(is_due=self._attempts < _ATTEMPTS_MAX, trouble=scrub["error"])
-        count = scrub.get("last_unreadable")
+        unreadable = scrub.get("last_unreadable")
         return RemovalCheckState(
-            trouble=f"{count} are `scrub.replica.unreadable` in its log" if count else None
+            trouble=f"{unreadable} are `scrub.replica.unreadable` in its log"
+            if unreadable
+            else None
         )

@@ -68,7 +68,7 @@ class ChangeRequests:
     ) -> None:
         """Create the handler.
 
-        - ``removed``: this node's id once it was removed, when no leader can confirm that any more.
+        - ``removed``: this node's id if it was removed. No leader answers a removed node.
         - ``claimed_leader``: the peer that claims to lead. A non-member needs this, because it
           receives no log.
         - ``running``: the members that are connected to this node.
@@ -83,11 +83,11 @@ class ChangeRequests:
         self._claimed_leader = claimed_leader
         self._running = running
         self._reported_level = reported_level
-        self._who_answers = probe_identity
+        self._probe_identity = probe_identity
         self._waiting: dict[int, Answered] = {}
         self._count = 0
-        # The leader checks this, because the node that received the request may not know of a
-        # revocation.
+        # The leader checks the root key, because the node that received the request may not know
+        # yet that the key was revoked.
         self._is_valid_root = is_valid_root
 
     async def ask(self, document: object, access_key: str = "") -> dict[str, Any]:
@@ -106,7 +106,7 @@ class ChangeRequests:
             "step": answer.step,
             "progress": dict(answer.progress),
             "eta_s": answer.eta_s,
-            "needs_person": answer.needs_person,
+            "needs_person": answer.needs_operator,
         }
 
     def end(self) -> None:
@@ -124,7 +124,11 @@ class ChangeRequests:
         return ChangeResponse(state=ChangeState.DONE, reason=f"{change.name} is not a member")
 
     def _check_level(self, change: Change) -> ChangeResponse | None:
-        """Refuse a change of roles here, because an older leader would drop it or add a voter."""
+        """Refuse a change that needs roles unless every member supports them.
+
+        The receiving node checks this, because a leader of an older release would drop the request
+        or add a voter.
+        """
         if change.needs_roles and self._reported_level() < LEVEL_TRANSACTIONS:
             return ChangeResponse(state=ChangeState.REFUSED, reason=ROLES_NEED_UPGRADE)
         return None
@@ -154,21 +158,25 @@ class ChangeRequests:
             reason = await self._probe_move_target(change, found)
         return None if reason is None else ChangeResponse(state=ChangeState.REFUSED, reason=reason)
 
-    async def _probe_move_target(self, change: Change, found: Resolved) -> str | None:
+    async def _probe_move_target(self, change: Change, resolved: Resolved) -> str | None:
         """Return why a running member cannot be moved to ``found``, or None.
 
         The member must respond there, or it would receive no more blobs. The address of a stopped
         member cannot be checked.
         """
-        member = next((one for one in self._running().members if one.name == change.name), None)
+        member = next(
+            (running for running in self._running().members if running.name == change.name), None
+        )
         if member is None or member.address == change.address:
             return None
-        node = await self._who_answers(found)
+        node = await self._probe_identity(resolved)
         if node in (member.node, UNKNOWN_NODE):
             return None
-        who = "nothing" if node is None else node or "something that is no node of this cluster"
+        responder = (
+            "nothing" if node is None else node or "something that is no node of this cluster"
+        )
         return (
-            f"{change.name} runs, and {who} answers at {change.address}: correct the address, or "
+            f"{change.name} runs, and {responder} answers at {change.address}: correct the address, or "
             "first start "
             f"{change.name} again with --listen {change.address}"
         )
@@ -201,9 +209,7 @@ class ChangeRequests:
             self._waiting.pop(number, None)
 
     def _decide(self, change: Change, access_key: str, answered: Answered) -> None:
-        """Evaluate the change after a read barrier, because a partitioned leader has a stale
-        list.
-        """
+        """Evaluate the change after a read barrier, since a partitioned leader's list is stale."""
 
         def passed(index: int | None) -> None:
             if index is None or not self._raft.is_leader:
@@ -242,7 +248,7 @@ class ChangeRequests:
             step=sent.step,
             progress=sent.progress,
             eta_s=None if sent.eta_ms < 0 else sent.eta_ms / 1000,
-            needs_person=sent.needs_person is True,
+            needs_operator=sent.needs_person is True,
         )
         if (answered := self._waiting.get(sent.number)) is not None:
             answered(answer)
@@ -257,4 +263,6 @@ def _encode_request(number: int, change: Change, access_key: str) -> bytes:
 def _encode_response(number: int, answer: ChangeResponse) -> bytes:
     texts = (answer.state.value, answer.reason, answer.step)
     eta_ms = -1 if answer.eta_s is None else round(answer.eta_s * 1000)
-    return MemberAnswer(number, *texts, dict(answer.progress), eta_ms, answer.needs_person).encode()
+    return MemberAnswer(
+        number, *texts, dict(answer.progress), eta_ms, answer.needs_operator
+    ).encode()

@@ -54,13 +54,18 @@ def change_role(member: Member, role: Role, situation: LeaderView) -> Step | Ref
 
 
 def demote_temporary_voter(situation: LeaderView) -> Step | None:
-    """Return the step that ends one vote that `sos recover` has lent, if a safe step exists.
+    """Return the step that demotes one temporary voter, or None if no such step is safe.
 
-    Unreachable nodes come first, because they only enlarge the quorum. The leader comes last.
+    `sos recover` makes the surviving storage nodes temporary voters. Unreachable nodes are demoted
+    first, because they only enlarge the quorum. The leader is demoted last.
     """
-    temporary = [one for one in situation.members.members if one.role is Role.TEMPORARY_VOTER]
-    temporary.sort(key=lambda one: (one.node in situation.connected, one.node == situation.leader))
-    steps = (change_role(one, Role.STORAGE, situation) for one in temporary)
+    temporary = [
+        member for member in situation.members.members if member.role is Role.TEMPORARY_VOTER
+    ]
+    temporary.sort(
+        key=lambda member: (member.node in situation.connected, member.node == situation.leader)
+    )
+    steps = (change_role(member, Role.STORAGE, situation) for member in temporary)
     actions = (step for step in steps if isinstance(step, ProposeList | TransferLeadership))
     return next(actions, None) if situation.may_change else None
 
@@ -69,15 +74,15 @@ def _promote(member: Member, proposed: MemberList, situation: LeaderView) -> Ste
     name = member.name
     node = NodeId(member.node)
     if node not in situation.connected:
-        return Wait(reason=f"{name} cannot be reached, so it could not vote", needs_person=True)
+        return Wait(reason=f"{name} cannot be reached, so it could not vote", needs_operator=True)
     if node in situation.disk_full:
         return Refusal(reason=f"the disk of {name} is full, so it could not store log entries")
     if not situation.can_commit(proposed):
         return _no_quorum(f"with {name} as a voter", proposed, situation)
     if node != situation.leader and not _is_near(node, situation):
-        copy = situation.snapshot_transfers.get(node)
+        transfer = situation.snapshot_transfers.get(node)
         entries = f"{situation.match_index.get(node, 0)} of {situation.commit_index} log entries"
-        return Wait(reason=f"{name} catches up before it votes: {copy or entries}")
+        return Wait(reason=f"{name} catches up before it votes: {transfer or entries}")
     return ProposeList(members=proposed, why=f"{name} is to become a voter")
 
 
@@ -95,8 +100,9 @@ def _demote(member: Member, proposed: MemberList, situation: LeaderView) -> Step
             f"than 15 minutes ahead: without the vote of {name}, lifecycle rules and locks would "
             "go by the later time; set the clock that is wrong"
         )
-    # A rebuilding voter is in no list, so this demotion could leave fewer voters than intended.
-    listed = {one.name for one in situation.members.members}
+    # A wiped voter is in no list until it is readmitted, so this demotion could leave fewer voters
+    # than the operator intends.
+    listed = {other.name for other in situation.members.members}
     for candidate in situation.candidates.values():
         if candidate.name not in listed and returning_role(candidate.name, situation) is Role.VOTER:
             return Wait(
@@ -113,8 +119,8 @@ def _demote(member: Member, proposed: MemberList, situation: LeaderView) -> Step
 
 
 def _is_near(node: NodeId, situation: LeaderView) -> bool:
-    match = situation.match_index.get(node, 0)
-    return match > 0 and situation.commit_index - match <= _NEAR_ENTRIES
+    match_index = situation.match_index.get(node, 0)
+    return match_index > 0 and situation.commit_index - match_index <= _NEAR_ENTRIES
 
 
 def _no_quorum(condition: str, proposed: MemberList, situation: LeaderView) -> Refusal:

@@ -39,7 +39,7 @@ from sos.cluster.membership.verdicts import (
     candidate_of,
     count_members,
     done,
-    lost_disk_text,
+    lost_blobs_suffix,
     member_of,
     owner_of,
     refused,
@@ -87,12 +87,14 @@ def _judge_role(name: str, role: Role, situation: LeaderView) -> Verdict:
             return working(BEING_APPLIED)
         voters = len(situation.members.voters)
         count = "1 voter" if voters == 1 else f"{voters} voters"
-        return done(f"{name} is {ROLE_NAMES[role]}; the cluster has {count}{_margin(voters)}")
+        return done(
+            f"{name} is {ROLE_NAMES[role]}; the cluster has {count}{_tolerance_suffix(voters)}"
+        )
     step = change_role(member, role, situation)
     if isinstance(step, Refusal):
         return refused(step.reason) if situation.may_change else working(BEING_APPLIED)
     if isinstance(step, Wait):
-        return stuck(step.reason, step) if step.needs_person else working(step.reason, step)
+        return stuck(step.reason, step) if step.needs_operator else working(step.reason, step)
     return working(step.why, step)
 
 
@@ -165,17 +167,17 @@ def _unlisted(name: str, situation: LeaderView) -> Verdict:
 
 
 def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
-    """Evaluate a replacement, which adds the new member in the old one's role, and removes that.
+    """Evaluate a replacement: add the new member with the old member's role, then remove the old.
 
-    An old member that is gone for good is removed as soon as the new one votes. Otherwise a cluster
-    of three would need three of four members during the whole resync, and one more failure would
-    stop it.
+    An old member that is gone for good is removed as soon as the new member votes. Otherwise a
+    cluster of three would need three of four members during the whole resync, and one more failure
+    would stop it.
     """
     removal = _judge_removal(change, situation)
     is_rebuilding = was_wiped(change.name, situation)
     if member_of(situation, change.name) is None and not is_rebuilding:
-        is_new_in = member_of(situation, change.new) or was_wiped(change.new, situation)
-        if removal.answer.state is ChangeState.REFUSED or not is_new_in:
+        has_new_joined = member_of(situation, change.new) or was_wiped(change.new, situation)
+        if removal.answer.state is ChangeState.REFUSED or not has_new_joined:
             return _unlisted(change.name, situation)
     old = member_of(situation, change.name)
     new = member_of(situation, change.new)
@@ -205,24 +207,25 @@ def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
         if is_gone and new is not None and removal.step is not None:
             return removal
         if old and new and not is_gone and old.node not in situation.connected:
-            # Do not let the client give up, whatever delays the new member. The unreachable member
-            # enlarges every quorum until it is removed.
-            return replace(added, answer=replace(added.answer, needs_person=False))
+            # Keep the client waiting, even if the new member needs an operator. The unreachable
+            # member enlarges every quorum until it is removed, and the request expires without the
+            # client.
+            return replace(added, answer=replace(added.answer, needs_operator=False))
         return added
     if removal.answer.state is ChangeState.DONE:
-        lost = "" if new is None else lost_disk_text(NodeId(new.node), situation)
-        left = count_members(len(situation.members.members))
-        back = f"; {change.name} {_REJOINS}" if is_rebuilding else ""
+        lost_note = "" if new is None else lost_blobs_suffix(NodeId(new.node), situation)
+        remaining = count_members(len(situation.members.members))
+        rejoin_note = f"; {change.name} {_REJOINS}" if is_rebuilding else ""
         return done(
             f"{change.new} at {change.address} is a member, {change.name} is none: "
-            f"{left}{lost}{back}"
+            f"{remaining}{lost_note}{rejoin_note}"
         )
     if removal.answer.state is ChangeState.WORKING:
         # Show the resulting size. If the operator named an existing member by mistake, the command
         # only removes the old one.
-        left = count_members(sum(member is not old for member in situation.members.members))
+        remaining = count_members(sum(member is not old for member in situation.members.members))
         step = (
-            f"{change.new} is a member; without {change.name} there will be {left}: "
+            f"{change.new} is a member; without {change.name} there will be {remaining}: "
             f"{removal.answer.step}"
         )
         return replace(removal, answer=replace(removal.answer, step=step))
@@ -232,8 +235,8 @@ def _judge_replace(change: Change, situation: LeaderView) -> Verdict:
 def _joined_to_replace(old: Member, new: Member, situation: LeaderView) -> bool:
     """Return whether ``new`` may have joined to replace ``old``, that is, whether it joined later.
 
-    A rebuilt ``old`` has a recent join index only because of the rebuild. In that case the newest
-    of the other members qualifies, if it made the number of members even.
+    If ``old`` was wiped and rebuilt, its join index is recent and proves nothing. ``new`` then also
+    qualifies if it joined after all the other members and made the number of members even.
     """
     since = situation.since_index
     new_since = since.get(NodeId(new.node))
@@ -270,7 +273,7 @@ def _judge_removal(change: Change, situation: LeaderView) -> Verdict:
     return done(f"{name} is not a member; it {_REJOINS}")
 
 
-def _margin(voters: int) -> str:
+def _tolerance_suffix(voters: int) -> str:
     """Return a message suffix that says how many of ``voters`` may fail."""
     spare = (voters - 1) // 2
     return f", of which {spare} may fail" if spare else ", and stops if a voter fails"

@@ -33,7 +33,9 @@ def member_of(situation: LeaderView, name: str) -> Member | None:
 
 
 def candidate_of(situation: LeaderView, name: str) -> JoinCandidate | None:
-    return next((one for one in situation.candidates.values() if one.name == name), None)
+    return next(
+        (candidate for candidate in situation.candidates.values() if candidate.name == name), None
+    )
 
 
 def was_removed(name: str, situation: LeaderView) -> bool:
@@ -41,18 +43,19 @@ def was_removed(name: str, situation: LeaderView) -> bool:
 
 
 def owner_of(address: str, situation: LeaderView, *, other_than: str) -> str | None:
+    """Return the name of a member, except ``other_than``, that uses ``address`` for any port."""
     owners = (
-        m.name
-        for m in situation.members.members
-        if address in (m.address, m.blob_address, m.s3_address)
+        member.name
+        for member in situation.members.members
+        if address in (member.address, member.blob_address, member.s3_address)
     )
     return next((name for name in owners if name != other_than), None)
 
 
 def obstacle_suffix(members: MemberList, situation: LeaderView) -> str:
     """Return a message suffix that names those of ``members`` that cannot accept replicas."""
-    describe_obstacles = situation.describe_obstacles(members)
-    return f", but {describe_obstacles}" if describe_obstacles else ""
+    obstacles = situation.describe_obstacles(members)
+    return f", but {obstacles}" if obstacles else ""
 
 
 def count_members(members: int) -> str:
@@ -63,7 +66,7 @@ def names_of(nodes: list[NodeId]) -> str:
     return ", ".join(name_of(node) for node in nodes)
 
 
-def lost_disk_text(node: NodeId, situation: LeaderView) -> str:
+def lost_blobs_suffix(node: NodeId, situation: LeaderView) -> str:
     """Return a message suffix about the blobs that ``node`` lacks and no member can supply."""
     count = situation.blobs_lost.get(node)
     if not count:
@@ -92,6 +95,7 @@ def working(
     progress: Mapping[str, int] | None = None,
     eta_s: float | None = None,
 ) -> Verdict:
+    """Return the verdict for a change that is in progress."""
     return Verdict(
         answer=ChangeResponse(
             state=ChangeState.WORKING, step=step_text, progress=progress or {}, eta_s=eta_s
@@ -101,7 +105,8 @@ def working(
 
 
 def stuck(step_text: str, step: Wait | None = None) -> Verdict:
-    answer = ChangeResponse(state=ChangeState.WORKING, step=step_text, needs_person=True)
+    """Return the verdict for a change that cannot continue until an operator acts."""
+    answer = ChangeResponse(state=ChangeState.WORKING, step=step_text, needs_operator=True)
     return Verdict(answer=answer, step=step)
 
 
@@ -114,4 +119,5 @@ def refused(reason: str) -> Verdict:
 
 
 def leaving_of(situation: LeaderView) -> Member | None:
+    """Return the member that is marked as leaving, if any."""
     return next((member for member in situation.members.members if member.leaving), None)

@@ -23,13 +23,13 @@ _KNOWN_MAX: Final = 64  # Bounds memory use. Candidates are authenticated, but o
 
 @value()
 class JoinCandidate:
-    """A join candidate's announcement. ``asks`` means that it requests automatic promotion."""
+    """A join candidate's announcement."""
 
     node: NodeId
     address: str
     blob_address: str
     s3_address: str
-    asks: bool
+    requests_promotion: bool  # It asks to become a member without an operator.
     version: str
     level: int = LEVEL_BASE  # The feature level that its build supports.
     role: Role = Role.VOTER  # The role that it was started with.

@@ -377,8 +377,10 @@ class Join(Message, frozen=True, tag=8):
     @classmethod
     def of(cls, own: JoinCandidate) -> Join:
         addresses = (own.address, own.blob_address, own.s3_address)
-        asks_as_voter = own.asks and own.role is Role.VOTER
-        return cls(*addresses, asks_as_voter, own.version, own.level, own.role, own.asks)
+        asks_as_voter = own.requests_promotion and own.role is Role.VOTER
+        return cls(
+            *addresses, asks_as_voter, own.version, own.level, own.role, own.requests_promotion
+        )
 
     def candidate(self, node: NodeId) -> JoinCandidate:
         return JoinCandidate(
@@ -386,7 +388,9 @@ class Join(Message, frozen=True, tag=8):
             address=self.address,
             blob_address=self.blob_address,
             s3_address=self.s3_address,
-            asks=self.asks_as_voter if self.asks_in_role is None else self.asks_in_role,
+            requests_promotion=self.asks_as_voter
+            if self.asks_in_role is None
+            else self.asks_in_role,
             version=self.version,
             level=self.level,
             role=self.role,

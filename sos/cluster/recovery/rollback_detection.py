@@ -68,7 +68,7 @@ class RollbackDetector:
         self._name = name
         self._slowdown = slowdown
         self._needed: int | None = None  # The acknowledged index that a leader first reported.
-        self.has_all = False
+        self.has_acknowledged_entries = False
         self._spared = _Duration(clock)
         self._leaderless = _Duration(clock)
         self.accusers: frozenset[str] = frozenset()
@@ -82,7 +82,7 @@ class RollbackDetector:
         if self._needed is None and standing.follows_majority:
             self._needed = standing.acknowledged_index
         if self._needed is not None and standing.applied_index >= self._needed:
-            self.has_all = True
+            self.has_acknowledged_entries = True
         is_accused = bool(standing.accusers)
         follows = standing.follows_majority
         spared_s = self._spared.seconds(holds=follows and can_spare(self._name, standing.rows))
@@ -92,7 +92,7 @@ class RollbackDetector:
         )
         if not is_accused:
             return False
-        is_no_loss = not follows and not self.has_all
+        is_no_loss = not follows and not self.has_acknowledged_entries
         return (
             is_no_loss
             or spared_s >= _SPARED_S

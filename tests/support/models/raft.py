@@ -267,7 +267,7 @@ def join_candidate(who: Who, *, asks: bool, is_moved: bool = False) -> JoinCandi
         address=address_of(who[0], is_moved=is_moved),
         blob_address="",
         s3_address="",
-        asks=asks,
+        requests_promotion=asks,
         version="",
         level=LEVEL,
     )

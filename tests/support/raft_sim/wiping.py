@@ -98,7 +98,7 @@ class Rebuilder:
             address=self._addresses[node.partition("@")[0]],
             blob_address="",
             s3_address="",
-            asks=False,
+            requests_promotion=False,
             version="",
         )
 

@@ -51,7 +51,7 @@ def learner(name: str, *, asks: bool = False) -> dict[str, Any]:
         address=member.address,
         blob_address=member.blob_address,
         s3_address=member.s3_address,
-        asks=asks,
+        requests_promotion=asks,
         version="1",
     )
     connected = frozenset(map(node_id, ("n1", "n2", "n3", name)))

@@ -446,7 +446,7 @@ def _join_candidate(level: int = LEVEL_BASE) -> JoinCandidate:
         address="c:9300",
         blob_address="c:9301",
         s3_address="c:9000",
-        asks=True,
+        requests_promotion=True,
         version="0.0.9",
         level=level,
     )

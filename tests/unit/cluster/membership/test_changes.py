@@ -66,11 +66,11 @@ def test_stuck_addition_reports_that_writes_have_stopped() -> None:
 
     answer = evaluate_change(_add("n4"), situation).answer
 
-    assert answer.needs_person
+    assert answer.needs_operator
     assert "writes are refused" in answer.step
     assert "`sos member remove n4`" in answer.step
     alone = evaluate_change(_add("n4"), replace(situation, disk_low=low - {_node("n2")})).answer
-    assert alone.needs_person
+    assert alone.needs_operator
     assert "writes are refused" not in alone.step
 
 
@@ -168,7 +168,7 @@ def test_an_added_member_is_done_when_it_is_in_sync() -> None:
 def test_addition_reports_why_a_node_does_not_connect() -> None:
     """An unreachable node is waited for. A node of another cluster or key is refused."""
     situation = _situation("n1", "n2", "n3")
-    absent = Absent(address=_member("n4").address, why="not reachable: refused", is_hopeless=False)
+    absent = Absent(address=_member("n4").address, why="not reachable: refused", is_permanent=False)
     assert (
         evaluate_change(_add("n4"), situation).answer.step
         == "waiting for n4 at 10.0.0.4:7000 to connect"
@@ -176,7 +176,7 @@ def test_addition_reports_why_a_node_does_not_connect() -> None:
     answer = evaluate_change(_add("n4"), replace(situation, absent={"n4": absent})).answer
     assert answer.state is ChangeState.WORKING
     assert "not reachable" in answer.step
-    other = replace(absent, why="it belongs to another cluster", is_hopeless=True)
+    other = replace(absent, why="it belongs to another cluster", is_permanent=True)
     verdict = evaluate_change(_add("n4"), replace(situation, absent={"n4": other}))
     assert verdict.answer.state is ChangeState.REFUSED
     assert verdict.step is None
@@ -247,12 +247,12 @@ def test_removal_waits_for_a_stalled_disk_unless_it_removes_that_disk(leaving: s
 
 def test_removal_is_refused_if_the_last_member_has_unreadable_replicas() -> None:
     """The unreadable replicas may be intact, but that is unknown."""
-    reading = _situation("n1", "n2", look=RemovalCheckState(read_mib=7, eta_s=3.0))
+    reading = _situation("n1", "n2", removal_check=RemovalCheckState(read_mib=7, eta_s=3.0))
     answer = evaluate_change(_remove("n2"), reading).answer
     assert (answer.progress, answer.eta_s) == ({"MiB read": 7}, 3.0)
 
     verdict = evaluate_change(
-        _remove("n2"), replace(reading, look=RemovalCheckState(trouble="no memory"))
+        _remove("n2"), replace(reading, removal_check=RemovalCheckState(trouble="no memory"))
     )
 
     assert (verdict.answer.state, verdict.step) == (ChangeState.REFUSED, None)
@@ -264,7 +264,9 @@ def test_removal_names_a_last_member_without_space_for_repairs() -> None:
     """P16: the repairs wait for an operator."""
     look, low = RemovalCheckState(read_mib=7, unrepaired=3), frozenset({_node("n1")})
 
-    verdict = evaluate_change(_remove("n2"), _situation("n1", "n2", look=look, disk_low=low))
+    verdict = evaluate_change(
+        _remove("n2"), _situation("n1", "n2", removal_check=look, disk_low=low)
+    )
 
     assert isinstance(verdict.step, Wait)
     assert verdict.answer.step.endswith("before n2 leaves, but the disk of n1 is nearly full")
@@ -275,8 +277,8 @@ def test_removal_check_also_runs_for_unreachable_and_newly_last_members() -> Non
     """A rebooting member still has its replicas, and a third member may be lost after the mark."""
     due = RemovalCheckState(is_due=True)
     for situation, staying in (
-        (_away("n3", 0, look=due), {"n1", "n2"}),
-        (_situation("n1", "n3", leaving="n3", census=_census("n3"), look=due), {"n1"}),
+        (_away("n3", 0, removal_check=due), {"n1", "n2"}),
+        (_situation("n1", "n3", leaving="n3", census=_census("n3"), removal_check=due), {"n1"}),
     ):
         step = evaluate_change(_remove("n3"), situation).step
         assert isinstance(step, Wait)
@@ -718,7 +720,7 @@ def test_a_replacement_waits_for_a_new_member_that_lost_its_disk() -> None:
     rebuilding = _situation("n1", "n2", removals=removals, **_candidate("n4"))
     assert _proposed(_replace("n3", "n4"), rebuilding) == _list("n1", "n2", "n4")
     down = evaluate_change(_replace("n3", "n4"), _situation("n1", "n2", removals=removals)).answer
-    assert (down.needs_person, "waiting for n4" in down.step) == (True, True)
+    assert (down.needs_operator, "waiting for n4" in down.step) == (True, True)
     assert evaluate_change(_replace("n9", "n4"), rebuilding).answer.state is ChangeState.REFUSED
 
 
@@ -819,14 +821,14 @@ def test_mistyped_address_does_not_block_the_corrected_request() -> None:
     clock = _Clock()
     changes = PendingChange(clock=clock)
     situation = _situation("n1", "n2", "n3")
-    assert changes.ask(replace(_add("n4"), address="10.0.0.44:7000"), situation).needs_person
+    assert changes.ask(replace(_add("n4"), address="10.0.0.44:7000"), situation).needs_operator
     assert "it expires 2 s after" in changes.ask(_add("n4"), situation).reason
     clock.now = 3.0
     assert changes.ask(_add("n4"), situation).state is ChangeState.WORKING
 
 
 @pytest.mark.parametrize(
-    ("more", "needs_person"),
+    ("more", "needs_operator"),
     [
         ({"match_index": {}}, False),
         ({"unreached": {_node("n4"): ""}}, False),
@@ -837,11 +839,11 @@ def test_mistyped_address_does_not_block_the_corrected_request() -> None:
 )
 @pytest.mark.parametrize("change", [_add("n4"), _replace("n3", "n4")], ids=str)
 def test_steps_that_need_an_operator_are_flagged(
-    change: Change, more: dict[str, Any], needs_person: bool
+    change: Change, more: dict[str, Any], needs_operator: bool
 ) -> None:
     """A closed blob port, an old release or an absent node would make the command wait forever."""
     answer = evaluate_change(change, _situation("n1", "n2", "n3", **_candidate("n4") | more)).answer
-    assert (answer.state, answer.needs_person) == (ChangeState.WORKING, needs_person)
+    assert (answer.state, answer.needs_operator) == (ChangeState.WORKING, needs_operator)
 
 
 def test_repeated_change_is_reported_as_already_done() -> None:
@@ -1011,7 +1013,7 @@ def test_no_removal_begins_after_its_command_was_interrupted(change: Change) -> 
     changes = PendingChange(clock=clock)
     ready = _situation("n1", "n2", "n3", "n4")
     assert (
-        changes.ask(change, replace(ready, look=RemovalCheckState(is_due=True))).state
+        changes.ask(change, replace(ready, removal_check=RemovalCheckState(is_due=True))).state
         is ChangeState.WORKING
     )
 
@@ -1041,7 +1043,7 @@ def test_list_adopts_the_ports_that_a_member_announces() -> None:
         address=member.address,
         blob_address="10.0.0.2:7777",
         s3_address=member.s3_address,
-        asks=False,
+        requests_promotion=False,
         version="1",
     )
     situation = _situation("n1", "n2", "n3", relocated={_node("n2"): says})

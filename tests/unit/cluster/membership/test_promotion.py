@@ -40,7 +40,7 @@ def _candidate(name: str, *, address: str | None = None, asks: bool = False) -> 
         address=f"{name}:9300" if address is None else address,
         blob_address=f"{name}:9301",
         s3_address=f"{name}:9000",
-        asks=asks,
+        requests_promotion=asks,
         version="1",
     )
 
@@ -220,5 +220,5 @@ def test_loopback_and_other_addresses_do_not_mix(
         assert isinstance(step, ProposeList)
     else:
         assert isinstance(step, Wait)
-        assert step.needs_person
+        assert step.needs_operator
         assert expected in step.reason

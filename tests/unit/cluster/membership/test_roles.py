@@ -76,7 +76,7 @@ def test_older_leader_does_not_see_a_storage_node_ask_to_join():
     _, *fields = unpack(messages.Join.of(candidate).encode())
 
     assert messages.decode(pack([8, *fields])).candidate(candidate.node) == candidate
-    assert not messages.decode(pack([8, *fields[:6]])).candidate(candidate.node).asks
+    assert not messages.decode(pack([8, *fields[:6]])).candidate(candidate.node).requests_promotion
 
 
 def test_storage_nodes_are_in_no_majority():
