@@ -131,13 +131,12 @@ class FormationDriver:
         self._founder = founder
         self._clock = clock
         self._ids = ids
-        self._reports: dict[
-            str, FormationReport
-        ] = {}  # The last report of each connected peer, by name.
+        # The last report of each connected peer, by name.
+        self._reports: dict[str, FormationReport] = {}
         # The notices of connected peers that belong to a cluster.
         self._notices: dict[str, FormedNotice] = {}
         self._conflict_since: float | None = None
-        self._began = clock.monotonic()
+        self._started_at = clock.monotonic()
         self._failure: FatalStop | StartRefused | None = None
         self._changed = asyncio.Event()
 
@@ -166,7 +165,7 @@ class FormationDriver:
 
     # --- FormationHandler -------------------------------------------------------------------------
     def on_connected(self, claim: Claim, /) -> None:
-        # A node with a corrupt directory sends no notice, because its cluster may no longer exist.
+        # A node with a damaged directory sends no notice, because its cluster may no longer exist.
         if self._directory.is_formed:
             self._send_notice(claim.node)
         self._transport.send_formation(claim.node, encode(self._report()))
@@ -179,8 +178,9 @@ class FormationDriver:
         self._changed.set()
 
     def on_message(self, peer: str, payload: bytes, /) -> None:
-        """Handle a formation message. Raises: MessageRefused. Other failures are raised by
-        ``run``.
+        """Handle a formation message.
+
+        Raises: MessageRefused. Any other failure is stored, and ``run`` raises it.
         """
         message = decode(payload)
         try:
@@ -213,7 +213,7 @@ class FormationDriver:
                     raise StartRefused(lost_directory_message(founder, self._directory.path))
                 self._become_formed(self._make_record())
             return
-        if may_form(own, self._seen()):
+        if may_form(own, self._seed_states()):
             self._become_formed(self._record())
             return
         for notice in tuple(self._notices.values()):
@@ -224,15 +224,15 @@ class FormationDriver:
         if own.phase is Phase.EMPTY and not self._may_begin_cluster():
             return
         if all(self._obstacle_of(name) is None for name in self._others()):
-            number = round_to_propose(own, founder.names, self._seen())
+            number = round_to_propose(own, founder.names, self._seed_states())
             if number is not None:
                 self._prepare(number, self._make_record())
         if founder.name == founder.names[0]:
             self._ask_for_promises()
 
     def _may_begin_cluster(self) -> bool:
-        """Whether the members of an existing cluster have had time to dial, and none has."""
-        has_listened = self._clock.monotonic() - self._began >= self._founder.alone_s
+        """Whether an existing cluster's members have had time to dial this node, and none has."""
+        has_listened = self._clock.monotonic() - self._started_at >= self._founder.alone_s
         return has_listened and self._transport.dialed_by is None
 
     def _prepare(self, round_number: int, record: FormationRecord) -> None:
@@ -269,7 +269,7 @@ class FormationDriver:
             return
         if self._was_member() or self._founder.marked_disks:
             return
-        if not may_prepare(own, self._founder.names, self._seen(), peer, offer):
+        if not may_prepare(own, self._founder.names, self._seed_states(), peer, offer):
             return
         if (mismatch := master_key_mismatch(self._founder, record)) is not None:
             raise StartRefused(mismatch)
@@ -294,7 +294,7 @@ class FormationDriver:
         if self._is_epoch_unknown(notice):
             return False
         newest = max(other.epoch for other in (notice, *self._notices.values()))
-        if notice.epoch < newest or not may_join(own, formed, self._seen()):
+        if notice.epoch < newest or not may_join(own, formed, self._seed_states()):
             return False  # A peer that missed a recovery must not be followed into its old epoch.
         trouble = config_mismatch(self._founder, record)
         if trouble is not None:
@@ -304,9 +304,7 @@ class FormationDriver:
         return True
 
     def _is_epoch_unknown(self, notice: FormedNotice) -> bool:
-        """Whether the cluster was recovered, and this corrupt node cannot tell if it was
-        included.
-        """
+        """Whether there was a recovery, and this damaged node cannot tell if it was included."""
         return self._directory.damage is not None and notice.epoch > 0
 
     def _become_formed(self, record: FormationRecord, *, epoch: int = 0) -> None:
@@ -364,7 +362,7 @@ class FormationDriver:
         except PackingError as error:
             raise MessageRefused(f"not a formation record: {error}") from error
 
-    def _seen(self) -> dict[str, FormationState]:
+    def _seed_states(self) -> dict[str, FormationState]:
         """Return the states that the seed nodes reported. Other nodes have no part in formation."""
         return {
             name: report.state
@@ -389,9 +387,7 @@ class FormationDriver:
         )
 
     def _was_member(self) -> bool:
-        """Whether this node is a wiped member, which may rejoin its cluster but never form a new
-        one.
-        """
+        """Whether this node is a wiped member, which may rejoin but never form a new cluster."""
         return isinstance(self._directory.identity.formation, Empty) and not self._directory.is_new
 
     def _broadcast_report(self) -> None:
@@ -409,10 +405,13 @@ class FormationDriver:
     def obstacles(self) -> tuple[str, ...]:
         """Return what this node is waiting for, one line per peer."""
         if self._directory.damage is not None:
-            lost = [
+            recovered_peers = [
                 peer for peer, notice in self._notices.items() if self._is_epoch_unknown(notice)
             ]
-            return (damaged_message(self._directory.damage), *map(_unknown_epoch_message, lost))
+            return (
+                damaged_message(self._directory.damage),
+                *map(_unknown_epoch_message, recovered_peers),
+            )
         if self._was_member():
             return (
                 "this node came back as an empty member of its cluster: it is waiting for a "
@@ -423,7 +422,7 @@ class FormationDriver:
             return self._join_obstacles()
         obstacles = tuple(filter(None, map(self._obstacle_of, self._others())))
         if not obstacles and (claim := self._transport.dialed_by) is not None:
-            return (_sought_message(claim),)
+            return (_dialed_by_cluster_message(claim),)
         if self._founder.marked_disks:
             return (lost_directory_message(self._founder, self._directory.path), *obstacles)
         return obstacles
@@ -448,8 +447,8 @@ class FormationDriver:
     def _fail_if_misconfigured(self) -> None:
         """Raise StartRefused if waiting cannot help and no peer depends on this node's promise."""
         links = self._transport.status()
-        others = len(self._others()) or len(self._founder.join)
-        for code, what in (
+        peer_count = len(self._others()) or len(self._founder.join)
+        for code, advice in (
             (
                 RefusalCode.OTHER_KEY,
                 "the cluster key of this node differs from that of the others: give every node "
@@ -470,9 +469,9 @@ class FormationDriver:
             refused = [link for link in links if link.refusal is code]
             # Exit only if most peers disagree with this node. Otherwise the peer is the
             # misconfigured one, and this node waits for it.
-            if 2 * len(refused) > others and not any(link.connected for link in links):
+            if 2 * len(refused) > peer_count and not any(link.connected for link in links):
                 names = ", ".join(link.where for link in refused)
-                raise StartRefused(f"{what} ({names})")
+                raise StartRefused(f"{advice} ({names})")
         self._fail_on_conflict(links)
         if self._founder.only_joins or self._may_have_cluster():
             return
@@ -486,13 +485,16 @@ class FormationDriver:
             )
 
     def _may_have_cluster(self) -> bool:
-        """Whether the cluster may exist already. Its nodes' root keys can differ after a
-        rotation.
+        """Whether the cluster may already exist.
+
+        Different root keys are then no error, because the cluster may have rotated its keys.
         """
         if self._was_member() or self._notices or self._founder.marked_disks:
             return True
         has_heard_all = all(name in self._reports for name in self._others())
-        return not has_heard_all and self._clock.monotonic() - self._began < PEER_CONFLICT_S_MAX
+        return (
+            not has_heard_all and self._clock.monotonic() - self._started_at < PEER_CONFLICT_S_MAX
+        )
 
     def _fail_on_conflict(self, links: tuple[LinkStatus, ...]) -> None:
         conflicts = [link for link in links if link.refusal in _CONFLICTS]
@@ -511,7 +513,7 @@ class FormationDriver:
             raise StartRefused(f"{link.where}: {link.trouble}{advice}")
 
 
-def _sought_message(claim: Claim) -> str:
+def _dialed_by_cluster_message(claim: Claim) -> str:
     return (
         f"{claim.name} belongs to a cluster and is dialing this node, which therefore begins no "
         "new one and waits until a healthy member accepts it (their clocks must agree within 15 "

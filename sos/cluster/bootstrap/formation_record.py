@@ -37,10 +37,11 @@ class FormationConfig:
     join: tuple[str, ...] = ()
     alone_s: float = 0.0
     master_keys: KeyWrapper | None = None
-    # The path and cluster id of each used blob disk beside a new data directory. Such a node only
-    # joins that cluster.
+    # The path and cluster id of each blob disk that is already in use although the data directory
+    # is new. Such a node only joins that cluster, and never forms one.
     marked_disks: tuple[tuple[str, bytes], ...] = ()
-    # Whether the operator can choose another root pair, which the formation record does not show.
+    # The cluster's root keys may have been replaced by keys that the operator chose. The formation
+    # record cannot confirm such keys, so a mismatch is no error.
     may_change_root: bool = False
 
     @property
@@ -218,7 +219,7 @@ def config_mismatch(founder: FormationConfig, record: FormationRecord) -> str | 
 
 
 def lost_directory_message(founder: FormationConfig, data: str) -> str:
-    """Say why a node with marked disks and the new data directory ``data`` forms no cluster."""
+    """Return why a node with marked disks and the new data directory ``data`` forms no cluster."""
     path, cluster_id = founder.marked_disks[0]
     return (
         f"the data directory {data} is empty, but --blob-dir {path!r} belongs to cluster "

@@ -69,7 +69,8 @@ LOCK_NAME: Final = "lock"
 MARK_NAME: Final = "incarnation"
 RESTORING_NAME: Final = "restoring"  # This file exists until `sos restore` has finished.
 PARTS: Final = ("journal", "catalog", "blobs")
-OWN_FOLDERS: Final = (*PARTS, "quarantine", "tls")  # All that a node makes in its data directory.
+# Every folder that a node creates in its data directory.
+OWN_FOLDERS: Final = (*PARTS, "quarantine", "tls")
 INCARNATION_BYTES: Final = 8
 NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}")
 _MARK: Final = re.compile(rb"[0-9a-f]{16}\n")
@@ -110,7 +111,7 @@ class DataDirectory:
         """Like ``load``, but without completing an interrupted first start. This writes nothing."""
         found = read_identity(disk, path)
         if found is None:
-            _refuse_others_files(disk, path)
+            _refuse_unrelated_files(disk, path)
             return None
         if found.is_copy:
             raise StartRefused(
@@ -202,7 +203,7 @@ class DataDirectory:
 
     @property
     def damage(self) -> str | None:
-        """The corruption that this successor replaces, or None if it is not a pending successor.
+        """The damage that this successor replaces, or None if it is not a pending successor.
 
         A pending successor writes nothing to the disk.
         """
@@ -276,10 +277,10 @@ class DataDirectory:
         """Whether the part contains more than its mark. Raises: OSError."""
         part = self.part(name)
         names = self._disk.listing(part) if self._disk.exists(part) else []
-        return any(not one.startswith(MARK_NAME) for one in names)
+        return any(not file_name.startswith(MARK_NAME) for file_name in names)
 
     def corrupt_marks(self) -> list[str]:
-        """Return the paths of corrupt marks: malformed, or one digit away from this incarnation."""
+        """Return the paths of corrupt marks. See ``_is_corrupt``."""
         own = self._mark()
         found = []
         for name in self.wiped_parts():
@@ -297,7 +298,8 @@ class DataDirectory:
         """Finish an interrupted ``renew``, if any. Raises: StartRefused (no space), FatalStop."""
         formation = self._identity.formation
         is_renewed = isinstance(formation, Empty) and formation.returned is not None
-        if is_renewed and PARTS[-1] in self.wiped_parts():  # ``renew`` marks the last part last.
+        # ``renew`` marks the parts in order, so the renewal is complete once the last has its mark.
+        if is_renewed and PARTS[-1] in self.wiped_parts():
             self._complete_parts()
 
     def write_moved(self) -> None:
@@ -308,12 +310,16 @@ class DataDirectory:
         self._write(replace(self._identity, left_behind=0, knows_more=False))
 
     def write_knows_more(self) -> None:
-        """Block starts until an operator decides, because a majority lost entries that are here."""
+        """Record that this directory has acknowledged entries that a majority has lost.
+
+        The node then refuses to start until an operator decides what to keep.
+        """
         self._write(replace(self._identity, knows_more=True))
 
     def write_recovered(self, *, epoch: int, members: bytes, repaired: int = 0) -> None:
-        """Start a new epoch with the encoded list ``members``. ``Identity`` explains
-        ``repaired``.
+        """Start a new epoch with the encoded list ``members``.
+
+        See ``Identity`` for ``repaired``.
         """
         assert epoch > self._identity.epoch
         self._write(
@@ -344,7 +350,10 @@ class DataDirectory:
         self._write(replace(self._identity, left_behind=epoch))
 
     def allow_checkpoints(self) -> None:
-        """Make older releases refuse this incarnation. Only this write may use another thread."""
+        """Record that the catalog may have checkpoints, so that older releases refuse to open it.
+
+        This is the only write that may be called from another thread.
+        """
         with self._writing:
             self._write(replace(self._identity, allows_checkpoints=True))
 
@@ -362,15 +371,19 @@ class DataDirectory:
         self._write(replace(self._identity, formation=prepared))
 
     def write_formed(self, *, cluster_id: bytes, record: bytes, epoch: int = 0) -> None:
-        """Become a node of this cluster in ``epoch``. This must precede any vote or
-        acknowledgement.
+        """Become a node of this cluster in ``epoch``.
+
+        Call this before any vote or acknowledgement.
         """
         formed = Formed(cluster_id=cluster_id, record=record)
         if self._identity.formation == formed:
             return
         assert not isinstance(self._identity.formation, Formed), "the formed state is final"
         if _cluster_of(self._identity.formation) not in (b"", cluster_id):
-            try:  # The new cluster's catalog names none of the kept blobs, so GC would delete them.
+            # The node joins another cluster than the one whose blobs it kept. The new catalog
+            # references none of them, so garbage collection would delete them unless the quarantine
+            # is marked.
+            try:
                 quarantine.mark_only_copies(self._disk, self._path)
             except OSError as error:
                 raise _io_error(self._path, error) from error
@@ -397,7 +410,8 @@ class DataDirectory:
             self._identity = identity
             return
         with self._writing:
-            if self._identity.allows_checkpoints:  # ``identity`` may predate that write.
+            # The caller may have built ``identity`` before another thread set this flag.
+            if self._identity.allows_checkpoints:
                 identity = replace(identity, allows_checkpoints=True)
             self._replace_file(identity)
 
@@ -427,7 +441,9 @@ class DataDirectory:
             for name in PARTS:
                 if self._read_mark(name) == self._mark():
                     continue
-                if formation.returned is None or not self._keep(name, formation.returned):
+                if formation.returned is None or not self._keep_or_quarantine(
+                    name, formation.returned
+                ):
                     self._refuse_content(name)
                     self._empty_part(name)
                 write_file(self._disk, self.part(name), MARK_NAME, self._mark())
@@ -435,9 +451,10 @@ class DataDirectory:
         except OSError as error:
             raise _io_error(self._path, error) from error
 
-    def _keep(self, name: str, returned: PreviousIncarnation) -> bool:
-        """Quarantine an old part. Returns True instead for the old incarnation's blobs, which
-        stay.
+    def _keep_or_quarantine(self, name: str, returned: PreviousIncarnation) -> bool:
+        """Return True if the part is kept, which only the old incarnation's blobs are.
+
+        Any other existing part is moved into quarantine.
         """
         old = f"{returned.incarnation}\n".encode()
         if not self._disk.exists(self.part(name)):
@@ -452,8 +469,9 @@ class DataDirectory:
         return False
 
     def _refuse_content(self, name: str) -> None:
-        """Raise StartRefused if the part has content. An interrupted start leaves only a partial
-        mark.
+        """Raise StartRefused if the part has content.
+
+        An interrupted start leaves at most a partial mark, which does not count as content.
         """
         if self.has_content(name):
             raise StartRefused(
@@ -498,7 +516,7 @@ def damaged_message(why: str) -> str:
 
 
 def is_unfinished_restore(disk: Disk, path: str) -> bool:
-    """Whether ``path`` is reserved for `sos restore`, and this process is no part of it."""
+    """Whether `sos restore` has reserved ``path``, and this process does not belong to it."""
     return disk.exists(os.path.join(path, RESTORING_NAME)) and INSIDE_RESTORE not in os.environ
 
 
@@ -522,8 +540,9 @@ def lock_directory(disk: Disk, path: str) -> Lock:
 
 
 def lock_stopped(disk: Disk, path: str) -> Lock:
-    """Lock a stopped node's directory, leaving any other directory untouched. Raises:
-    StartRefused.
+    """Lock a stopped node's directory. No lock file is created in any other directory.
+
+    Raises: StartRefused.
     """
     if disk.is_directory(path or "."):
         try:
@@ -557,12 +576,13 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
     """
     file_path = os.path.join(path, IDENTITY_NAME)
     if not disk.exists(file_path):
-        _refuse_foreign_content(disk, path)
+        _refuse_parts_without_identity(disk, path)
         return None
     try:
         file = disk.open(file_path)
         try:
-            data, own = file.pread(file.size(), 0), file.identity()
+            data = file.pread(file.size(), 0)
+            own = file.identity()
         finally:
             file.close()
         # A crash may have left a rename unsynced, and this node now relies on it.
@@ -580,10 +600,13 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
 
 
 def _is_in_place(path: str, recorded: FileIdentity, own: FileIdentity) -> bool:
-    """Whether a directory whose inode numbers do not last is still where its node wrote it.
+    """Return whether the directory is still where its node wrote the identity file.
 
-    An earlier release records no location. A node writes its marks before its identity, so a mark
-    with a later change time shows a copy then.
+    This applies only to file systems whose inode numbers are not stable.
+
+    An earlier release recorded no location, so the file times decide instead. A node writes its
+    marks before it last writes its identity. A mark whose change time is later than the identity's
+    modification time was therefore created by copying.
     """
     if not own.location:
         return False
@@ -598,27 +621,34 @@ def _is_in_place(path: str, recorded: FileIdentity, own: FileIdentity) -> bool:
 
 
 def _is_self_contained(disk: Disk, path: str, identity: Identity) -> bool:
-    """Whether an outdated copy could neither vote twice nor garbage-collect blobs elsewhere."""
+    """Return whether it would be harmless if this directory were an outdated copy.
+
+    That is so if the node could not vote a second time, and has no blob disks from which it could
+    garbage-collect newer blobs.
+    """
     is_only_voter = OnlyMember(disk, path).is_marked or identity.formation == Empty()
     has_blob_disks = disk.exists(os.path.join(path, RECORD_NAME))
     return is_only_voter and not has_blob_disks and not PeerBoots.load(disk, path).highest
 
 
-def _refuse_foreign_content(disk: Disk, path: str) -> None:
+def _refuse_parts_without_identity(disk: Disk, path: str) -> None:
     """Refuse marked parts without an identity file. Only an operator may discard that journal."""
-    left = [part for part in PARTS if _read_mark(disk, path, part) is not None]
-    if left:
+    marked_parts = [part for part in PARTS if _read_mark(disk, path, part) is not None]
+    if marked_parts:
         raise StartRefused(
-            f"{path} has {', '.join(left)} but no identity file: restore the file, or choose "
-            "another --data",
+            f"{path} has {', '.join(marked_parts)} but no identity file: restore the file, or "
+            "choose another --data",
             exit_code=EXIT_DAMAGE,
             advice=REJOIN_ADVICE,
             separator="; ",
         )
 
 
-def _refuse_others_files(disk: Disk, path: str) -> None:
-    """Refuse unrelated files, which a first start would delete. SOS writes its identity first."""
+def _refuse_unrelated_files(disk: Disk, path: str) -> None:
+    """Refuse files that SOS did not create, because a first start would delete them.
+
+    SOS writes its identity first, so any file in a directory without an identity is not its own.
+    """
     for part in (os.path.join(path, name) for name in PARTS):
         if disk.exists(part) and (not disk.is_directory(part) or disk.listing(part)):
             raise StartRefused(
@@ -635,13 +665,18 @@ def _read_mark(disk: Disk, path: str, part: str) -> bytes | None:
 
 
 def _is_corrupt(mark: bytes | None, own: bytes) -> bool:
+    """Return whether ``mark`` is malformed, or differs from ``own`` in exactly one character.
+
+    Incarnations are random, so a mark that is so similar is corrupt, and not another incarnation's.
+    """
     return mark is not None and (not _MARK.fullmatch(mark) or sum(map(ne, mark, own)) == 1)
 
 
 def any_mark(disk: Disk, path: str) -> str:
     """Return the incarnation that the parts' marks name, or "" if none is readable."""
     marks = [_read_mark(disk, path, part) for part in reversed(PARTS)]
-    return next((m.decode().strip() for m in marks if m is not None and _MARK.fullmatch(m)), "")
+    valid = (mark for mark in marks if mark is not None and _MARK.fullmatch(mark))
+    return next((mark.decode().strip() for mark in valid), "")
 
 
 def _was_formed(formation: Formation) -> bool:

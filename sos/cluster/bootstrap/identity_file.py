@@ -16,7 +16,8 @@ _VERSION: Final = 1
 _VERSION_LATER: Final = 2
 # Written with ``left_behind`` or ``knows_more``, for the same reason.
 _VERSION_LEFT_BEHIND: Final = 3
-# An older release would open a crashed catalog without rolling it back.
+# Written with ``allows_checkpoints``. An older release would open a crashed catalog without rolling
+# it back.
 _VERSION_CHECKPOINTS: Final = 4
 
 
@@ -40,7 +41,7 @@ class PreviousIncarnation:
 
 @value()
 class Empty:
-    """This incarnation has promised nothing yet."""
+    """This incarnation has not promised to form a cluster, and belongs to none."""
 
     returned: PreviousIncarnation | None = None
 

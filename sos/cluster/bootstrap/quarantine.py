@@ -132,7 +132,9 @@ def move_to_quarantine(disk: Disk, path: str, *, name: str, part: str, why: str)
     if not disk.exists(os.path.join(directory, WHY_NAME)):
         if _marks_only_copy(why):
             write_file(disk, directory, _ONLY_COPY_NAME, b"")
-        if earlier := [os.fsencode(one) for one in disk.listing(quarantine) if one != name]:
+        if earlier := [
+            os.fsencode(other_name) for other_name in disk.listing(quarantine) if other_name != name
+        ]:
             write_file(disk, directory, _EARLIER_NAME, b"\n".join(earlier))
         write_file(disk, directory, WHY_NAME, f"{why}\n".encode())
     target = os.path.join(directory, part)
@@ -167,7 +169,7 @@ def list_entries(disk: Disk, path: str) -> tuple[QuarantineEntry, ...]:
 
 def has_only_copy(disk: Disk, path: str) -> bool:
     """Return whether a quarantined catalog has writes that no other has. Raises: OSError."""
-    return any(aside.is_only_copy for aside in list_entries(disk, path))
+    return any(quarantined.is_only_copy for quarantined in list_entries(disk, path))
 
 
 def mark_only_copies(disk: Disk, path: str) -> None:
@@ -177,9 +179,9 @@ def mark_only_copies(disk: Disk, path: str) -> None:
     """
     # With a dangling link, garbage collection does not run anyway.
     with suppress(FileNotFoundError):
-        for aside in list_entries(disk, path):
-            if disk.is_directory(aside.path):
-                write_file(disk, aside.path, _ONLY_COPY_NAME, b"")
+        for quarantined in list_entries(disk, path):
+            if disk.is_directory(quarantined.path):
+                write_file(disk, quarantined.path, _ONLY_COPY_NAME, b"")
 
 
 def quarantine_name(wall_ms: int, incarnation: str) -> str:
@@ -188,9 +190,9 @@ def quarantine_name(wall_ms: int, incarnation: str) -> str:
     return f"{moment}-{incarnation or 'unknown'}"
 
 
-def made_ms(aside: QuarantineEntry) -> int | None:
+def made_ms(quarantined: QuarantineEntry) -> int | None:
     """Return the creation time in the directory's name, or None if an operator renamed it."""
-    moment = os.path.basename(aside.path).partition("-")[0]
+    moment = os.path.basename(quarantined.path).partition("-")[0]
     try:
         made = datetime.strptime(moment, _TIME_FORMAT).replace(tzinfo=UTC)
     except ValueError:
@@ -198,9 +200,9 @@ def made_ms(aside: QuarantineEntry) -> int | None:
     return int(made.timestamp() * 1000)
 
 
-def made_by(aside: QuarantineEntry) -> str:
+def made_by(quarantined: QuarantineEntry) -> str:
     """Return the incarnation in the directory's name."""
-    return os.path.basename(aside.path).partition("-")[2]
+    return os.path.basename(quarantined.path).partition("-")[2]
 
 
 def drop_oldest(disk: Disk, path: str) -> None:
@@ -208,25 +210,32 @@ def drop_oldest(disk: Disk, path: str) -> None:
 
     Call this only when the node is a member again, which means that it was rebuilt.
     """
-    asides = [one for one in list_entries(disk, path) if _is_deletable(disk, one)]
-    later = Counter(name for one in asides for name in _earlier(disk, one))
-    for aside in asides:
-        if aside.is_superseded or later[os.path.basename(aside.path)] >= KEPT:
-            remove_content(disk, aside.path)
-            disk.rmdir(aside.path)
+    deletable = [
+        quarantined for quarantined in list_entries(disk, path) if _is_deletable(disk, quarantined)
+    ]
+    # For each directory, the number of deletable directories that were created after it.
+    later_counts = Counter(
+        name for quarantined in deletable for name in _earlier(disk, quarantined)
+    )
+    for quarantined in deletable:
+        if quarantined.is_superseded or later_counts[os.path.basename(quarantined.path)] >= KEPT:
+            remove_content(disk, quarantined.path)
+            disk.rmdir(quarantined.path)
 
 
-def _is_deletable(disk: Disk, aside: QuarantineEntry) -> bool:
+def _is_deletable(disk: Disk, quarantined: QuarantineEntry) -> bool:
     """Return whether the directory may be deleted automatically.
 
     A directory is kept if it is an only copy, if an operator renamed it, or if it contains blobs,
     which may be the last replicas even after a rebuild.
     """
-    if aside.is_only_copy or made_ms(aside) is None:
+    if quarantined.is_only_copy or made_ms(quarantined) is None:
         return False
-    return "blobs" not in disk.listing(aside.path)
+    return "blobs" not in disk.listing(quarantined.path)
 
 
-def _earlier(disk: Disk, aside: QuarantineEntry) -> list[str]:
-    """Return the directories that existed before ``aside``. Older releases did not record them."""
-    return os.fsdecode(read_file(disk, os.path.join(aside.path, _EARLIER_NAME)) or b"").splitlines()
+def _earlier(disk: Disk, quarantined: QuarantineEntry) -> list[str]:
+    """Return the names of the directories that are older. Older releases did not record them."""
+    return os.fsdecode(
+        read_file(disk, os.path.join(quarantined.path, _EARLIER_NAME)) or b""
+    ).splitlines()

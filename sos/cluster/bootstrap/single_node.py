@@ -21,14 +21,17 @@ from sos.raft.member_list import MemberList
 
 
 def listen_duration_s(config: Config) -> float:
-    """Return how long an empty node listens for former peers. Without a cluster key it had none."""
+    """Return how long an empty node listens for former peers.
+
+    A node without a cluster key cannot have had peers, and does not listen.
+    """
     if config.node.single_process:  # It has no node port.
         return 0.0
     return config.test.alone_s if config.secrets.cluster_key or config.hosts else 0.0
 
 
 def check_directory(config: NodeConfig, directory: DataDirectory) -> None:
-    """Raise StartRefused if a node in one process would need peers to be rebuilt or formed."""
+    """Raise StartRefused if a single-process node would need peers to be rebuilt or formed."""
     formation = directory.identity.formation
     if directory.damage is not None:
         check_members(config, directory, ())
@@ -37,7 +40,7 @@ def check_directory(config: NodeConfig, directory: DataDirectory) -> None:
 
 
 def check_members(config: NodeConfig, directory: DataDirectory, nodes: Collection[str]) -> None:
-    """Raise StartRefused if a node in one process is not the only member."""
+    """Raise StartRefused if a single-process node is not the only member."""
     if config.single_process and set(nodes) != {directory.identity.node}:
         raise StartRefused(needs_supervisor(f"{config.data} belongs to a cluster, which"))
 
@@ -50,7 +53,9 @@ def warnings(config: NodeConfig, members: MemberList) -> list[str]:
     listen = str(config.listen)
     # Loopback is the default address, as when --seeds was left out, so suggest the listed address.
     if is_loopback(listen):
-        listen = next((one.address for one in members.members if one.name == config.name), listen)
+        listen = next(
+            (member.address for member in members.members if member.name == config.name), listen
+        )
     return [
         f"the command line of {config.name} names nobody else: if it lost its disk and started "
         f"before the others, it would begin a new, empty cluster; start it with `--join {others} "

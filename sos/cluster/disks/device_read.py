@@ -1,11 +1,11 @@
-"""Reads from the device behind a directory, and says whether the read got past every cache.
+"""Reads from the device behind a directory, and reports whether the read bypassed every cache.
 
 An idle node makes no other request, so only this read can reveal a failed disk. It needs no stored
-data, and ends with one byte of a file whose pages were evicted.
+data: it evicts the pages of a file, and then reads one byte of that file.
 
-Linux counts the blocks that each thread reads from a device, which is the evidence. On ext4 and
-XFS, any small file will do. Btrfs keeps a small file inside its cached metadata, so a larger file
-is created there, with random bytes that no compression can shrink.
+Linux counts the blocks that each thread reads from a device, and that counter is the evidence. On
+ext4 and XFS, any small file will do. Btrfs keeps a small file inside its cached metadata, so a
+larger file is created there, with random bytes that no compression can shrink.
 """
 
 from __future__ import annotations
@@ -23,12 +23,14 @@ from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import is_disk_fault
 from sos.host.storage.read_counter import HAS_READ_COUNTER, blocks_read
 
-PROBE_FILE: Final = f"{PINS}/read-probe"  # In a blob directory. Every release ignores it there.
+# Relative to a blob directory. Every release ignores the file at this path.
+PROBE_FILE: Final = f"{PINS}/read-probe"
 _PROBE_BYTES: Final = 128 * 1024  # Btrfs inlines at most one sector, which has up to 64 KiB.
-_FREE_BYTES_MIN: Final = MIB  # The journal and the catalog need the last blocks more.
+# The probe file must not take the last free blocks from the journal and the catalog.
+_FREE_BYTES_MIN: Final = MIB
 _ATTEMPTS: Final = 3  # Another gateway's probe can refill the page between eviction and read.
-# These answer from a cache that SOS cannot evict, of their own or of a server. Some of them count
-# such a read as if it came from a device.
+# These file systems answer from their own cache or a server's, which SOS cannot evict. Some of them
+# count such a read as if it came from a device.
 _CACHING_KINDS: Final = frozenset(
     {"zfs", "fuse", "fuseblk", "virtiofs", "9p", "nfs", "nfs4", "cifs", "smb3", "ceph"}
 )
@@ -47,7 +49,10 @@ def read_from_device(record: str, blobs: str, kind: str) -> bool:
 
 
 def _read_probe_file(blobs: str) -> bool:
-    """A disk that cannot take the file has not failed. It gets the file from a later call."""
+    """Read the probe file, after creating it if needed. Return whether that reached a device.
+
+    A disk that is too full for the file has not failed. A later call creates the file.
+    """
     path = f"{blobs}/{PROBE_FILE}"
     try:
         if not _is_complete(path):
@@ -58,7 +63,8 @@ def _read_probe_file(blobs: str) -> bool:
         return _reaches_device(path, _PROBE_BYTES - 1)
     except OSError as error:
         if is_disk_fault(error):
-            with suppress(OSError):  # One bad sector in this file must not fail the disk for good.
+            # Delete the file, so that one bad sector in it does not fail every later probe.
+            with suppress(OSError):
                 remove_file(path)
             raise
         if is_shortage(error):
@@ -74,7 +80,7 @@ def _is_complete(path: str) -> bool:
 
 
 def _write_probe_file(path: str) -> None:
-    """Any random bytes will do, so several gateways may write at once."""
+    """Fill the file with random bytes. Its content is irrelevant, so concurrent writes are safe."""
     descriptor = files.open_file(anchored(path), os.O_WRONLY | os.O_CREAT)
     try:
         os.write(descriptor, os.urandom(_PROBE_BYTES))

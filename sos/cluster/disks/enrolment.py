@@ -60,7 +60,7 @@ def inspect(path: str, *, node: str, cluster: str | None) -> Marker | None:
 
 
 def other_owner(marker: Marker, *, node: str, cluster: str | None) -> str | None:
-    """Say whose disk this is, unless it belongs to ``node``."""
+    """Describe the owner of the disk, or return None if the disk belongs to ``node``."""
     if cluster not in (None, marker.cluster):
         return f"belongs to node {marker.node} of another cluster"
     return None if marker.node == node else f"belongs to node {marker.node}"
@@ -81,8 +81,14 @@ def enrol(
     ``claimable``: a copied data directory may come with copied disks. Raises: DiskRefused.
     """
     marker = inspect(path, node=record.node, cluster=record.cluster)
-    known = next((d for d in record.disks if marker and d.disk_id == marker.disk_id), None)
-    others = [d.path for d in record.disks if d.use.is_read and d.path != path and d is not known]
+    known = next(
+        (listed for listed in record.disks if marker and listed.disk_id == marker.disk_id), None
+    )
+    others = [
+        listed.path
+        for listed in record.disks
+        if listed.use.is_read and listed.path != path and listed is not known
+    ]
     if (problem := unusable_name(path) or overlap(path, others, data)) is not None:
         raise DiskRefused(problem)
     if known is not None:
@@ -105,7 +111,7 @@ def enrol(
 
 def with_disk(record: DiskRecord, disk: KnownDisk) -> DiskRecord:
     """Return the record with ``disk`` in place of the entry that has its id, or else added."""
-    disks = {one.disk_id: one for one in (*record.disks, disk)}
+    disks = {known.disk_id: known for known in (*record.disks, disk)}
     return replace(record, disks=tuple(disks.values()))
 
 
@@ -125,7 +131,7 @@ def _make_directories(path: Path) -> None:
 
 # --- at the start of a node -----------------------------------------------------------------------
 def load_record(data: str) -> DiskRecord | None:
-    """Raises: StartRefused, OSError."""
+    """Read the record of disks, or return None if there is none. Raises: StartRefused, OSError."""
     try:
         return read_record(data)
     except Corruption as error:

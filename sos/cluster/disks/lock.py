@@ -20,14 +20,14 @@ class DiskLock:
 
     def __init__(self) -> None:
         self._held: tuple[int, os.stat_result] | None = None
-        self._mutex = threading.Lock()  # It is never held during I/O.
+        self._mutex = threading.Lock()  # This mutex is never held during I/O.
 
     @property
     def is_held(self) -> bool:
         return self._held is not None
 
     def acquire(self, path: str) -> bool:
-        """Lock the directory that is now at ``path``. Return False if it has another holder.
+        """Lock the directory that is now at ``path``. Return False if it is locked elsewhere.
 
         This blocks while the disk hangs. Raises: OSError.
         """
@@ -52,7 +52,9 @@ class DiskLock:
             return
         with suppress(OSError):
             files.unlock(before[0])
-        try:  # The last close completes a lazy unmount, which waits for the disk.
+        # Close in a thread, because the last close completes a lazy unmount, which waits for the
+        # disk.
+        try:
             threading.Thread(target=_close, args=(before[0],), name="disk", daemon=True).start()
         except RuntimeError:
             _close(before[0])
@@ -91,5 +93,6 @@ def _open_locked(path: str, *, may_write: bool = True) -> int | None:
 
 
 def _close(descriptor: int) -> None:
-    with suppress(OSError):  # Nothing was written through it.
+    # A failed close loses nothing, because nothing was written through the descriptor.
+    with suppress(OSError):
         os.close(descriptor)

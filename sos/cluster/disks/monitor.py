@@ -2,6 +2,9 @@
 
 The catalog knows nodes, not disks. When the disks in service change, the node only asks for a full
 inventory comparison, which finds exactly the replicas that were lost or have returned.
+
+Most probes only read cached metadata. A thorough probe also locks the disk and reads from the
+device. See ``probe``.
 """
 
 from __future__ import annotations
@@ -42,8 +45,9 @@ from sos.link.disk_waits import DiskWaits
 
 PROBE_S: Final = 0.5
 _THOROUGH_S: Final = 5.0
-# A gateway's long wait does not say which disk causes it, nor whether that disk hangs or only has a
-# long queue. The test read of a thorough probe tells, so it runs more often during such a wait.
+# The interval of thorough probes while a gateway waits long for a disk. That wait shows neither
+# which disk causes it, nor whether the disk hangs or only has a long queue. The test read of a
+# thorough probe shows both.
 _HURRIED_THOROUGH_S: Final = 1.0
 # A failed disk is tried again after this pause, which doubles with each failure.
 _RETRY_S: Final = 10.0
@@ -58,7 +62,7 @@ class _Watch:
     running: asyncio.Future[DiskUsage] | None = None  # A probe, which may hang.
     is_hung: bool = False  # Whether the last probe has timed out.
     thorough_at: float = -inf  # When the last thorough probe began.
-    waits: DiskWaits | None = None  # The lengths of the probes that did not end at once.
+    waits: DiskWaits | None = None  # The durations of the probes that did not end at once.
     sleep: SleepSchedule = field(default_factory=SleepSchedule)
     backoff: Backoff = field(default_factory=lambda: Backoff(_RETRY_S, _RETRY_S_MAX))
 
@@ -201,7 +205,7 @@ class DiskMonitor:
         return all(await asyncio.gather(*checks))
 
     async def check(self, disk_id: str, *, tests_write: bool = False) -> bool:
-        """Probe one disk, record whether it is lost or has returned, and return if it works."""
+        """Probe one disk, record its loss or return, and return whether it works."""
         async with self._checking[disk_id]:  # Two probes would compete for the disk's lock.
             works = await self._check(disk_id, tests_write=tests_write)
             self._release_if_unused(disk_id)
@@ -216,7 +220,7 @@ class DiskMonitor:
             usage = await self._probe(disk, watch, tests_write=tests_write)
             async with self.changing:
                 if self.find(disk_id) == disk:  # An operator may have changed the disk meanwhile.
-                    await self._judge(disk, watch, usage)
+                    await self._record_probe(disk, watch, usage)
         except (Shortage, OSError) as error:  # The next probe tries again.
             if not is_shortage(error) and not isinstance(error, DiskFull):
                 raise
@@ -225,12 +229,16 @@ class DiskMonitor:
         return not usage.state.is_lost and judged is not None and judged.fault is None
 
     async def _probe(self, disk: KnownDisk, watch: _Watch, *, tests_write: bool) -> DiskUsage:
+        """Run a probe in a thread, and return its result. A probe that hangs counts as a failure.
+
+        If the previous probe is still running, wait for that probe instead of starting another.
+        """
         now = asyncio.get_running_loop().time()
         hung_s = self._config.test.disk_hung_s
         may_sleep = self._config.node.let_disks_sleep
         may_wake = False
-        is_new = watch.running is None or watch.running.done()
-        if is_new:
+        starts_probe = watch.running is None or watch.running.done()
+        if starts_probe:
             prepares = tests_write or disk.fault is not None or watch.usage is None
             is_hurried = any(map(stretches_deadlines, self._gateway_waits_s()))
             period_s = _HURRIED_THOROUGH_S if is_hurried else _THOROUGH_S
@@ -257,15 +265,15 @@ class DiskMonitor:
                     may_wake=may_wake,
                 )
             )
-            is_trial = disk.fault is None or prepares
+            may_clear_fault = disk.fault is None or prepares
         else:
-            is_trial = False
+            may_clear_fault = False
         running = watch.running
         assert running is not None
         hung_s += spin_up_s(may_sleep=may_sleep)
         with suppress(TimeoutError):
             async with self._cpu.running_timeout(hung_s):
-                if is_new:
+                if starts_probe:
                     await self._time_if_slow(watch, running)
                 await asyncio.wait((running,))
         watch.is_hung = not running.done()
@@ -278,11 +286,14 @@ class DiskMonitor:
         if usage.is_unchecked is None and watch.usage is not None:
             usage = replace(usage, is_unchecked=watch.usage.is_unchecked)
         # Only a probe that began with a write test brings a failed disk back.
-        is_still_failed = disk.fault is not None and not is_trial and not usage.state.is_lost
+        is_still_failed = disk.fault is not None and not may_clear_fault and not usage.state.is_lost
         return _failed(disk, disk.reason) if is_still_failed else usage
 
     async def _time_if_slow(self, watch: _Watch, running: asyncio.Future[DiskUsage]) -> None:
-        """Timing a call wakes a thread, which the probes of an idle node should not do."""
+        """Measure the duration of a probe, unless it ends at once.
+
+        Timing a call wakes a thread, which the probes of an idle node should not do.
+        """
         await asyncio.wait((running,), timeout=PAUSE_RESOLUTION_S)
         if not running.done():
             waits = watch.waits = watch.waits or DiskWaits(self._clock, cpu=self._cpu)
@@ -296,10 +307,11 @@ class DiskMonitor:
         silent_s = waits.unfinished_s() - spin_up_s(may_sleep=self._config.node.let_disks_sleep)
         return silent_s >= spare_silent_s_max(waits.finished_s())
 
-    async def _judge(self, disk: KnownDisk, watch: _Watch, usage: DiskUsage) -> None:
+    async def _record_probe(self, disk: KnownDisk, watch: _Watch, usage: DiskUsage) -> None:
+        """Record a probe's result: take the disk out of service, or bring it back."""
         note = Path(failure_note(self.data, disk))
-        seems_sound = disk.fault is None and not usage.state.is_lost
-        if seems_sound and (reason := await asyncio.to_thread(_noted_failure, note)):
+        seems_healthy = disk.fault is None and not usage.state.is_lost
+        if seems_healthy and (reason := await asyncio.to_thread(_noted_failure, note)):
             usage = _failed(disk, reason)
         if usage.state.is_lost:
             has_new_cause = usage.state is DiskState.MISSING and usage.reason != disk.reason
@@ -314,14 +326,17 @@ class DiskMonitor:
             await self._store_owner(
                 replace(self.owner, claimable=self.owner.claimable - {disk.disk_id})
             )
-        if usage.device == known_volume(self.data).pool:  # The journal and the catalog need more.
+        # A disk that shares its space with the data directory keeps that directory's larger
+        # reserve, which the journal and the catalog need.
+        if usage.device == known_volume(self.data).pool:
             usage = replace(usage, reserve_bytes=self._home_reserve_bytes)
         changed = replace(disk, total_bytes=usage.total_bytes, reserve_bytes=usage.reserve_bytes)
         if disk.fault is not None or watch.usage is None:
             changed = replace(changed, mount_point=mount_point_of(disk.path))
         if disk.fault is not None:
             changed = replace(changed, fault=None, reason="", attachment=disk.attachment + 1)
-        # The size of a ZFS dataset changes all the time, which must not rewrite the record.
+        # Store the size only after the first probe and after a return. The size of a ZFS dataset
+        # changes constantly, and must not rewrite the record each time.
         if disk.fault is not None or watch.usage is None:
             await self.commit(with_disk(self.record, changed))
         watch.usage = replace(usage, reserve_bytes=(self.find(disk.disk_id) or disk).reserve_bytes)
@@ -330,7 +345,7 @@ class DiskMonitor:
             await asyncio.to_thread(remove_file, note)
 
     def retry_now(self, disk_id: str) -> None:
-        """Forget the failures of a disk, because an operator has asked for it."""
+        """Forget the failures of a disk, so that an operator's request probes it at once."""
         is_hung = self._watches.pop(disk_id, _Watch()).is_hung
         if is_hung and (task := self._tasks.get(disk_id)) is not None:
             task.cancel()

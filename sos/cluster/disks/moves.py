@@ -60,7 +60,11 @@ def count_blobs(path: str) -> tuple[int, int]:
 
 
 class DiskMoves:
-    """Runs one pass at a time, so that two passes never unlink the last two files of a blob."""
+    """Runs the passes over the disks, one at a time.
+
+    A blob may have a file on each of two disks. Two concurrent passes could each unlink one of them
+    as a duplicate of the other.
+    """
 
     def __init__(self, monitor: DiskMonitor, jobs: Jobs) -> None:
         self.progress: DrainProgress | None = None
@@ -74,7 +78,7 @@ class DiskMoves:
             self._task = asyncio.create_task(self._run(*due))
 
     def stop(self) -> None:
-        """End the current pass. The next one begins afresh."""
+        """Cancel the current pass. The next pass starts from the beginning."""
         if self._task is not None:
             self._task.cancel()
 
@@ -86,7 +90,11 @@ class DiskMoves:
                 return disk.path, disk.attachment, True
         if record.home is DiskState.DRAINING:
             return self._monitor.home, 0, True
-        returned = (d for d in record.disks if d.state is DiskState.ACTIVE and d.has_duplicates)
+        returned = (
+            candidate
+            for candidate in record.disks
+            if candidate.state is DiskState.ACTIVE and candidate.has_duplicates
+        )
         return next(((disk.path, disk.attachment, False) for disk in returned), None)
 
     async def _run(self, path: str, attachment: int, drains: bool) -> None:
@@ -95,7 +103,8 @@ class DiskMoves:
         try:
             await asyncio.sleep(_NOTICE_S)
             if drains:
-                with suppress(OSError):  # The probe judges the disk.
+                # The totals are only for display. The monitor's probe reports a failing disk.
+                with suppress(OSError):
                     totals = await in_thread(partial(count_blobs, path))
                     progress.blobs_total, progress.bytes_total = totals
             while self._due() == (path, attachment, drains):
@@ -137,7 +146,8 @@ class DiskMoves:
         return not drains or not found
 
     async def _step(self, path: str, after: str) -> MoveStep:
-        # Each step has a new slot, because a stopped pass may have left its step on a hung disk.
+        # Each step gets a new slot, because the step of a cancelled pass may still be running on a
+        # hung disk.
         step = await JobSlot[None, MoveStep](self._jobs).run(MoveBlobs(path, after))
         if isinstance(step, MoveStep):
             return step

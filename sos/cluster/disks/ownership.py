@@ -69,13 +69,16 @@ def load_owner(
     """
     try:
         with closing(disk.open(os.path.join(data, OWNER_NAME))) as file:
-            document, own = decode_document(file.pread(file.size(), 0)), file.identity()
+            document = decode_document(file.pread(file.size(), 0))
+            own = file.identity()
     except FileNotFoundError:
         return new_owner(None, incarnation=incarnation, ids=ids)
     if document is None or not msgspec.convert(document["file"], FileIdentity).matches(own):
         return new_owner(record, incarnation=incarnation, ids=ids)
     owner = msgspec.convert(document, Owner)
-    if owner.incarnation != incarnation:  # A rebuilt node has no outdated catalog.
+    # A rebuilt node gets a current catalog from its peers, so it may claim its disks again, even
+    # those that another directory has taken over.
+    if owner.incarnation != incarnation:
         return replace(owner, incarnation=incarnation, claimable=disk_ids(record))
     return owner
 
@@ -96,7 +99,8 @@ def disown_if_copied(disk: Disk, data: str, *, ids: IdSource) -> list[str]:
     identity file shows that it is a copy. Raises: StartRefused, FatalStop.
     """
     try:
-        found, record = read_identity(disk, data), read_record(data)
+        found = read_identity(disk, data)
+        record = read_record(data)
         if found is None or not found.is_copy or record is None:
             return []
         write_owner(disk, data, new_owner(record, incarnation=found.identity.incarnation, ids=ids))

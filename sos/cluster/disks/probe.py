@@ -27,7 +27,7 @@ from sos.host.storage.io_errors import is_caused_by_full_disk
 from sos.host.storage.volumes import Volume, volume_of
 
 _T = TypeVar("_T")
-_RESERVE_SHARE: Final = 32  # A small disk reserves this share of its size.
+_RESERVE_SHARE: Final = 32  # A small disk reserves its size divided by this number.
 TAKEN_OVER: Final = (
     "was taken over by another data directory of this node: start that directory instead, or run "
     "`sos disk add --take-back`, which loses the blobs that only that directory knows"
@@ -128,7 +128,7 @@ def probe(
 
 
 def _obstacle(found: Marker | None, claim: Claim) -> str | None:
-    """Say why the node must not use the directory that has the marker ``found``."""
+    """Return why the node must not use the directory with the marker ``found``, or None."""
     if found is None:
         return "its marker is not there, as after an unmount"
     if found != claim.marker:

@@ -52,7 +52,7 @@ class NodeDisks:
         self._ids = ids
         self._on_change = on_change
         self._seen_changes = monitor.changes
-        self._turn = asyncio.Lock()
+        self._request_lock = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         self._counting: dict[str, asyncio.Future[tuple[int, int]]] = {}
 
@@ -115,20 +115,22 @@ class NodeDisks:
         return next(row for row in self.list_all() if row.path == path)
 
     async def add(self, path: str, *, replaces: bool, takes_back: bool) -> DiskRow:
-        """Store new blobs in ``path``. ``replaces`` gives up the lost disk that was there.
+        """Start storing new blobs in ``path``.
 
-        ``takes_back`` accepts a disk that another data directory has taken over.
+        ``replaces`` gives up the lost disk that was at this path. ``takes_back`` accepts a disk
+        that another data directory has taken over.
         """
         monitor = self.monitor
-        async with self._turn:
+        async with self._request_lock:
             path = await self._known_spelling(path)
             if path == monitor.home:
                 async with self._changing():
                     await self.monitor.commit(replace(monitor.record, home=DiskState.ACTIVE))
                 return self._row_of(path)
-            if self._at(path) is not None:
+            if self._disk_at(path) is not None:
                 await self._follow_swap()
-            gate, before = self._feature_gate, self._at(path)
+            gate = self._feature_gate
+            before = self._disk_at(path)
             if (
                 not before
                 and max(gate.applied_level(), gate.supported_level()) < LEVEL_TRANSACTIONS
@@ -137,8 +139,8 @@ class NodeDisks:
             if before is None and len(monitor.record.disks) >= BLOB_DIRS_MAX:
                 raise Conflict(f"a node has at most {BLOB_DIRS_MAX} blob disks")
             try:
-                await _ask(partial(self._check_owner, path, takes_back=takes_back))
-                disk = await _ask(partial(self._enrol, path, before, replaces=replaces))
+                await _run_on_disk(partial(self._check_owner, path, takes_back=takes_back))
+                disk = await _run_on_disk(partial(self._enrol, path, before, replaces=replaces))
             except DiskRefused as error:
                 raise Conflict(f"{path!r} {error}") from error
             async with self._changing():
@@ -214,14 +216,15 @@ class NodeDisks:
 
     async def drain(self, path: str) -> DiskRow:
         """Begin to move the disk's blobs to the other disks. Raises: NotFound."""
-        async with self._turn:
+        async with self._request_lock:
             row = self._row_of(await self._existing(path))
             if row.state in (DiskState.DRAINING, DiskState.DRAINED):
                 return row
             self._check_can_drain(row)
             await self._check_room(row.path)
             async with self._changing():
-                record, disk = self.monitor.record, self._at(row.path)
+                record = self.monitor.record
+                disk = self._disk_at(row.path)
                 if disk is None:
                     await self.monitor.commit(replace(record, home=DiskState.DRAINING))
                 else:
@@ -252,7 +255,7 @@ class NodeDisks:
                 f"disk{'' if path == self.monitor.home else f' or {self.monitor.home!r}'}"
             )
         room_bytes = sum(disk.room_bytes for disk in one_per_file_system(others))
-        # A move within one file system frees what it takes.
+        # A move within one file system frees as much space as it takes.
         is_shared = any(disk.device == source.device and disk.room_bytes for disk in others)
         if is_shared or source.used_bytes <= room_bytes:
             return
@@ -275,11 +278,11 @@ class NodeDisks:
             raise Conflict(f"{path!r} cannot be read: {error.strerror}") from error
 
     async def remove(self, path: str) -> DiskRow:
-        """Stop waiting for a lost disk. Raises: NotFound."""
-        async with self._turn:
+        """Give up a lost disk, or a drained disk with only quarantined files. Raises: NotFound."""
+        async with self._request_lock:
             path = await self._existing(path)
             async with self._changing():
-                disk = self._at(path)
+                disk = self._disk_at(path)
                 progress = self._moves.progress
                 if disk is None:
                     raise Conflict("the data directory cannot be removed, but it can be drained")
@@ -301,7 +304,7 @@ class NodeDisks:
         except OSError as error:
             raise Unavailable(f"the record of disks cannot be written: {error.strerror}") from error
 
-    def _at(self, path: str) -> KnownDisk | None:
+    def _disk_at(self, path: str) -> KnownDisk | None:
         return next((disk for disk in self.monitor.record.disks if disk.path == path), None)
 
     async def _known_spelling(self, path: str) -> str:
@@ -309,16 +312,18 @@ class NodeDisks:
         known = [self.monitor.home, *(disk.path for disk in self.monitor.record.disks)]
         if path in known:
             return path
-        return await _ask(lambda: next((one for one in known if is_same_path(one, path)), path))
+        return await _run_on_disk(
+            lambda: next((recorded for recorded in known if is_same_path(recorded, path)), path)
+        )
 
     async def _existing(self, path: str) -> str:
         known = await self._known_spelling(path)
-        if known != self.monitor.home and self._at(known) is None:
+        if known != self.monitor.home and self._disk_at(known) is None:
             raise NotFound(f"{path!r} is not a disk of this node: see `sos disk list`")
         return known
 
 
-async def _ask(work: Callable[[], _T]) -> _T:
+async def _run_on_disk(work: Callable[[], _T]) -> _T:
     try:
         async with asyncio.timeout(_ANSWER_S):
             return await in_thread(work)

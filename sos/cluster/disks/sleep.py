@@ -7,13 +7,15 @@ from typing import Final
 
 from sos.base.limits import SCRUB_PERIOD_S
 
-# A check is a request too. Without this pause, the checks of a disk would trigger each other.
+# The interval while the device has requests. A check is a request too, so without this pause the
+# checks of a disk would trigger each other.
 _BUSY_CHECK_S: Final = 600.0
-_IDLE_CHECK_S: Final = SCRUB_PERIOD_S + 3600.0  # A daily scrub wakes the disk before that.
+# The interval while the device is idle. The daily scrub normally wakes the disk earlier.
+_IDLE_CHECK_S: Final = SCRUB_PERIOD_S + 3600.0
 
 
 class SleepSchedule:
-    """A device is checked at the start, while it is awake anyway, and after a day at the latest."""
+    """Schedules a check at start-up, while the device is awake anyway, and at least daily."""
 
     def __init__(self) -> None:
         self.checked_at_ms: int | None = None  # The wall time of the last successful check.
@@ -21,7 +23,10 @@ class SleepSchedule:
         self._request_count: int | None = None
 
     def is_due(self, now: float, request_count: int | None) -> bool:
-        """Call this every few seconds, with the device's count of requests if it has one."""
+        """Return whether to check the device now. Call this every few seconds.
+
+        ``request_count`` is the device's counter of requests, or None if it has none.
+        """
         is_changed = request_count != self._request_count
         self._request_count = request_count
         if is_changed and request_count is None:  # The device was unplugged.

@@ -67,8 +67,8 @@ async def _ask_each(
 def follow_swapped_mounts(record: DiskRecord, markers: Mapping[str, Marker | None]) -> DiskRecord:
     """Exchange the paths of known disks that were mounted in each other's places."""
     for path, marker in markers.items():
-        expected = next(d for d in record.disks if d.path == path)
-        found = next((d for d in record.disks if record.marker_of(d) == marker), expected)
+        expected = next(disk for disk in record.disks if disk.path == path)
+        found = next((disk for disk in record.disks if record.marker_of(disk) == marker), expected)
         if markers.get(found.path) != marker:
             record = with_disk(record, _moved(expected, found.path))
             record = with_disk(record, _moved(found, path))
@@ -76,5 +76,8 @@ def follow_swapped_mounts(record: DiskRecord, markers: Mapping[str, Marker | Non
 
 
 def _moved(disk: KnownDisk, path: str) -> KnownDisk:
-    """The disk counts as missing until a probe finds it, so that the gateways open it afresh."""
+    """Return ``disk`` at a new path.
+
+    It counts as missing until a probe finds it, so that the gateways open it again.
+    """
     return replace(disk, path=path, fault=DiskState.MISSING, reason="its path has changed")

@@ -46,8 +46,8 @@ def plan_retirement(status: ClusterStatus, drive: MemberStatus, erasure: str | N
     ):
         raise Conflict(
             f"unreadable blobs cannot be converted from erasure {current_scheme}, which needs "
-            f"{current_scheme.total} working drives: put another failed drive back first, or mount an "
-            "empty one at its path if it is lost for good"
+            f"{current_scheme.total} working drives: put another failed drive back first, or "
+            "mount an empty one at its path if it is lost for good"
         )
     scheme = parse_scheme(erasure or status.replication.erasure)
     if scheme is not None and scheme.total > len(working):

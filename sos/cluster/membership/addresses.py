@@ -77,9 +77,8 @@ def follow(situation: LeaderView) -> Step | None:
             corrected = replace(corrected, address=announced.address)
         if corrected != member:
             why = (
-                f"{member.name} is at {corrected.address}, with blob address {corrected.blob_address} and S3 "
-                "address "
-                f"{corrected.s3_address}"
+                f"{member.name} is at {corrected.address}, with blob address "
+                f"{corrected.blob_address} and S3 address {corrected.s3_address}"
             )
             return ProposeList(members=situation.members.with_member(corrected), why=why)
     return None

@@ -231,7 +231,7 @@ class PeerDiscovery:
         )
 
     def _follows_majority(self) -> bool:
-        """Return whether this node has a live leader and is connected to a majority of the voters."""
+        """Return whether this node has a live leader and is connected to a majority."""
         connected = self._transport.connected()
         has_heard_leader = self._raft.leader_silent_s < self._slowdown.stretched(
             LEADER_SILENT_S_MAX
@@ -267,8 +267,8 @@ class PeerDiscovery:
         if not newer_members:
             return
         why = (
-            f"{min(newer_members)} became a member later, and serves without this node: its directory was "
-            "rolled back to an older state"
+            f"{min(newer_members)} became a member later, and serves without this node: its "
+            "directory was rolled back to an older state"
         )
         if len(names) > 1:
             raise FatalStop(why, exit_code=EXIT_DAMAGE)

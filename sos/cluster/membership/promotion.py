@@ -370,7 +370,8 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
     )
     if address_owner is not None:
         return Wait(
-            reason=f"{name} says that its address is {candidate.address}, which is that of {address_owner}",
+            reason=f"{name} says that its address is {candidate.address}, which is that of "
+            f"{address_owner}",
             needs_operator=True,
         )
     wildcard = next(

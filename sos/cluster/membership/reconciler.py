@@ -189,7 +189,7 @@ class MembershipReconciler:
         )
 
     def _note_broken_disks(self, present: Sequence[NodeId], compared: frozenset[NodeId]) -> None:
-        """Add members with a broken disk to ``_disk_broken``, and remove them once compared again."""
+        """Track each member with a broken disk until the disk is back and compared."""
         for node in present:
             if (storage := self._peers.storage(node)) is None:
                 continue

@@ -141,8 +141,9 @@ def _capacity_verdict(member: Member, rest: MemberList, situation: LeaderView) -
     if not lacking_bytes:
         return None
     return refused(
-        f"without {name} there would be too little room: {needed_bytes / MIB:,.1f} MiB must be copied, "
-        f"and {lacking_bytes / MIB:,.1f} MiB of that fit on no member; free disk space, {advice}"
+        f"without {name} there would be too little room: {needed_bytes / MIB:,.1f} MiB must be "
+        f"copied, and {lacking_bytes / MIB:,.1f} MiB of that fit on no member; free disk space, "
+        f"{advice}"
     )
 
 
@@ -304,8 +305,8 @@ def _sole_holder_verdict(member: Member, lost: int, situation: LeaderView) -> Ve
         )
     depend = "depend on" if situation.may_have_fragments else "are only on"
     text = (
-        f"{count} blobs {depend} {names_of([node, *others])}, which cannot be reached: {advice}; if "
-        f"the disk of {name} is lost for good, repeat this with `--lost {count}`"
+        f"{count} blobs {depend} {names_of([node, *others])}, which cannot be reached: {advice}; "
+        f"if the disk of {name} is lost for good, repeat this with `--lost {count}`"
     )
     if away_s < (MEMBER_GONE_S if member.leaving else situation.away_s_min):
         return working(text, Wait(reason=text))

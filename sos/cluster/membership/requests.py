@@ -176,9 +176,8 @@ class ChangeRequests:
             "nothing" if node is None else node or "something that is no node of this cluster"
         )
         return (
-            f"{change.name} runs, and {responder} answers at {change.address}: correct the address, or "
-            "first start "
-            f"{change.name} again with --listen {change.address}"
+            f"{change.name} runs, and {responder} answers at {change.address}: correct the "
+            f"address, or first start {change.name} again with --listen {change.address}"
         )
 
     async def _ask_leader(self, change: Change, access_key: str) -> ChangeResponse:

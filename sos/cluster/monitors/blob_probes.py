@@ -60,12 +60,10 @@ class BlobProbes:
         self._member_probes: dict[Member, _Probe] = {}
 
     def update(self, learners: Mapping[NodeId, JoinCandidate]) -> None:
-        """Probe each learner until it has answered once, and forget nodes that are no longer
-        learners.
-        """
+        """Probe each learner until it has answered once, and forget former learners."""
         self._learner_probes = {
-            one: self._learner_probes.get(one) or _Probe(JobSlot(self._jobs))
-            for one in learners.values()
+            learner: self._learner_probes.get(learner) or _Probe(JobSlot(self._jobs))
+            for learner in learners.values()
         }
         for learner, probe in self._learner_probes.items():
             if probe.error is not None:
@@ -76,7 +74,8 @@ class BlobProbes:
         """Probe these running members at once and then periodically, and forget all others."""
         now = self._clock.monotonic()
         self._member_probes = {
-            one: self._member_probes.get(one) or _Probe(JobSlot(self._jobs)) for one in members
+            member: self._member_probes.get(member) or _Probe(JobSlot(self._jobs))
+            for member in members
         }
         for member, probe in self._member_probes.items():
             if now >= probe.due_at:
@@ -96,24 +95,22 @@ class BlobProbes:
         probe.slot.start(job, ended)
 
     def unreached(self) -> dict[NodeId, str]:
-        """Return the error of each learner that has not answered. It is empty during the first
-        probe.
-        """
+        """Return the error of each learner that has not answered, or "" during its first probe."""
         return {
-            one.node: probe.error
-            for one, probe in self._learner_probes.items()
+            learner.node: probe.error
+            for learner, probe in self._learner_probes.items()
             if probe.error is not None
         }
 
     def confirmed_members(self) -> tuple[NodeId, ...]:
         """Return the members that have answered a probe since they were last connected."""
         probes = self._member_probes.items()
-        return tuple(NodeId(one.node) for one, probe in probes if probe.has_answered)
+        return tuple(NodeId(member.node) for member, probe in probes if probe.has_answered)
 
     def failing_ports(self) -> dict[str, str]:
         """Return the error of each member's blob address that keeps failing."""
         return {
-            one.blob_address: probe.error or ""
-            for one, probe in self._member_probes.items()
+            member.blob_address: probe.error or ""
+            for member, probe in self._member_probes.items()
             if probe.failures >= _FAILURES_MIN
         }

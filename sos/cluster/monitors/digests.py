@@ -37,8 +37,10 @@ class DigestMonitor:
         others = [NodeId(row.node) for row in members.members if row.node != self._node]
         reports = {node: self._peers.report(node) for node in others}
         voters = members.voters
-        fresh = [one for node, one in reports.items() if one is not None and node in voters]
-        check_digests(own, fresh, majority=members.majority)
+        voter_reports = [
+            report for node, report in reports.items() if report is not None and node in voters
+        ]
+        check_digests(own, voter_reports, majority=members.majority)
         before = self.diverged
         self.diverged = diverged_members(own, reports, self.diverged)
         for node, index in self.diverged.items():

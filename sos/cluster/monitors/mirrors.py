@@ -16,7 +16,7 @@ from sos.catalog.store.views import View
 from sos.cluster.health.mirror_types import LAG_S_MAX, MirrorStatus, RemoteMirror
 from sos.cluster.monitors.remote_mirrors import by_cluster, remote_mirrors
 
-# A refresh runs on Raft's event loop, so a long list is reused for a moment.
+# A refresh runs on Raft's event loop, so a list of more mirrors than this is cached briefly.
 _ALWAYS_READ_MAX: Final = 100
 _REUSE_S: Final = 2.0
 _REMOTE_REUSE_S: Final = 30.0
@@ -44,7 +44,7 @@ class MirrorMonitor:
         now_ms = self._clock.wall_ms()
         if len(self._statuses) <= _ALWAYS_READ_MAX or now_s - self._read_s >= _REUSE_S:
             with self._open_view() as view:
-                self._statuses = [mirror_status(view, each, now_ms) for each in mirrors(view)]
+                self._statuses = [mirror_status(view, mirror, now_ms) for mirror in mirrors(view)]
             self._read_s = now_s
         return self._statuses
 
@@ -59,12 +59,12 @@ class MirrorMonitor:
         return self._remote
 
     def _samples(self, read: _Reader) -> list[tuple[tuple[str, ...], float]]:
-        values = ((each.bucket, read(each)) for each in self._statuses)
+        values = ((status.bucket, read(status)) for status in self._statuses)
         return [((bucket,), value) for bucket, value in values if value is not None]
 
 
 def mirror_status(view: View, mirror: MirrorRecord, now_ms: int) -> MirrorStatus:
-    """Describe a mirror without its key. The source can influence the error's text."""
+    """Describe a mirror without its key. The error is sanitized, since the source can shape it."""
     base = None if mirror.bucket == ALL_BUCKETS else mirror.base
     lag_s = None if base is None else max(0, now_ms - base.seen_ms) // 1000
     staging = view.bucket(mirror.staging) if mirror.staging else None

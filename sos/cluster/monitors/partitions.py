@@ -1,7 +1,7 @@
 """Detects partial partitions: pairs of running members that cannot reach each other. Pure.
 
 Each member reports its connectivity to the leader, whose warnings all nodes show. The leader's own
-connections say nothing about those between followers, which are needed to elect report successor.
+connections say nothing about those between followers, which are needed to elect its successor.
 """
 
 from __future__ import annotations
@@ -24,9 +24,8 @@ class PartitionDetector:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._partitioned_since: dict[
-            tuple[str, str], float
-        ] = {}  # Keyed by the two members' names.
+        # Keyed by the names of the two members.
+        self._partitioned_since: dict[tuple[str, str], float] = {}
         self.warnings: list[str] = []
         # For each member, the names of the members whose blob ports it has not reached yet.
         self.untried: dict[str, list[str]] = {}
@@ -46,34 +45,40 @@ class PartitionDetector:
         holds their fresh connectivity reports, which older releases do not send.
         """
         now = self._clock.monotonic()
-        reported = [(one, reports[NodeId(one.node)]) for one in running if one.node in reports]
+        reported = [
+            (member, reports[NodeId(member.node)]) for member in running if member.node in reports
+        ]
         self.untried = {
-            one.node: [m.name for m in running if m.node != one.node and m.node not in report.tried]
-            for one, report in reported
+            member.node: [
+                other.name
+                for other in running
+                if other.node != member.node and other.node not in report.tried
+            ]
+            for member, report in reported
             if report.tried is not None
         }
         partitioned = {
-            (min(one.name, other.name), max(one.name, other.name))
-            for one, unreached in reported
+            (min(member.name, other.name), max(member.name, other.name))
+            for member, report in reported
             for other in running
-            if other.node in unreached.cores
+            if other.node in report.cores
         }
         self._partitioned_since = {
             pair: self._partitioned_since.get(pair, now) for pair in sorted(partitioned)
         }
-        voters = {one.name for one in running if one.is_voter}
+        voters = {member.name for member in running if member.is_voter}
         self.warnings = [
-            f"{one} and {other} have had no connection for {now - since:.0f} s, though both run"
-            f"{_ELECTION_RISK if {one, other} <= voters else ''}: restore the "
+            f"{first} and {second} have had no connection for {now - since:.0f} s, though both run"
+            f"{_ELECTION_RISK if {first, second} <= voters else ''}: restore the "
             "connection between their node ports; `sos status` on either shows the error"
-            for (one, other), since in self._partitioned_since.items()
+            for (first, second), since in self._partitioned_since.items()
             if now - since >= _PARTITION_S_MIN
         ]
         for target in running:
             port = target.blob_address
             errors = {
-                one.name: report.blob_ports[port]
-                for one, report in reported
+                member.name: report.blob_ports[port]
+                for member, report in reported
                 if port in report.blob_ports
             }
             if errors:
@@ -81,9 +86,7 @@ class PartitionDetector:
 
 
 def _closed_port(target: Member, errors: Mapping[str, str]) -> str:
-    """Describe a failing blob port. ``errors`` is keyed by the name of the member that probed
-    it.
-    """
+    """Describe a failing blob port. ``errors`` is keyed by the name of the probing member."""
     names = ", ".join(sorted(errors))
     return (
         f"{names} cannot reach the blob port of {target.name}, {target.blob_address} "

@@ -21,9 +21,11 @@ from sos.cluster.health.mirror_types import RemoteMirror
 from sos.service.catalog_access.lookups import CALLER_PREFIX, managed_key_id
 from sos.service.mirror.messages import WAIT_S_MAX
 
-_OVERDUE_S: Final = RENEWAL_S_MAX + WAIT_S_MAX + 10  # A renewal can wait for one long poll.
+_OVERDUE_S: Final = RENEWAL_S_MAX + WAIT_S_MAX + 10  # A renewal can be delayed by one long poll.
 _LATE_S: Final = 3 * RENEWAL_S_MAX
-_FORGOTTEN_MS: Final = 7 * 86_400_000  # A mirror that ends during an outage cannot say so.
+# A lease that was not renewed for this long is no longer shown. A mirror that is removed during an
+# outage cannot end its lease.
+_FORGOTTEN_MS: Final = 7 * 86_400_000
 _HOLDERS_MAX: Final = 4096
 _keys_by_holder: dict[str, str] = {}
 
@@ -33,8 +35,10 @@ def remote_mirrors(view: View, buckets: Iterable[BucketRecord], now_ms: int) -> 
     found = []
     for bucket in buckets:
         # A new key, or a mirror that was added again, has a later lease than the one it replaces.
-        latest = {one.mirror.partition("-")[0]: one for one in leases_of(view, bucket).leases}
-        # After a failover, the bucket follows its former mirror.
+        leases = leases_of(view, bucket).leases
+        latest = {lease.mirror.partition("-")[0]: lease for lease in leases}
+        # After a failover, this bucket mirrors its former mirror. Ignore the leases from before
+        # that.
         own = view.get(MIRRORS, bucket.name) if latest and bucket.is_mirror else None
         since_ms = max(now_ms - _FORGOTTEN_MS, 0 if own is None else own.created_ms)
         found += [
@@ -47,8 +51,8 @@ def remote_mirrors(view: View, buckets: Iterable[BucketRecord], now_ms: int) -> 
 
 def by_cluster(mirrors: list[RemoteMirror]) -> list[RemoteMirror]:
     """Return each cluster's most urgent mirror, without the names of its bucket and key."""
-    counts = Counter(one.cluster for one in mirrors)
-    worst = {one.cluster: one for one in sorted(mirrors, key=RemoteMirror.urgency)}
+    counts = Counter(mirror.cluster for mirror in mirrors)
+    worst = {mirror.cluster: mirror for mirror in sorted(mirrors, key=RemoteMirror.urgency)}
     return [
         structs.replace(worst[cluster], bucket="", access_key="", bucket_count=count)
         for cluster, count in sorted(counts.items())
@@ -90,7 +94,10 @@ def _describe(
 
 
 def _key_of(view: View, holder: AccessKeyId) -> str:
-    """A user's key holds its lease under a digest, which only a scan of the keys resolves."""
+    """Return the access key that holds a lease.
+
+    A user's key holds its lease under a digest, which only a scan of the keys can resolve.
+    """
     if not holder.startswith(CALLER_PREFIX):
         return shown_key(holder)
     if holder not in _keys_by_holder:

@@ -1,7 +1,7 @@
-"""Keeps the leader's census of the blobs current, and withholds one that is stale.
+"""Keeps the leader's census of the blobs current, and withholds a census that is stale.
 
-The leader's gateway counts in a background job, for which no request waits. The leader sends the
-result in its table, so that every node shows the same.
+The leader's gateway counts in a background job, so no request waits for it. The leader sends the
+result in its table, so that every node shows the same figures.
 """
 
 from __future__ import annotations
@@ -50,20 +50,21 @@ class UnderReplicationMonitor:
         self._storage = storage
         self._is_compared = is_compared
         self._index_samples: deque[tuple[float, int]] = deque(maxlen=_INDEX_SAMPLES)
-        self._duration_s = 0.0  # Of the last job.
+        self._duration_s = 0.0  # How long the last job took.
         self.reset()
 
     def reset(self) -> None:
-        self._latest = Census()  # It may be stale, so it proves nothing.
+        self._latest = Census()  # This may be stale. Decisions must use ``census``.
         self._begin(Scope(None, ()))
 
     def _begin(self, scope: Scope) -> None:
         self._job.cancel()
         self._scope = scope
-        self._counted_index = -1  # The applied index of ``_latest``, or -1 for another scope.
+        # The applied index of ``_latest``, or -1 until a census of this scope exists.
+        self._counted_index = -1
         self._current_at = -inf  # When ``_latest`` was last known to be current.
         self._recount_at = -inf
-        self._short_since = -inf  # Since when a blob has been under-replicated.
+        self._short_since = -inf  # The time since which some blob has been under-replicated.
         self._has_overdue_replicas = False
 
     @property
@@ -76,7 +77,7 @@ class UnderReplicationMonitor:
 
     @property
     def has_overdue_replicas(self) -> bool:
-        """Whether blobs other than the writes of the last seconds are under-replicated."""
+        """Whether some blob is under-replicated, apart from those written in the last seconds."""
         return self._has_overdue_replicas and bool(self.census.under_replicated)
 
     def zone_of(self, policy: PlacementPolicy, node: NodeId) -> str:
@@ -85,19 +86,20 @@ class UnderReplicationMonitor:
         return policy.node(name_of(node)).zone if storage is None else storage.zone
 
     def refresh(self, views: Sequence[MemberView]) -> Census:
-        """Discard the census if the members or the policy have changed, and return what is left."""
+        """Discard the census if the members or the policy have changed, and return ``census``."""
         with self._store.view() as catalog:
             policy = placement_policy(catalog)
             index = catalog.applied_index
-            leaving = {one.node for one in catalog.members() if one.leaving}
-            blobs = catalog.counters().blob_count
+            leaving = {member.node for member in catalog.members() if member.leaving}
+            blob_count = catalog.counters().blob_count
         members = tuple(
             CensusMember(
                 node=view.node,
                 zone=self.zone_of(policy, view.node),
                 leaving=view.node in leaving,
                 is_out=policy.node(name_of(view.node)).is_out,
-                # Under full replication, room changes no count.
+                # Under full replication, a full disk changes no count, so it must not change the
+                # scope.
                 is_full=view.is_disk_low and policy.is_placed,
                 is_reachable=view.is_connected,
                 is_compared=self._is_compared(view),
@@ -111,7 +113,7 @@ class UnderReplicationMonitor:
         missing = {view.node: view.blobs_missing for view in views}
         if index == self._counted_index:
             self._current_at = self._clock.monotonic()
-        elif census := census_from_counters(scope, blobs, missing):
+        elif census := census_from_counters(scope, blob_count, missing):
             self._accept(Counted(census, index))
         return self.census
 
@@ -123,12 +125,14 @@ class UnderReplicationMonitor:
         scope = self._scope
         self._index_samples.append((now, index))
         job = TakeCensus(scope)
-        staying = {name_of(one.node): one.node for one in scope.members if not one.leaving}
+        staying = {
+            name_of(member.node): member.node for member in scope.members if not member.leaving
+        }
         if scope.is_placed and to_remove in staying:
             room_bytes = {
-                one.node: 0 if one.is_full else report.room_bytes
-                for one in scope.members
-                if (report := self._storage(one.node)) is not None
+                member.node: 0 if member.is_full else report.room_bytes
+                for member in scope.members
+                if (report := self._storage(member.node)) is not None
             }
             job = TakeCensus(scope, staying[to_remove], room_bytes)
         else:
@@ -139,10 +143,12 @@ class UnderReplicationMonitor:
             self._job.start(job, partial(self._job_ended, scope, now))
 
     def _job_ended(self, scope: Scope, started: float, outcome: Counted | JobFailed) -> None:
-        # An equal scope is not enough, because a member may have been away in between.
+        # Compare by identity. An equal scope is not enough, because a member may have gone and
+        # returned while the job ran.
         if isinstance(outcome, JobFailed) or scope is not self._scope:
             return
         self._duration_s = self._clock.monotonic() - started
+        # Pause for as long as the job took, so that counting uses at most half of the time.
         self._recount_at = started + 2 * self._duration_s
         if outcome.applied_index >= self._counted_index:
             self._accept(outcome)
@@ -153,8 +159,14 @@ class UnderReplicationMonitor:
             self._short_since = -inf  # A lost replica is not a late one.
         self._latest = counted.census
         self._counted_index = counted.applied_index
-        # Under steady writes some blob is always short, but the oldest of them keeps changing.
-        before = [at for at, index in self._index_samples if index < counted.short_from_index]
-        since = max([min(self._short_since, now), *before])
+        # Under steady writes some blob is always under-replicated, but never the same one for long.
+        # Every such blob was written at ``short_from_index`` or later, so none of them can have
+        # been under-replicated while the applied index was still lower.
+        earlier_times = [
+            sampled_at
+            for sampled_at, index in self._index_samples
+            if index < counted.short_from_index
+        ]
+        since = max([min(self._short_since, now), *earlier_times])
         self._short_since = since if counted.census.under_replicated else inf
         self._has_overdue_replicas = now - self._short_since > _LATE_REPLICA_S

@@ -1,4 +1,4 @@
-"""The state of webhook delivery. Every node derives it from its catalog, so all show the same."""
+"""The state of webhook delivery. Each node derives it from its catalog, so all nodes agree."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from sos.catalog.store.changes import events_after, list_deliveries, oldest_posi
 from sos.catalog.store.views import View
 from sos.cluster.health.status_types import WebhookStatus
 
-DELIVERIES_EXAMINED_MAX: Final = 200  # For each refresh, which runs on Raft's event loop.
+DELIVERIES_EXAMINED_MAX: Final = 200  # The limit for each refresh, which runs on Raft's event loop.
 _PAGE_ROWS: Final = 10
 
 
@@ -42,25 +42,27 @@ class WebhookMonitor:
             "sos_webhook_lag_seconds",
             "Age of the oldest event that waits for delivery to the webhook",
             ("webhook",),
-            lambda: [((each.name,), each.lag_s) for each in self._statuses],
+            lambda: [((status.name,), status.lag_s) for status in self._statuses],
         )
         metrics.gauges(
             "sos_webhook_failing",
             "1 while delivery to the webhook fails; `sos webhook list` shows the error",
             ("webhook",),
-            lambda: [((each.name,), each.last_error is not None) for each in self._statuses],
+            lambda: [((status.name,), status.last_error is not None) for status in self._statuses],
         )
         metrics.gauges(
             "sos_webhook_last_gap_timestamp_seconds",
             "Unix time at which the webhook last missed trimmed events, or 0",
             ("webhook",),
-            lambda: [((each.name,), (each.last_gap_ms or 0) / 1000) for each in self._statuses],
+            lambda: [
+                ((status.name,), (status.last_gap_ms or 0) / 1000) for status in self._statuses
+            ],
         )
         metrics.gauges(
             "sos_webhook_skipped_events",
             "Events that the webhook rejected and SOS skipped, in the buckets that now use it",
             ("webhook",),
-            lambda: [((each.name,), each.skipped) for each in self._statuses],
+            lambda: [((status.name,), status.skipped) for status in self._statuses],
         )
 
     def refresh(self) -> list[WebhookStatus]:
@@ -119,9 +121,9 @@ def _summary(
     name: str, samples: list[_Sample], now_ms: int, *, is_registered: bool
 ) -> WebhookStatus:
     deliveries = [sample.delivery for sample in samples]
-    failing = [each for each in deliveries if each.error is not None]
-    longest = min(failing, key=lambda each: each.failing_since_ms or 0, default=None)
-    last_gap_ms = max((each.last_gap_ms or 0 for each in deliveries), default=0)
+    failing = [delivery for delivery in deliveries if delivery.error is not None]
+    longest = min(failing, key=lambda delivery: delivery.failing_since_ms or 0, default=None)
+    last_gap_ms = max((delivery.last_gap_ms or 0 for delivery in deliveries), default=0)
     return WebhookStatus(
         name=name,
         is_registered=is_registered,
@@ -129,9 +131,10 @@ def _summary(
         lag_s=max((sample.lag_s for sample in samples), default=0),
         last_error=None if longest is None else longest.error,
         failing_since_ms=None if longest is None else longest.failing_since_ms,
-        gaps=sum(each.gaps for each in deliveries),
+        gaps=sum(delivery.gaps for delivery in deliveries),
         last_gap_ms=last_gap_ms or None,
         last_gap_age_s=max(0, now_ms - last_gap_ms) // 1000 if last_gap_ms else None,
-        skipped=sum(each.skipped for each in deliveries),
-        last_skip_ms=max((each.last_skip_ms or 0 for each in deliveries), default=0) or None,
+        skipped=sum(delivery.skipped for delivery in deliveries),
+        last_skip_ms=max((delivery.last_skip_ms or 0 for delivery in deliveries), default=0)
+        or None,
     )

@@ -1,7 +1,7 @@
-"""Has members prove with a synced write that each of their blob directories works.
+"""Asks members to prove with a synced write that each of their blob directories works.
 
-A clean start trusts the files without looking at them, so a member also samples their sizes, until
-they have been right once.
+After a clean stop, a node trusts its files without examining them. A check therefore also samples
+the files' sizes, until one sample since the start has found them correct.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _GATEWAY_POLL_S: Final = 0.1
 
 
 class WriteChecks:
-    """Asks members for a test write, and answers their requests."""
+    """Sends write checks to other members, and answers theirs."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class WriteChecks:
         self._check_blob_disks = check_blob_disks
         self._sample: JobSlot[None, bool] = JobSlot(jobs)
         self._inventory = inventory
-        self._has_right_sizes = False
+        self._has_verified_sizes = False
         self._stop = stop
         self._own = SharedRuns(self._check_own_disks, pause_s=CHECK_PAUSE_S)
         self._waiting: dict[tuple[NodeId, bytes], asyncio.Future[bool]] = {}
@@ -100,7 +100,7 @@ class WriteChecks:
         return all(await asyncio.gather(*checks))
 
     async def _check_sizes(self) -> bool:
-        if self._has_right_sizes:
+        if self._has_verified_sizes:
             return True
         try:
             async with asyncio.timeout(write_check_s_max(may_sleep=True)):
@@ -109,12 +109,13 @@ class WriteChecks:
         except TimeoutError:
             self._sample.cancel()
             return False
-        # The leader then orders a comparison, which checks the whole disk. Without a kept result
-        # one is due or running already, and each question would restart it.
+        # A wrong size invalidates the comparison. The leader then orders a new one, which checks
+        # the whole disk. If no comparison is kept, one is already due or running, and invalidating
+        # it again would restart it with every request.
         if outcome is False and self._inventory.comparison is not None:
             self._inventory.invalidate()
-        self._has_right_sizes = outcome is True
-        return self._has_right_sizes
+        self._has_verified_sizes = outcome is True
+        return self._has_verified_sizes
 
     async def _check_home(self) -> bool:
         try:

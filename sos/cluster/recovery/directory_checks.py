@@ -46,13 +46,15 @@ class OpenDirectory:
 def check_parts(directory: DataDirectory) -> None:
     """Raise StartRefused if this incarnation has lost its journal, catalog or blobs.
 
-    The successor of a damaged directory has no parts yet, and passes.
+    The pending successor of a damaged directory passes, because it has no parts yet.
     """
-    wiped = () if directory.damage is not None else directory.wiped_parts()
+    if directory.damage is not None:
+        return
+    wiped = directory.wiped_parts()
     if wiped:
         raise StartRefused(
             f"{', '.join(map(directory.part, wiped))} is missing or of another incarnation, so "
-            "this node has lost what it promised",
+            "this node has lost its Raft log, catalog or replicas",
             exit_code=EXIT_DAMAGE,
             advice=REJOIN_ADVICE,
         )
@@ -78,9 +80,10 @@ def probe_catalog(
     """
     path = directory.part("catalog")
     try:
-        code, answer = _run_probe(path, on_progress, will_serve=will_serve)
+        exit_code, output = _run_probe(path, on_progress, will_serve=will_serve)
     except TimeoutError:
-        # Otherwise every later start could hang on the same page.
+        # Withdraw the request for a full check. Otherwise every later start could hang on the
+        # same page.
         check_markers.clear(Path(path))
         raise StartRefused(
             f"{path}: the disk did not answer within {_STALL_S_MAX:.0f} s", exit_code=EXIT_DISK
@@ -88,16 +91,17 @@ def probe_catalog(
     except OSError as error:
         why = f"cannot start a process to read {path}: {error.strerror}"
         raise StartRefused(why, exit_code=EXIT_SHORT) from error
-    text = answer.decode(errors="replace")
-    if is_killed(code):  # Corruption crashes LMDB with other signals.
-        code = EXIT_SHORT
+    text = output.decode(errors="replace")
+    # A corrupt catalog crashes LMDB with other signals, so a kill is no sign of damage.
+    if is_killed(exit_code):
+        exit_code = EXIT_SHORT
         text = "its reader was killed, perhaps for lack of memory (see `dmesg`)"
-    if code in (EXIT_DISK, EXIT_SHORT):
-        raise StartRefused(f"{path} cannot be read: {text}", exit_code=code)
-    if code == EXIT_USAGE:
+    if exit_code in (EXIT_DISK, EXIT_SHORT):
+        raise StartRefused(f"{path} cannot be read: {text}", exit_code=exit_code)
+    if exit_code == EXIT_USAGE:
         raise StartRefused(text)
-    if code != 0:
-        reason = text or f"reading it ended with {code}"
+    if exit_code != 0:
+        reason = text or f"reading it ended with {exit_code}"
         raise StartRefused(f"{path} is damaged: {reason}", exit_code=EXIT_DAMAGE)
     return frozenset(map(NodeId, text.split()))
 
@@ -111,12 +115,12 @@ def _run_probe(
             work, stall_s=_STALL_S_MAX, on_progress=on_progress, failure_code=EXIT_DAMAGE
         )
     command = child_command("sos.catalog.integrity.probe", "--start", path, str(int(will_serve)))
-    done = run_while_progressing(command, stall_s=_STALL_S_MAX, on_progress=on_progress)
-    if done.stdout or is_crash(done.returncode):
-        return done.returncode, done.stdout
-    # An interpreter that could not start, or was ended, says nothing about the catalog.
-    last_line = done.stderr.strip().rpartition(b"\n")[2]
-    return EXIT_SHORT, last_line or b"its reader ended with %d" % done.returncode
+    child = run_while_progressing(command, stall_s=_STALL_S_MAX, on_progress=on_progress)
+    if child.stdout or is_crash(child.returncode):
+        return child.returncode, child.stdout
+    # The interpreter could not start or was terminated, which says nothing about the catalog.
+    last_line = child.stderr.strip().rpartition(b"\n")[2]
+    return EXIT_SHORT, last_line or b"its reader ended with %d" % child.returncode
 
 
 def is_journal_unused(journal: FileJournal) -> bool:

@@ -34,30 +34,37 @@ def count_excluded_blobs(view: View, unapplied: Iterable[bytes], kept: Set[str])
     delete, and blobs of commands that will be rejected, are still counted, so the result is an
     upper bound.
     """
-    # The catalog may not list a survivor yet.
+    # The survivors are passed as learners, because the catalog may not list all of them yet.
     survivors = Redundancy(placement_policy(view), (), learners=map(NodeId, kept))
-    newer = _Unapplied(view)
+    unapplied_blobs = _Unapplied(view)
     for command in _commands(unapplied):
-        newer.add(command)
+        unapplied_blobs.add(command)
     count = sum(
-        any(_is_excluded(newer.nodes(form), survivors.of(form.scheme)) for form in forms)
-        for forms in newer.forms.values()
+        any(_is_excluded(unapplied_blobs.nodes(form), survivors.of(form.scheme)) for form in forms)
+        for forms in unapplied_blobs.forms.values()
     )
-    if any(_has_all(view, NodeId(node)) for node in kept):
+    if any(_holds_every_blob(view, NodeId(node)) for node in kept):
         return count
     after = b""
     while page := view.blobs(after):
-        older = (one for one in page if one.parent is None and one.blob not in newer.forms)
-        count += sum(_is_excluded(one.nodes, survivors.of(one.scheme)) for one in older)
+        applied_blobs = (
+            record
+            for record in page
+            if record.parent is None and record.blob not in unapplied_blobs.forms
+        )
+        count += sum(
+            _is_excluded(record.nodes, survivors.of(record.scheme)) for record in applied_blobs
+        )
         after = page[-1].blob
     return count
 
 
 def _is_excluded(holders: Collection[NodeId], survivors: Redundancy) -> bool:
+    """Return whether a blob has enough holders to be read, but not among the survivors."""
     return len(holders) >= survivors.needed and survivors.is_lost(holders)
 
 
-def _has_all(view: View, node: NodeId) -> bool:
+def _holds_every_blob(view: View, node: NodeId) -> bool:
     """Return whether ``node`` certainly holds every blob.
 
     The list of missing replicas is known to be complete only for a founding member, and only
@@ -65,19 +72,20 @@ def _has_all(view: View, node: NodeId) -> bool:
     """
     if view.holder_index() is not None:
         return False
-    copies = view.member_replicas(node)
-    return copies is not None and copies.since_index <= 1 and not copies.blobs_missing
+    replicas = view.member_replicas(node)
+    return replicas is not None and replicas.since_index <= 1 and not replicas.blobs_missing
 
 
 class _Unapplied:
     """The blobs that unapplied commands create or change.
 
-    Apply may refuse a change of form, so ``forms`` keeps a blob's earlier forms too.
+    Apply may reject a command that changes a blob's form, so ``forms`` keeps the earlier forms too.
     """
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._holders: dict[BlobId, set[NodeId]] = {}  # By file.
+        # The holders of each file, which is a whole blob or a fragment.
+        self._holders: dict[BlobId, set[NodeId]] = {}
         self.forms: dict[BlobId, list[_Form]] = {}
 
     def nodes(self, form: _Form) -> set[NodeId]:
@@ -103,7 +111,7 @@ class _Unapplied:
 
     def _add_body(self, body: BlobBody) -> None:
         self._holders.setdefault(body.blob, set(body.holders))
-        fragments = [self._add(one.record(body.blob)) for one in body.fragments]
+        fragments = [self._add(fragment.record(body.blob)) for fragment in body.fragments]
         self.forms.setdefault(body.blob, [_Form(body.scheme, fragments or [body.blob])])
 
     def _next_form(self, form: _Form, command: EncodeBlob | ReplaceFragments | DecodeBlob) -> _Form:
@@ -112,18 +120,23 @@ class _Unapplied:
             self._holders[blob] = set(command.holders)
             return _Form(None, [blob])
         if isinstance(command, EncodeBlob):
-            return _Form(command.scheme, [self._add(one.record(blob)) for one in command.fragments])
-        swapped = {one.old: self._add(one.new.record(blob)) for one in command.swaps}
+            return _Form(
+                command.scheme, [self._add(fragment.record(blob)) for fragment in command.fragments]
+            )
+        swapped = {swap.old: self._add(swap.new.record(blob)) for swap in command.swaps}
         return _Form(form.scheme, [swapped.get(file, file) for file in form.files])
 
     def _load(self, file: BlobId) -> bool:
-        """Start from the catalog's state of a file's blob. Return False if the id is unknown."""
+        """Load the blob that ``file`` belongs to from the catalog.
+
+        Return False if it is unknown.
+        """
         if file not in self._holders and (record := self._view.blob_file(file)) is not None:
             if record.parent is not None:
                 self._load(record.parent)
             else:
                 self._add(record)
-                fragments = [self._add(one) for one in record.fragment_records()]
+                fragments = [self._add(fragment) for fragment in record.fragment_records()]
                 self.forms[file] = [_Form(record.scheme, fragments or [file])]
         return file in self._holders
 

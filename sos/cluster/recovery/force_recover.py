@@ -87,7 +87,8 @@ class Survey:
     last_index: int
     applied_index: int
     salvage: Salvage | None = None  # Set if the directory is damaged.
-    # Entries after this index can only come from another survivor.
+    # Set if this directory may have lost entries. Those after this index can only come from another
+    # survivor.
     lacks_after: int | None = None
     # Peers that connected under a name that no local list has, and so may be members of a newer
     # list. An unknown incarnation of a known name means nothing, because a damaged node waits under
@@ -153,34 +154,36 @@ def recover(
         directory, damage = _own_directory(disk, path, clock)
         is_alone = len(set(only)) == 1
         survey = _inspect(disk, path, directory, damage, is_alone=is_alone, bodies_from=bodies_from)
-        heard = directory.identity.left_behind
-        made = plan(survey, only, begun=max(begun, count_of(heard)))
-        epoch = made.survivors.epoch
-        unlisted = [one for one in survey.unlisted if name_of(one) not in never_admitted]
-        if unlisted and not (made.follows or made.is_done):
-            names = ",".join(sorted({name_of(one) for one in unlisted}))
+        left_behind_epoch = directory.identity.left_behind
+        recovery = plan(survey, only, begun=max(begun, count_of(left_behind_epoch)))
+        epoch = recovery.survivors.epoch
+        unlisted = [node for node in survey.unlisted if name_of(node) not in never_admitted]
+        if unlisted and not (recovery.follows or recovery.is_done):
+            names = ",".join(sorted({name_of(node) for node in unlisted}))
             raise StartRefused(
                 f"{', '.join(unlisted)} talked to this node, but is not a known member: if it "
                 "was added since, its directory knows more: "
                 f"begin there. If it only waited: `--never-admitted {names}`"
             )
-        # The epoch was started without this node.
-        if count_of(epoch) == count_of(heard) and epoch != heard:
+        # This node has already seen that the same recovery ran with a different list of survivors.
+        if count_of(epoch) == count_of(left_behind_epoch) and epoch != left_behind_epoch:
             raise StartRefused(left_behind_message(path))
-        if made.lost and not is_sure:
+        if recovery.lost and not is_sure:
             count = None
-            use = SalvageMode.ALL if survey.salvage is None else survey.salvage.use
-            if use not in (SalvageMode.LOG, SalvageMode.REPAIRED):
+            mode = SalvageMode.ALL if survey.salvage is None else survey.salvage.use
+            if mode not in (SalvageMode.LOG, SalvageMode.REPAIRED):
                 # The probe does not read every row of a large catalog, and a corrupt row must not
                 # block the last resort.
                 with suppress(Corruption, LmdbError):
-                    count = _blobs_left_out(disk, directory, survey.salvage, made.survivors.nodes)
-            made = replace(made, blobs_left_out=count)
-        if is_sure and not made.is_done:
-            _execute(disk, path, directory, survey, made, clock)
+                    count = _blobs_left_out(
+                        disk, directory, survey.salvage, recovery.survivors.nodes
+                    )
+            recovery = replace(recovery, blobs_left_out=count)
+        if is_sure and not recovery.is_done:
+            _execute(disk, path, directory, survey, recovery, clock)
         elif is_sure:
             quarantine.remove_note(disk, path)  # Finish the last step of an interrupted command.
-        return survey, made
+        return survey, recovery
     finally:
         lock.close()
 
@@ -190,15 +193,16 @@ def _execute(
     path: str,
     directory: DataDirectory,
     survey: Survey,
-    made: RecoveryPlan,
+    recovery: RecoveryPlan,
     clock: Clock,
 ) -> None:
     """Execute the plan. The damage note keeps a node from starting on a half-repaired directory."""
     salvage = survey.salvage
-    survivors = made.survivors
-    # An existing note must also expire with this epoch, or a repeated command would start another.
-    is_noted = quarantine.read_note(disk, path) is not None
-    if salvage is not None and (is_noted or salvage.use is not SalvageMode.ALL):
+    survivors = recovery.survivors
+    # The note expires once the identity has the new epoch. An existing note is rewritten to expire
+    # too. Otherwise a repeated command would still see damage, and start another epoch.
+    has_note = quarantine.read_note(disk, path) is not None
+    if salvage is not None and (has_note or salvage.use is not SalvageMode.ALL):
         note = DamageNote(
             incarnation=directory.identity.incarnation,
             why=salvage.damage,
@@ -207,12 +211,13 @@ def _execute(
         quarantine.leave_note(disk, path, note)
         if salvage.use is not SalvageMode.ALL:
             repair(disk, directory, salvage, clock)
-    # Fix the owner of LMDB's files, including those of an interrupted command that left nothing to
-    # repair.
+    # Give LMDB's files to the directory's owner, because this command may run as another user. This
+    # also covers the files of an interrupted command that left nothing to repair.
     give_all_to_owner(directory.part("catalog"))
-    if made.is_apart:
+    if recovery.is_apart:
         quarantine.mark_only_copies(disk, path)
-    # This is safe because the first election needs every survivor, so the longest log wins.
+    # Forgetting the peers' boot numbers disables the detection of their rollbacks. That is safe
+    # because the first election needs every survivor, so the longest log wins.
     reset_boot_numbers(disk, path)
     # Set the marker now. Until the next start, `sos rejoin` could otherwise empty the only
     # survivor.
@@ -235,7 +240,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
         named = []  # No value of --only is valid for this directory.
     else:
         named = [_resolve_survivor(text, members, may_be_new=begun > 0) for text in only]
-    chosen = {one.node: one for one in named}
+    chosen = {member.node: member for member in named}
     kept = set(chosen)
     if survey.node not in kept:
         raise StartRefused(
@@ -244,7 +249,7 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
             else f"this directory belongs to {survey.node}, which is not a member: "
             "it has nothing that counts"
         )
-    lost = tuple(NodeId(m.node) for m in members.members if m.node not in kept)
+    lost = tuple(NodeId(member.node) for member in members.members if member.node not in kept)
     follows = begun > count_of(survey.epoch)
     is_intact = survey.salvage is None
     is_done = is_intact and not follows and is_of(survey.epoch, kept) and (begun > 0 or not lost)
@@ -272,10 +277,16 @@ def plan(survey: Survey, only: Collection[str], *, begun: int = 0) -> RecoveryPl
         follows=follows,
         is_apart=kept.isdisjoint(members.nodes),
         is_done=is_done,
-        may_lose=any(
-            len(kept & one.voters) < len(one.voters) - one.majority + 1 for one in survey.counted
-        ),
+        may_lose=any(_may_miss_a_majority(kept, counted) for counted in survey.counted),
     )
+
+
+def _may_miss_a_majority(survivors: Set[str], members: MemberList) -> bool:
+    """Return whether the voters of ``members`` that do not survive form a majority.
+
+    Such a majority may have acknowledged an entry that no survivor has.
+    """
+    return len(members.voters - survivors) >= members.majority
 
 
 def _all_voting(survivors: Collection[Member]) -> MemberList:
@@ -301,7 +312,7 @@ def _resolve_survivor(text: str, members: MemberList, *, may_be_new: bool) -> Me
     node, _, address = text.partition("=")
     name = name_of(node)
     incarnation = incarnation_of(node)
-    listed = next((m for m in members.members if m.name == name), None)
+    listed = next((member for member in members.members if member.name == name), None)
     if listed is not None and incarnation in ("", incarnation_of(listed.node)):
         return replace(listed, leaving=False)
     if may_be_new and address and NODE_ID.fullmatch(node):
@@ -318,8 +329,8 @@ def _learner_alone(node: NodeId, only: Collection[str]) -> Member:
     too, that member can start the epoch and admit the learner afterwards.
     """
     name = name_of(node)
-    who, _, address = next(iter(only), "").partition("=")
-    if len(set(only)) == 1 and who in (name, node):
+    given_name, _, address = next(iter(only), "").partition("=")
+    if len(set(only)) == 1 and given_name in (name, node):
         with suppress(ValueError):
             return Member(node=node, address=str(parse_address(address)))
     raise StartRefused(
@@ -426,18 +437,16 @@ def member_list(disk: Disk, path: str, clock: Clock) -> MemberList | None:
 
 
 def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Survey:
-    """Survey the directory. If ``salvage`` is given, read only the parts that it declares
-    usable.
-    """
+    """Survey the directory. If ``salvage`` is given, read only the parts that it calls usable."""
     identity = directory.identity
-    use = SalvageMode.ALL if salvage is None else salvage.use
-    if use is SalvageMode.LOG:
+    mode = SalvageMode.ALL if salvage is None else salvage.use
+    if mode is SalvageMode.LOG:
         assert isinstance(identity.formation, Formed)
         applied = 1
         listed = MemberList.of(decode_formation(identity.formation.record).members)
         removed = frozenset[str]()
     else:
-        applied, listed, removed = _catalog_state(directory, is_read=use is SalvageMode.REPAIRED)
+        applied, listed, removed = _catalog_state(directory, is_read=mode is SalvageMode.REPAIRED)
     lists = ListHistory(
         base_index=applied,
         base=listed,
@@ -449,21 +458,24 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
         _scan(_commands(salvage.tail), lists)
         last_index += len(salvage.tail)
         known |= {node for recorded in lists.recorded for node in recorded.nodes}
-    elif use is not SalvageMode.CATALOG:
-        with closing(journal_of(disk, directory, may_lack_vote=use is SalvageMode.VOTE)) as journal:
+    elif mode is not SalvageMode.CATALOG:
+        with closing(
+            journal_of(disk, directory, may_lack_vote=mode is SalvageMode.VOTE)
+        ) as journal:
             _scan(_payloads(journal, applied + 1), lists)
             # The journal may lag behind an installed snapshot.
             last_index = max(journal.last_index, applied)
-            known |= {node for one in lists.recorded for node in one.nodes}
+            known |= {node for recorded in lists.recorded for node in recorded.nodes}
             lists.applied(min(journal.getRaftCommitIndex(), last_index))
     lacks_after = None
     if salvage is not None and not salvage.is_whole:
         lacks_after = last_index
-    # No other survivor has supplied the later entries yet.
+    # An earlier recovery repaired this directory, and no other survivor has supplied the later
+    # entries yet.
     elif identity.repaired and lists.unrecorded is not None:
         lacks_after = identity.repaired
-    seen = frozenset(map(NodeId, PeerBoots.load(disk, directory.path).highest))
-    names = {member.name for one in lists.recorded for member in one.members}
+    seen_peers = frozenset(map(NodeId, PeerBoots.load(disk, directory.path).highest))
+    names = {member.name for recorded in lists.recorded for member in recorded.members}
     return Survey(
         node=identity.node,
         epoch=identity.epoch,
@@ -473,7 +485,7 @@ def _survey(disk: Disk, directory: DataDirectory, salvage: Salvage | None) -> Su
         applied_index=applied,
         salvage=salvage,
         lacks_after=lacks_after,
-        unlisted=tuple(sorted(node for node in seen - known if name_of(node) not in names)),
+        unlisted=tuple(sorted(node for node in seen_peers - known if name_of(node) not in names)),
         knows_more=identity.knows_more,
         is_learner=last_index > 1 and identity.node not in known | lists.effective.nodes,
     )

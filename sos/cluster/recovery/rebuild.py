@@ -49,8 +49,8 @@ _ONLY_COPY_NOTE: Final = (
     "names are kept, too"
 )
 _REBUILD_INTERVAL_S: Final = 600
-# The quarantine reasons of `sos rejoin`, indexed by whether the directory holds writes that a
-# majority lost.
+# The quarantine reasons of `sos rejoin`. The second is for a directory that holds writes that a
+# majority has lost.
 _REJOIN_REASONS: Final = (
     "`sos rejoin`",
     f"{quarantine.ONLY_COPY} of writes that a majority forgot",
@@ -78,7 +78,7 @@ def load_or_rebuild(
     if why is None:
         quarantine.remove_note(disk, path)
         return directory
-    # Only an interrupted recovery leaves a note beside this marker.
+    # The only member of a cluster gets no damage note, except from an interrupted recovery.
     if OnlyMember(disk, path).is_marked:
         raise StartRefused(
             f"{why}; and `sos recover` was cut short: "
@@ -108,19 +108,19 @@ def replace_damaged(successor: DataDirectory, *, disk: Disk, path: str, clock: C
 def _refuse_repeated_rebuild(
     disk: Disk, path: str, wall_ms: int, why: str, *, incarnation: str
 ) -> None:
-    """Refuse a second rebuild soon after the first, so that a bad disk cannot cause an endless
-    loop.
+    """Refuse a rebuild soon after another, so that a bad disk cannot cause an endless loop.
 
-    Two kinds of quarantine are not rebuilds: one that an operator requested, and one that `sos
-    recover` made while keeping ``incarnation``.
+    Two kinds of quarantine do not count as a rebuild: one that an operator requested, and one that
+    `sos recover` made while keeping ``incarnation``.
     """
-    for aside in _list_quarantine(disk, path):
-        made_ms = quarantine.made_ms(aside)
+    for quarantined in _list_quarantine(disk, path):
+        made_ms = quarantine.made_ms(quarantined)
         is_recent = made_ms is not None and abs(wall_ms - made_ms) < _REBUILD_INTERVAL_S * 1000
-        is_requested = aside.why in _REJOIN_REASONS
-        if is_recent and not is_requested and quarantine.made_by(aside) != incarnation:
+        is_requested = quarantined.why in _REJOIN_REASONS
+        if is_recent and not is_requested and quarantine.made_by(quarantined) != incarnation:
             raise StartRefused(
-                f"{why}; and it came back as an empty member just before, because {aside.why}: "
+                f"{why}; and it came back as an empty member just before, because "
+                f"{quarantined.why}: "
                 f"check its disk; a start {_REBUILD_INTERVAL_S // 60} minutes after that tries "
                 f"again, and `sos rejoin {quote(path)}` does at once",
                 exit_code=EXIT_DAMAGE,
@@ -164,10 +164,10 @@ def note_damage(
     """
     if OnlyMember(disk, config.node.data).is_marked:
         return False
-    others = None if listed is None else bool(listed - {identity.node})
-    if others is None:
-        others = _has_peers(config.node.data, disk, identity)
-    if not others:
+    has_other_members = None if listed is None else bool(listed - {identity.node})
+    if has_other_members is None:
+        has_other_members = _has_peers(config.node.data, disk, identity)
+    if not has_other_members:
         return False
     try:
         note = DamageNote(incarnation=identity.incarnation, why=why)
@@ -234,7 +234,7 @@ def rejoin_empty(
                 f"data; if no newer copy of it ever ran, use `sos rejoin {quote(path)} --moved`"
             )
         other = None
-        if _holds_promises(identity):
+        if _may_be_relied_on(identity):
             if listed is None and not is_forced:
                 raise StartRefused(
                     f"{path} no longer records who the members of its cluster are: if there are "
@@ -256,7 +256,7 @@ def rejoin_empty(
         knows_more = identity is not None and identity.knows_more
         if knows_more and not is_forced:
             raise StartRefused(f"{knows_more_message(path)}. `--force` if nobody needs them")
-        if not is_forced and _holds_promises(identity) and not is_served(name):
+        if not is_forced and _may_be_relied_on(identity) and not is_served(name):
             raise StartRefused(
                 f"no other member of {name}'s cluster serves requests now: it could not be "
                 "rebuilt, and its data may be all that is left. Start the others first; if too "
@@ -269,15 +269,15 @@ def rejoin_empty(
             disk, path, name=name, ids=ids, wall_ms=clock.wall_ms(), why=_REJOIN_REASONS[knows_more]
         )
         quarantine.remove_note(disk, path)
-        before = name if identity is None else identity.node
-        after = "start it, and a majority of the others rebuilds it"
+        old_node = name if identity is None else identity.node
+        next_step = "start it, and a majority of the others rebuilds it"
         if other is not None:
-            after = (
+            next_step = (
                 f"start it, and `sos member add` at {other} admits it, if {other} serves; if it "
                 f"does not, `sos recover DIR --only {other}` there comes first"
             )
         return (
-            f"{before} is now {renewed.identity.node}, empty: {after}; what it had is in "
+            f"{old_node} is now {renewed.identity.node}, empty: {next_step}; what it had is in "
             f"{path}/{quarantine.QUARANTINE_NAME}"
         )
     finally:
@@ -288,20 +288,23 @@ def _check_owner(name: str, incarnation: str, listed: Set[NodeId], path: str) ->
     """Check ``name`` against the incarnation markers and the member list. Raises: StartRefused."""
     for node in listed:
         owner = name_of(node)
-        its = incarnation_of(node)
-        if its == incarnation and owner != name:
+        node_incarnation = incarnation_of(node)
+        if node_incarnation == incarnation and owner != name:
             raise StartRefused(f"{path} belongs to node {owner!r}, not to {name!r}")
 
 
 def _is_clean(disk: Disk, path: str, identity: Identity) -> bool:
-    """Return whether the directory is an intact, empty incarnation that has promised nothing."""
+    """Return whether the directory is an intact incarnation that belongs to no cluster yet."""
     is_empty = isinstance(identity.formation, Empty)
-    is_whole = not DataDirectory(disk, path, identity).wiped_parts()
-    return is_empty and is_whole and _noted_damage(disk, path, identity) is None
+    has_all_parts = not DataDirectory(disk, path, identity).wiped_parts()
+    return is_empty and has_all_parts and _noted_damage(disk, path, identity) is None
 
 
-def _holds_promises(identity: Identity | None) -> bool:
-    """Return whether others may rely on the directory. An unreadable identity counts as yes."""
+def _may_be_relied_on(identity: Identity | None) -> bool:
+    """Return whether other members may rely on the directory's log and vote.
+
+    If the identity is unreadable, they are assumed to.
+    """
     return identity is None or _may_be_needed(identity)
 
 
@@ -317,8 +320,7 @@ def _only_other(name: str, listed: Set[NodeId]) -> str | None:
 
 
 def declare_moved(disk: Disk, path: str) -> str:
-    """Accept ``path`` as the node's original directory, and return one line that says what was
-    done.
+    """Accept ``path`` as the node's original directory, and return a line that says so.
 
     Raises: StartRefused, FatalStop.
     """
@@ -371,11 +373,11 @@ def warnings(disk: Disk, path: str, *, is_member: bool) -> list[str]:
     """
     until = "nobody wants to look at it any more" if is_member else "this node is a member again"
     try:
-        asides = quarantine.list_entries(disk, path)
+        entries = quarantine.list_entries(disk, path)
     except OSError:
         return []  # Someone is deleting the quarantine right now.
     return [
-        f"{aside.path} has what this node had before ({aside.why}): keep it"
-        + (_ONLY_COPY_NOTE if aside.is_only_copy else f" until {until}")
-        for aside in asides
+        f"{quarantined.path} has what this node had before ({quarantined.why}): keep it"
+        + (_ONLY_COPY_NOTE if quarantined.is_only_copy else f" until {until}")
+        for quarantined in entries
     ]

@@ -23,8 +23,8 @@ class RebuildQuorum:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        # The acknowledged index in each leader's first table. A fixed target can be reached
-        # even while clients keep writing.
+        # The acknowledged index in the first table of each leader. The target is fixed, so that the
+        # members can reach it even while clients keep writing.
         self._target_index: dict[NodeId, int] = {}
         self.reached = asyncio.Event()
 

@@ -17,9 +17,9 @@ from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.cluster.health.status_types import MemberStatus
 
-# Spans several of the leader's tables, because another member may be about to stop or may just have
-# failed.
-_SPARED_S: Final = 3.0
+# How long the cluster must be able to do without this node. This spans several of the leader's
+# tables, because another member may be about to stop or may just have failed.
+_DISPENSABLE_S: Final = 3.0
 _LEADERLESS_S: Final = 5.0  # An election takes a second or two.
 
 
@@ -67,35 +67,42 @@ class RollbackDetector:
     def __init__(self, name: str, clock: Clock, *, slowdown: Slowdown) -> None:
         self._name = name
         self._slowdown = slowdown
-        self._needed: int | None = None  # The acknowledged index that a leader first reported.
+        # The acknowledged index that a leader first reported.
+        self._target_index: int | None = None
+        # This node has applied ``_target_index``, so its rollback lost no acknowledged entry.
         self.has_acknowledged_entries = False
-        self._spared = _Duration(clock)
+        self._dispensable = _Duration(clock)
         self._leaderless = _Duration(clock)
         self.accusers: frozenset[str] = frozenset()
 
-    def must_rebuild(self, standing: ClusterObservation) -> bool:
+    def must_rebuild(self, observation: ClusterObservation) -> bool:
         """Return whether the node must stop now and be rebuilt.
 
         Call this periodically, even while the node is not accused.
         """
-        self.accusers = standing.accusers
-        if self._needed is None and standing.follows_majority:
-            self._needed = standing.acknowledged_index
-        if self._needed is not None and standing.applied_index >= self._needed:
+        self.accusers = observation.accusers
+        if self._target_index is None and observation.follows_majority:
+            self._target_index = observation.acknowledged_index
+        if self._target_index is not None and observation.applied_index >= self._target_index:
             self.has_acknowledged_entries = True
-        is_accused = bool(standing.accusers)
-        follows = standing.follows_majority
-        spared_s = self._spared.seconds(holds=follows and can_spare(self._name, standing.rows))
-        # For this long, enough other members have been running to elect a leader.
+        is_accused = bool(observation.accusers)
+        follows_majority = observation.follows_majority
+        dispensable_s = self._dispensable.seconds(
+            holds=follows_majority and can_spare(self._name, observation.rows)
+        )
+        # If enough voters have been running to elect a leader and there is none, this node may be
+        # the obstacle.
         leaderless_s = self._leaderless.seconds(
-            holds=is_accused and not follows and len(standing.others) >= standing.majority
+            holds=is_accused
+            and not follows_majority
+            and len(observation.others) >= observation.majority
         )
         if not is_accused:
             return False
-        is_no_loss = not follows and not self.has_acknowledged_entries
+        has_nothing_unique = not follows_majority and not self.has_acknowledged_entries
         return (
-            is_no_loss
-            or spared_s >= _SPARED_S
+            has_nothing_unique
+            or dispensable_s >= _DISPENSABLE_S
             or leaderless_s >= self._slowdown.stretched(_LEADERLESS_S)
         )
 
@@ -106,9 +113,10 @@ def can_spare(name: str, rows: Sequence[MemberStatus]) -> bool:
     ``rows`` is the leader's table, which must already show the rollback. Every other member must be
     healthy, so several rolled-back members are rebuilt one at a time.
     """
-    old = sorted(row.name for row in rows if row.disk_old)
+    rolled_back = sorted(row.name for row in rows if row.disk_old)
     others = [row for row in rows if row.name != name]
     are_healthy = all(row.reachable and row.has_log_and_replicas for row in others)
-    voters = sum(row.voter for row in rows)
-    count = sum(row.voter for row in others)
-    return old[:1] == [name] and are_healthy and 2 * count > voters
+    voter_count = sum(row.voter for row in rows)
+    other_voter_count = sum(row.voter for row in others)
+    is_first_in_line = rolled_back[:1] == [name]
+    return is_first_in_line and are_healthy and 2 * other_voter_count > voter_count

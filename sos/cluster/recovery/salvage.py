@@ -116,14 +116,17 @@ def remake_identity(disk: Disk, path: str, clock: Clock) -> DataDirectory:
     store = CatalogStore.open(Path(directory.part("catalog")))
     try:
         with store.view() as view:
-            record, listed = view.formation(), view.member_list()
+            record = view.formation()
+            listed = view.member_list()
     finally:
         store.close()
-    own = [one for one in listed.members if incarnation_of(one.node) == identity.incarnation]
+    own = [
+        member for member in listed.members if incarnation_of(member.node) == identity.incarnation
+    ]
     if not own:
         raise StartRefused(f"{path} belongs to no member: it has nothing that counts")
     formation = Formed(cluster_id=record.cluster_id, record=encode_formation(record))
-    # Higher than any boot number that a peer has seen.
+    # The old boot number is lost. The Unix time is higher than any that a peer has seen.
     boot = min(clock.wall_ms() // 1000, _BOOT_MAX)
     identity = replace(
         identity, name=own[0].name, boot=boot, epoch=listed.epoch, formation=formation
@@ -143,7 +146,8 @@ def examine(
     """Determine which parts of the directory are usable. Raises: StartRefused, if none is.
 
     - ``is_noted``: the running node found damage that the checks of its parts may not show.
-    - ``is_alone``: no other survivor has a catalog that a repaired one would differ from.
+    - ``is_alone``: this node is the sole survivor, so no other catalog can differ from a
+      repaired one.
     - ``bodies_from``: other members' catalog files, from which corrupt inline bodies are restored.
     """
     _check_marks(directory, is_alone=is_alone)
@@ -154,6 +158,8 @@ def examine(
     if journal is not None:
         try:
             is_attached = applied is not None and holds(journal, *applied)
+            # Noted damage may be in a catalog that passes its checks. In that case, a rebuild from
+            # a complete journal is preferred to using that catalog.
             if applied is not None and is_attached and not is_noted:
                 return Salvage(damage=damage, use=SalvageMode.ALL, applied=applied)
             is_complete = journal.first_index <= 1 <= journal.last_index
@@ -295,7 +301,7 @@ def _write_journal(disk: Disk, directory: DataDirectory, path: str, salvage: Sal
 
 
 def _replace_journal(disk: Disk, directory: DataDirectory, salvage: Salvage, wall_ms: int) -> None:
-    """Complete the new journal before the old one is quarantined, so a crash keeps the tail."""
+    """Write the new journal before the old one is quarantined, so that a crash keeps the tail."""
     path = directory.part("journal")
     staged = path + _STAGED_SUFFIX
     incarnation = directory.identity.incarnation

@@ -448,7 +448,7 @@ class ResyncScheduler:
         return member.kept_comparison is not None and member.is_listed and not needs_newer
 
     def _adopt_comparison(self, member: MemberView, state: _ResyncState, now: float) -> None:
-        """Accept the comparison that the member has kept, which saves a new one after an election."""
+        """Accept the member's kept comparison, so that an election does not cause a new one."""
         is_ready = member.is_fit and member.is_caught_up and not member.is_comparison_on_hold
         if state.comparison is None and is_ready and self._trusts_kept_comparison(member):
             state.comparison = self._attempt(member, now)
