@@ -105,9 +105,7 @@ class Inbox:
         self._handlers[kind] = handler
 
     def receive(self, peer: str, payload: bytes) -> None:
-        """Handle one message from a connected peer. A malformed message is logged and dropped
-        whole.
-        """
+        """Handle one message from a connected peer. A malformed message is logged and dropped."""
         try:
             message = m.decode(payload)
             self._handlers[type(message)](NodeId(peer), message)
@@ -119,7 +117,7 @@ class Inbox:
     def _take_report(self, peer: NodeId, report: m.NodeReport) -> None:
         self._peers.take_report(peer, report, commit_index=self._raft.commit_index)
         if self._discovery.is_listed:
-            # An applied entry was durable in the peer's log first.
+            # The peer has applied this entry, so the entry was durable in its log.
             self._peers.record_durable_index(peer, report.applied_index)
 
     def _send_point(self, peer: NodeId, question: m.PointQuestion) -> None:
@@ -137,8 +135,8 @@ class Inbox:
 
         The peer is rejected only if the intact members are a majority and its last entry is not
         from a later term. Otherwise the rolled-back nodes may be the majority, and rejecting them
-        would stop what still serves. Log replication then decides, and this node stops if its own
-        entries are overwritten.
+        would stop the part of the cluster that still serves. Log replication then decides, and this
+        node stops if its own entries are overwritten.
         """
         if peer == self._raft.leader and index < self._raft.applied_index:
             self._verify_leader_log(self._raft.applied_index)

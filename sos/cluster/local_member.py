@@ -149,7 +149,7 @@ class LocalMember:
     ``sos.node.core.wiring`` builds it and ``sos.node.core.replica`` drives it, on one event loop.
     """
 
-    # Each part is built from those above it.
+    # Each part depends only on the parts above it.
     consensus: Consensus
     replication: Replication
     membership: Membership
@@ -164,7 +164,8 @@ class LocalMember:
     webhooks: WebhookMonitor
     mirrors: MirrorMonitor
     traces: TraceRelay
-    drives: Callable[[], list[DriveStatus]]  # As the supervisor of several drives sees them.
+    # The drives as their supervisor sees them, in a store on several drives.
+    drives: Callable[[], list[DriveStatus]]
     drive_scrape: DriveScrape
     write_checks: WriteChecks
     slowdown: Slowdown

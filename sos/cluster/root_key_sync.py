@@ -28,7 +28,8 @@ from sos.host.filesystem.anchor import anchored
 from sos.host.storage.disk import write_all
 from sos.host.storage.io_errors import raising_disk_full
 
-# Stands for the access key of a member change that the data directory signed. No key has this id.
+# Used in place of an access key for a membership change that was signed with the data directory. No
+# real key has this id.
 DIRECTORY_SIGNER: Final = "!data-directory"
 _REVOKED_WARNING: Final = (
     "the root key is revoked, so keys, accounts and members cannot be changed: "
@@ -45,7 +46,8 @@ class RootKeySync:
         self._directory = str(member.data)
         self.path = os.path.join(self._directory, root_keys_file.FILE_NAME)
         self._pending_path = os.path.join(self._directory, root_keys_file.PENDING_NAME)
-        # This is cleared after the warning. The provisioner reports on MinIO's variables.
+        # The configured root key, kept until a mismatch has been logged. It is empty with
+        # provisioning, because the provisioner reports on MinIO's variables itself.
         self._given_key = "" if config.provisioning else config.secrets.root_access_key
         self._written: RootPair | None = None
         self._is_file_ahead = False
@@ -122,7 +124,7 @@ class RootKeySync:
             await self._member.consensus.ticker.sleep(_POLL_S)
 
     def _pair_ahead_of_catalog(self) -> RootPair | None:
-        """The pair in the file, if its rotation is not in the catalog, as on a wiped node."""
+        """Return the pair in the file if the catalog lacks its rotation, as on a wiped node."""
         try:
             pair = root_keys_file.read_file(self._directory)
         except (OSError, ValueError):

@@ -146,7 +146,8 @@ def check_new_flags(node: NodeConfig) -> None:
     if not node.blob_dirs:
         return
     record = load_record(node.data)
-    for path in _new_paths(node.blob_dirs, record.disks if record else (), node.data):
+    known_disks = record.disks if record else ()
+    for path in _new_paths(node.blob_dirs, known_disks, node.data):
         try:
             inspect(path, node=node.name, cluster=None)
         except DiskRefused as error:

@@ -17,7 +17,7 @@ from sos.cluster.health.terms import Terms
 def check_disks(status: ClusterStatus) -> Iterator[Finding]:
     for row in status.members:
         yield from _check_broken(row, status)
-        if not row.is_short_of_space:  # ``check_members`` reports that.
+        if not row.is_short_of_space:  # ``check_members`` reports a member that is short of space.
             yield from _check_filling(row, status)
         if row.name != own_name(status):  # The node that answered has a warning instead.
             yield from _check_flags(row, Terms(status.drives))
@@ -83,7 +83,10 @@ def _check_flags(row: MemberStatus, terms: Terms) -> Iterator[Finding]:
 
 
 def _check_single_node(row: MemberStatus, terms: Terms) -> Iterator[Finding]:
-    """Several disks look like redundancy. This is only a note, because each may be a RAID."""
+    """Note that the disks of a single node give no redundancy, although they may seem to.
+
+    This is only a note, because each disk may itself be a RAID.
+    """
     if sum(disk.is_in_service for disk in row.disks) > 1:
         yield Finding(
             severity=Severity.NOTE,

@@ -1,4 +1,7 @@
-"""The findings of a store on several drives: one for each drive, in place of its consequences."""
+"""The findings of a store on several drives.
+
+Each drive with a problem gets one finding, which replaces the findings about its consequences.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +76,7 @@ def is_effect(finding: Finding, drives: Sequence[DriveStatus]) -> bool:
     """Return whether the state of a drive explains ``finding``."""
     unsettled = [drive for drive in drives if drive.name and not drive.is_settled]
     if finding.runbook is Runbook.LEAVING and finding.severity is Severity.BROKEN:
-        return False  # Uploads fail, which waiting does not end.
+        return False  # Uploads fail, and waiting for the drive would not fix that.
     if finding.runbook in _EFFECTS_OF_ANY_DRIVE:
         return bool(unsettled)
     failed = {drive.name for drive in unsettled if drive.has_failed or drive.is_needed}

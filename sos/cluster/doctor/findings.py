@@ -1,4 +1,4 @@
-"""What a diagnosis consists of."""
+"""The types of the findings of `sos doctor`."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ class Finding:
     what: str
     do: str
     runbook: Runbook
-    member: str = ""  # Set if the finding is only a symptom once this member's drive has failed.
+    # The member that the finding is about, if a failure of that member's drive would explain it.
+    member: str = ""
     fails_strict: bool = False  # Whether this note fails `sos doctor --strict`.
 
     @classmethod
@@ -63,5 +64,5 @@ class Finding:
 
 
 def strict_note(runbook: Runbook, what: str, do: str) -> Finding:
-    """Return a finding about the protection of data, which makes no restart unsafe."""
+    """Return a note about data protection. It fails `--strict`, but makes no restart unsafe."""
     return Finding(severity=Severity.NOTE, runbook=runbook, what=what, do=do, fails_strict=True)

@@ -34,7 +34,7 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
     }
     for row in status.members:
         if row.name in warned:
-            pass  # The warning has a finding of its own, and explains why it is not in sync.
+            pass  # The warning has its own finding, which explains why the member is not in sync.
         elif row.has_stalled_disk:
             paths = "".join(f", {printable(disk.path)}" for disk in row.disks if disk.is_stalled)
             yield Finding(
@@ -83,7 +83,7 @@ def check_members(status: ClusterStatus) -> Iterator[Finding]:
 
 
 def _margin(status: ClusterStatus) -> str:
-    """Say how many more nodes may fail before requests do, whichever nodes those are."""
+    """Describe how many more nodes may fail, whichever they are, before requests fail."""
     terms = Terms(status.drives)
     voters = [row for row in _working_rows(status) if row.voter]
     spare = (len(voters) - 1) // 2 - sum(not r.reachable or r.is_short_of_space for r in voters)
@@ -205,7 +205,7 @@ def _unreachable_advice(row: MemberStatus, status: ClusterStatus) -> str:
 
 
 def _can_others_take_over(status: ClusterStatus) -> bool:
-    """Each replica or fragment of a blob needs a member of its own."""
+    """Return whether enough members are writable to hold each replica or fragment of a blob."""
     scheme = None if status.replication is None else status.replication.scheme
     return writable_members(status) >= max(
         status.replica_number or 0, scheme.total if scheme else 0
@@ -329,7 +329,10 @@ def _check_disk_space(row: MemberStatus, status: ClusterStatus) -> Iterator[Find
 
 
 def _no_blob_disk(row: MemberStatus, status: ClusterStatus) -> Finding:
-    """Such a member reports that it is low on space, but deleting objects would not help."""
+    """Return the finding for a member whose blob disks have all failed.
+
+    Such a member reports that it is low on space, but deleting objects would not help.
+    """
     terms = Terms(status.drives)
     paths = ", ".join(printable(disk.path) for disk in row.broken_disks)
     severity = Severity.BROKEN

@@ -14,7 +14,8 @@ from sos.cluster.health.capacity_types import CatalogCache
 from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 from sos.cluster.health.terms import Terms
 
-_CACHE_SHARE: Final = 0.75  # Of the memory. The processes and the kernel need the rest.
+# The share of the memory that the page cache can use. The processes and the kernel need the rest.
+_CACHE_SHARE: Final = 0.75
 
 
 def check_memory(status: ClusterStatus) -> Iterator[Finding]:
@@ -34,7 +35,10 @@ def _check_machine(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
 
 
 def _check_budget(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
-    """All drives of a machine report the same setting and the same limit."""
+    """Report a memory budget above the limit, for the first member that has one.
+
+    One finding is enough, because all drives of a machine have the same setting and limit.
+    """
     for row in rows:
         if row.storage and row.storage.requested_memory_bytes and (machine := row.storage.cache):
             requested = format_bytes(row.storage.requested_memory_bytes)
@@ -54,7 +58,10 @@ def _limit_name(machine: CatalogCache) -> str:
 
 
 def _check_catalogs(rows: list[MemberStatus], terms: Terms) -> Iterator[Finding]:
-    """All catalogs of a machine share its page cache, also those on fast disks."""
+    """Report catalogs that do not fit in the page cache.
+
+    All catalogs of a machine share its page cache, including those on fast disks.
+    """
     caches = {row.name: cache for row in rows if row.storage and (cache := row.storage.cache)}
     slow = [
         row.name

@@ -51,7 +51,7 @@ def check_mirrors(mirrors: list[MirrorStatus]) -> Iterator[Finding]:
 
 
 def check_remote_mirrors(clusters: list[RemoteMirror]) -> Iterator[Finding]:
-    """Report the clusters that have stopped following this one, which is itself not at risk."""
+    """Report the clusters that have stopped mirroring this cluster. Its own data is not at risk."""
     do = "`sos mirror list` names the buckets, and `sos doctor` on that cluster the cause"
     for remote in clusters:
         if remote.state in FAILING_STATES:

@@ -11,7 +11,10 @@ from sos.cluster.health.status_types import ClusterStatus
 
 
 def check_level(status: ClusterStatus) -> Iterator[Finding]:
-    """The note passes --strict, because an operator may keep the way back on purpose."""
+    """Report a feature level that can be raised.
+
+    The note passes `--strict`, because an operator may keep the option to downgrade on purpose.
+    """
     if status.level is None or status.raisable_level is None:
         return
     limits = [

@@ -12,7 +12,8 @@ from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.health.status_types import ClusterStatus, warnings_of
 from sos.cluster.health.terms import Terms
 
-# With these findings, uploads fail on every node, and their advice is the remedy.
+# If one of these findings is present, uploads fail on every node, and that finding's advice already
+# gives the remedy.
 _OUTAGES: Final = {Runbook.NO_LEADER, Runbook.WRITES_STALL}
 
 
@@ -31,7 +32,7 @@ def check_uploads(status: ClusterStatus, others: Sequence[Finding]) -> Iterator[
         lacks_space = refused is not None and refused.lacks_space
         if lacks_space and is_short:
             continue
-        # The gateway learns of free space only with the next upload, or with its own next test.
+        # The gateway notices free space only at the next upload, or at its own next test.
         first = "if space was just freed, check again in 20 s; otherwise " if lacks_space else ""
         has_other_node = not status.drives and len(status.members) > 1
         meanwhile = "; clients can use another node" if has_other_node else ""

@@ -64,7 +64,9 @@ def usable_bytes(
 def _is_last_drive(members: Sequence[MemberStatus]) -> bool:
     """Whether only one of several drives reports its space. It cannot store anything alone."""
     reports = [row.storage for row in members if row.is_listed]
-    return len(reports) > 1 and sum(one is not None and one.is_drive for one in reports) == 1
+    return (
+        len(reports) > 1 and sum(report is not None and report.is_drive for report in reports) == 1
+    )
 
 
 def fitting_bytes(zones: Sequence[Sequence[int]], replicas: int) -> int:
@@ -81,7 +83,7 @@ def fitting_bytes(zones: Sequence[Sequence[int]], replicas: int) -> int:
     def fits(size_bytes: int) -> bool:
         total = 0
         for rooms in zones:
-            room = sum(min(one, size_bytes) for one in rooms)
+            room = sum(min(node_room, size_bytes) for node_room in rooms)
             if room < min(len(rooms), rounds - 1) * size_bytes:
                 return False
             total += min(room, rounds * size_bytes)

@@ -62,7 +62,8 @@ class CatalogCache(Struct, frozen=True, kw_only=True):
     """Whether a node's catalog can stay in the page cache, and how much that matters."""
 
     catalog_live_bytes: int = 0  # Free pages are never read.
-    memory_bytes: int = 0  # Of the machine or the cgroup. --memory-bytes does not limit the cache.
+    # The memory of the machine or the cgroup. --memory-bytes does not limit the page cache.
+    memory_bytes: int = 0
     has_memory_limit: bool = False  # A cgroup allows less than the machine has.
     has_slow_reads: bool = False  # The data directory is on a hard disk, or seems to be.
 
@@ -84,7 +85,7 @@ class StorageReport(Struct, frozen=True, kw_only=True):
 
     @property
     def may_sleep(self) -> bool:
-        """Whether the node runs with ``--let-disks-sleep``, the only case with a time of check."""
+        """Whether the node runs with ``--let-disks-sleep``, which ``checked_at_ms`` reveals."""
         return any(disk.checked_at_ms for disk in self.disks)
 
     @property

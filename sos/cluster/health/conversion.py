@@ -24,17 +24,17 @@ class EncodedSpace:
 
     def __init__(self, target: Scheme | None) -> None:
         self._target = target
-        self.schemes: set[Scheme] = set()  # Of all encoded blobs, including ``target``.
+        self.schemes: set[Scheme] = set()  # The schemes of all encoded blobs, including ``target``.
         self.size_bytes = 0
         self.held_bytes: Counter[NodeId] = Counter()
 
     def add(self, sets: Iterable[HolderSet]) -> None:
-        for one in sets:
-            if one.scheme is not None:
-                self.schemes.add(one.scheme)
-            if one.scheme not in (None, self._target):
-                self.size_bytes += one.size_bytes
-                self.held_bytes.update(dict.fromkeys(one.holders, one.node_bytes))
+        for holder_set in sets:
+            if holder_set.scheme is not None:
+                self.schemes.add(holder_set.scheme)
+            if holder_set.scheme not in (None, self._target):
+                self.size_bytes += holder_set.size_bytes
+                self.held_bytes.update(dict.fromkeys(holder_set.holders, holder_set.node_bytes))
 
     def conversion(
         self, *, encodable_bytes: int, copies: int, room_bytes: Mapping[NodeId, int]

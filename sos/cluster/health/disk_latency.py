@@ -31,11 +31,12 @@ class SyncTimes:
         self, clock: Clock, waits_memory: memoryview | None = None, cpu: CpuWaits | None = None
     ) -> None:
         self.clock: Final = clock
-        self.waits: Final = DiskWaits(clock, waits_memory, cpu)  # With the catalog's calls.
+        # These also cover the catalog's calls.
+        self.waits: Final = DiskWaits(clock, waits_memory, cpu)
         # The metrics replace this with a histogram.
         self.observe: Callable[[float], None] = _ignore
         self.last_s = 0.0
-        self.is_fast = False  # Judged by the last syncs, however old they are.
+        self.is_fast = False  # Based on the most recent syncs, however old they are.
         self._recent: deque[tuple[float, float]] = deque(maxlen=_SAMPLES_MAX)  # (end time, seconds)
 
     def note(self, seconds: float) -> None:
@@ -47,10 +48,9 @@ class SyncTimes:
         self.observe(seconds)
 
     def typical_s(self) -> float | None:
-        """Return the median of the recent syncs, or the fastest of the last three if syncs are
-        rare.
+        """Return the typical duration of a sync, or None if there are too few samples.
 
-        Return None if there are too few samples.
+        That is the median of the recent syncs or, if syncs are rare, the fastest of the last three.
         """
         now = self.clock.monotonic()
         samples = self._recent.copy()
@@ -87,10 +87,11 @@ class TimedFile(SystemFile):
         self._measure(super().fdatasync)
 
     def _measure(self, sync: Callable[[], None]) -> None:
-        """Leave out the wait for the interpreter lock, or a fast disk would look rotating.
+        """Run ``sync`` and record its duration, without the wait for the interpreter lock.
 
-        That wait follows each sync, and can take several milliseconds, which is too short to count
-        as a pause. It is only an estimate, so a sync that is fast anyway keeps its true length.
+        That wait follows each sync and can take several milliseconds, so it would make a fast disk
+        look like a rotating one. It is too short to count as a pause of the process. It is only an
+        estimate, so it is not subtracted from a sync that is fast anyway.
         """
         waits = self._times.waits
         _, took_s = waits.measure(sync)

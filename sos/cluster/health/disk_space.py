@@ -1,5 +1,6 @@
-"""Monitors free space. Below a reserve, new writes are rejected; deletes, reads and elections
-continue.
+"""Monitors free space.
+
+Below a reserve, new writes are rejected, while deletes, reads and elections continue.
 """
 
 from __future__ import annotations
@@ -93,9 +94,7 @@ class DiskSpaceMonitor:
         return self.free_bytes < self.reserve_bytes * _TIGHT_FACTOR
 
     def is_relieved_by(self, more_bytes: int) -> bool:
-        """Return whether freeing ``more_bytes`` is worthwhile and would end ``is_low`` or
-        ``is_tight``.
-        """
+        """Return whether freeing ``more_bytes`` is useful and ends ``is_low`` or ``is_tight``."""
         if not self._is_data_low:  # Small writes still succeed, and a compaction would delay them.
             return more_bytes >= self.reserve_bytes * _TIGHT_FACTOR
         is_enough = self.free_bytes + more_bytes >= self.reserve_bytes * _RELEASE_FACTOR
@@ -117,14 +116,16 @@ class DiskSpaceMonitor:
 
     @property
     def is_full(self) -> bool:
-        """Whether the reserve is used up too. The node then accepts no log entries and must not
-        lead.
+        """Whether the reserve is used up too.
+
+        The node then accepts no log entries and must not lead.
         """
         return self.free_bytes < self.floor_bytes
 
     def room_bytes(self) -> int:
-        """Return the free bytes. This is never cached: another process can fill a disk in
-        milliseconds.
+        """Return the free bytes.
+
+        The value is never cached, because another process can fill a disk in milliseconds.
         """
         try:
             self.free_bytes = free_bytes(self._path)
@@ -134,6 +135,6 @@ class DiskSpaceMonitor:
 
 
 def _raise_unless_shortage(error: OSError) -> None:
-    """Keep the last measurement if the kernel lacks the memory for a new one."""
+    """Raise ``error`` unless it is a resource shortage, which keeps the last measurement."""
     if not is_shortage(error):
         raise error

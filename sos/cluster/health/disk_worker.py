@@ -1,8 +1,9 @@
 """The threads in which a core writes its journal and its catalog.
 
-Any call can be the first slow one, so the loop waits only a moment for each. But the changes of
-thread would cost a busy node a quarter of its small writes. While a fast disk finishes many calls a
-second, the loop therefore makes them itself. A stall at that time can cause one election.
+Any disk call may turn out to be slow, so each runs in a thread and the event loop waits for it only
+briefly. On a busy node, however, the thread switches would cost a quarter of the throughput of
+small writes. While a fast disk completes many calls a second, the loop therefore makes the calls
+itself. A stall at that time can cause one election.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ class DiskWorker:
         self._queue: SimpleQueue[_Call] = SimpleQueue()
         self._thread = threading.Thread(target=self._serve, name=f"sos-{name}", daemon=True)
         self._long_call_at_s = -inf
-        self._ended_at_s = deque([-inf], maxlen=_BUSY_CALLS)  # Of the latest calls.
+        self._ended_at_s = deque([-inf], maxlen=_BUSY_CALLS)  # The end times of the latest calls.
 
     def is_needed(self) -> bool:
         is_busy = self._clock.monotonic() - self._ended_at_s[0] < _BUSY_WINDOW_S

@@ -29,7 +29,7 @@ class DriveState(StrEnum):
 
 
 _WORKING: Final = ("ok", "starting", "waiting", "rebuilding", "retiring", "retired")
-_RELEASED_WAIT: Final = "wait, and take out no drive meanwhile"  # As 0.7.0 words it.
+_RELEASED_WAIT: Final = "wait, and take out no drive meanwhile"  # The wording of release 0.7.0.
 
 
 class DriveStatus(Struct, frozen=True, kw_only=True):

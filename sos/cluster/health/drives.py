@@ -63,7 +63,10 @@ def urgency(drive: DriveStatus) -> tuple[bool, bool, bool]:
 
 
 def _as_outsider(drive: DriveStatus, *, is_retired: bool, is_known: bool) -> DriveStatus:
-    """Describe a drive without a member row. Only a member knows the member list."""
+    """Describe a drive that has no member row.
+
+    ``is_known`` means that this node is a member, and so knows the member list.
+    """
     if is_retired and drive.state == DriveState.OK:  # Its node still has files open.
         return replace(drive, state=DriveState.RETIRING, reason="is stopping")
     if is_retired and drive.state != DriveState.WAITING:
@@ -84,7 +87,7 @@ def _as_member(drive: DriveStatus, row: MemberStatus, status: ClusterStatus) -> 
             return replace(drive, state=DriveState.HUNG, reason="does not respond")
         return drive
     # A grown node may have further blob disks, which get findings of their own.
-    own = next((one for one in row.disks if f"{one.path}/".startswith(f"{drive.path}/")), None)
+    own = next((disk for disk in row.disks if f"{disk.path}/".startswith(f"{drive.path}/")), None)
     state, reason, percent = _activity(row, status)
     if own and own.is_broken:
         state = DriveState.IO_ERRORS
@@ -181,7 +184,9 @@ def _do_others_have_all(
 
 def _lacks_majority(drives: Sequence[DriveStatus], status: ClusterStatus | UnformedStatus) -> bool:
     """Whether a majority is missing even once the drives that are starting have started."""
-    able = {one.name for one in drives if not one.has_failed and one.state != DriveState.WAITING}
+    able = {
+        other.name for other in drives if not other.has_failed and other.state != DriveState.WAITING
+    }
     voters = {row.name for row in status.members if row.voter}
     voters = voters or {drive.name for drive in drives if drive.name}
     return 2 * len(voters & able) <= len(voters)
@@ -195,7 +200,7 @@ def _is_predecessor_needed(drive: DriveStatus, status: ClusterStatus | UnformedS
 
 
 def _is_first_start(status: ClusterStatus | UnformedStatus) -> bool:
-    """Whether only the first member list is applied, and no drive is known to be emptied since."""
+    """Whether only the first member list is applied, and no drive is known to be empty since."""
     has_emptied_drive = isinstance(status, ClusterStatus) and bool(status.without_data)
     return status.applied_index <= 1 and not has_emptied_drive
 
@@ -212,7 +217,7 @@ def _keep(
     revival: str, drives: Sequence[DriveStatus], status: ClusterStatus | UnformedStatus
 ) -> str:
     if _lacks_majority(drives, status):
-        paths = shlex.join(one.path for one in drives if one.state != DriveState.OMITTED)
+        paths = shlex.join(other.path for other in drives if other.state != DriveState.OMITTED)
         return (
             f"{revival}, and erase nothing, because too few drives are left to serve; only if no "
             f"drive can return, stop SOS and run `sos recover {paths}`"

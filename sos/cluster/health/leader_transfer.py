@@ -95,7 +95,7 @@ class LeaderTransferPolicy:
         is_due = own.is_full or (is_interval_over and (is_slow_for_long or is_old_for_long))
         if not is_due or now - self._attempted_at_s < _RETRY_S:
             return None
-        target = fastest([one for one in successors if _is_better(one.disk, own)])
+        target = fastest([successor for successor in successors if _is_better(successor.disk, own)])
         if target is not None:
             self._attempted_at_s = now
         return target
@@ -112,7 +112,9 @@ def fastest(successors: Sequence[Successor]) -> NodeId | None:
     """Return the successor whose disk syncs fastest, or None if there is none."""
     if not successors:
         return None
-    return min(successors, key=lambda one: (one.disk.sync_s or float("inf"), one.node)).node
+    return min(
+        successors, key=lambda successor: (successor.disk.sync_s or float("inf"), successor.node)
+    ).node
 
 
 def _is_better(other: DiskReport, own: DiskReport) -> bool:
@@ -124,6 +126,7 @@ def _is_better(other: DiskReport, own: DiskReport) -> bool:
         other.sync_s is not None
         and own.sync_s is not None
         and is_clearly_faster(other.sync_s, than_s=own.sync_s)
-        # When all disks become slow, the typical times of some show it many seconds later.
+        # Compare the current waits too. When all disks become slow, the typical sync time of some
+        # disks shows that only many seconds later.
         and is_clearly_faster(other.wait_s, than_s=own.wait_s)
     )

@@ -10,7 +10,7 @@ from sos.config.master_key import MasterKeys
 
 
 class LocalMasterKeys:
-    """The answers follow this node's catalog, which may be stale."""
+    """Answers questions about the keys from this node's catalog, which may be stale."""
 
     def __init__(self, wrapper: MasterKeys, store: ViewSource) -> None:
         self.wrapper = wrapper
@@ -31,7 +31,7 @@ class LocalMasterKeys:
         return [key_id for key_id in self.needed() if not self.wrapper.can_use(key_id)]
 
     def describe_missing(self) -> str:
-        """Say which keys are missing, and what to do."""
+        """Return a message that names the missing keys and the remedy."""
         configured = ", ".join(self.wrapper.key_ids())
         return (
             f"this cluster needs master key {' and '.join(self.missing())}, but this node has "

@@ -14,7 +14,7 @@ from sos.catalog.schema.mirroring.mirror_leases import RENEWAL_S_MAX
 from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 
 LAG_S_MAX: Final = 300  # The threshold of the alert SosMirrorBehind.
-MIRRORS_SHOWN_MAX: Final = 10  # By `sos status` and `sos doctor`.
+MIRRORS_SHOWN_MAX: Final = 10  # The limit in `sos status` and `sos doctor`.
 OTHER_ACCOUNTS_NOTE: Final = (
     "--all covers one account of the source; other accounts need their own key"
 )
@@ -29,8 +29,9 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
     bucket: str
     source: str
     state: str  # One of ``_STATES``, or a state of a later release.
-    reached_ms: int | None = None  # By the source's clock. None until the first copy is complete.
-    lag_s: int | None = None  # By this cluster's clocks.
+    # Measured by the source's clock. None until the first copy is complete.
+    reached_ms: int | None = None
+    lag_s: int | None = None  # Measured by this cluster's clocks.
     error: str | None = None
     staged_objects: int = 0  # What the unfinished round has received.
     staged_bytes: int = 0
@@ -61,7 +62,8 @@ class RemoteMirror(Struct, frozen=True, kw_only=True):
     lag_s: int | None  # An upper bound. None until the first copy is complete.
     contact_s: int  # The time since the last recorded request.
     is_confirmed: bool  # Below feature level 15, a first copy looks like a complete one.
-    # The public status has no names. It has a cluster's most urgent mirror, and their number.
+    # The public status omits names. It shows each cluster's most urgent mirror, and the number of
+    # its mirrors.
     bucket: str = ""
     access_key: str = ""
     bucket_count: int = 1

@@ -19,7 +19,7 @@ def _drives(members: Iterable[MemberStatus]) -> dict[str, BlobDisk]:
 
 
 def _failure_groups(disks_by_user: Mapping[str, Iterable[str]]) -> dict[frozenset[str], list[str]]:
-    """Map each group of users that one failure takes to the disks that can cause it."""
+    """Map each group of users that one failure can take down to the disks that can cause it."""
     users: defaultdict[str, set[str]] = defaultdict(set)
     for user, disks in disks_by_user.items():
         for disk in disks:
@@ -38,7 +38,7 @@ def members_per_disk(members: Sequence[MemberStatus]) -> list[int]:
 
 
 def drives_on_unknown_disks(members: Sequence[MemberStatus]) -> list[str]:
-    """Name the drives that may share a disk unnoticed, as the exports of one server do."""
+    """Return the drives that may share a disk undetectably, like exports of one file server."""
     return [name for name, drive in _drives(members).items() if drive.has_unknown_disks]
 
 
@@ -55,7 +55,7 @@ def shared_disk_warnings(
     members: Sequence[MemberStatus], seen: Iterable[DriveStatus] = ()
 ) -> list[StatusWarning]:
     drives = _drives(row for row in members if row.storage and not row.storage.allows_shared_disks)
-    disks = {one.path.removesuffix("/blobs"): one.physical_disks for one in drives.values()}
+    disks = {drive.path.removesuffix("/blobs"): drive.physical_disks for drive in drives.values()}
     given = {drive.inner_store: drive.path for drive in seen}
     disks = {given.get(path, path): names for path, names in disks.items()}
     return coded(WarningCode.DRIVES_SHARE_DISK, describe_sharing(disks))

@@ -128,7 +128,11 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
 
     @property
     def has_log_and_replicas(self) -> bool:
-        """Decisions wait for this, because fragments may need room that the member never gets."""
+        """Whether the member is in sync, apart from erasure fragments.
+
+        Decisions wait for this instead of ``in_sync``, because the member may never have enough
+        space for its fragments.
+        """
         return self.in_sync or self.awaits_fragments
 
     @property
@@ -276,7 +280,7 @@ class NodeTlsStatus(Struct, frozen=True, kw_only=True):
     key_rotation: str | None = None  # The phase of a running rotation: "trust" or "use".
     waiting_for: list[str] = []  # The members that keep TLS from being required, or the rotation.
     outdated_key: list[str] = []  # The members that were started with a former cluster key.
-    certificate_expires_ms: int | None = None  # Of this node's --node-tls-cert.
+    certificate_expires_ms: int | None = None  # The expiry of this node's --node-tls-cert.
 
     def describe(self) -> str:
         """Return the state as a sentence."""
@@ -398,7 +402,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     raw_used_bytes: int | None = None
     replication: ReplicationStatus | None = None
     tolerance: FailureTolerance | None = None
-    storage: StorageReport | None = None  # Of the node that answered.
+    storage: StorageReport | None = None  # The report of the node that answered.
     survives_disk_loss: bool | None = None  # Whether any one disk can be lost without losing data.
     coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
     history: HistoryStatus = HistoryStatus()

@@ -34,7 +34,10 @@ def health_of(status: ClusterStatus) -> Health:
 
 
 def _may_lack_replicas(status: ClusterStatus) -> bool:
-    """All members can be in sync while blobs lack replicas or zones, or are not counted."""
+    """Return whether blobs lack replicas or zones, or have not been counted.
+
+    This can be so even while all members are in sync.
+    """
     replication = status.replication
     if replication is None:
         return False

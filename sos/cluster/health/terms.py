@@ -9,7 +9,10 @@ from sos.cluster.health.drive_types import DriveStatus
 
 
 class Terms:
-    """A store on several drives runs a node on each, but its operator knows only their paths."""
+    """Refers to members as drives in a store on several drives, and otherwise as nodes.
+
+    Such a store runs a node on each drive, but its operator knows only the drives' paths.
+    """
 
     def __init__(self, drives: Sequence[DriveStatus]) -> None:
         self._paths = {drive.name: printable(drive.path) for drive in drives if drive.name}

@@ -75,7 +75,7 @@ class MasterKeyRotation:
         if not unused:
             return False
         if state.current in configured[configured.index(unused[-1]) :]:
-            # Such a key may be there to restore an old backup, and may have leaked.
+            # Such a key may be configured only to restore an old backup, and may have leaked.
             if state.position is not None:
                 return False  # The caller follows the rotation that is under way.
             raise Conflict(
@@ -146,7 +146,8 @@ class MasterKeyRotation:
             return await self._adopt()
         if batch is None or await member.propose(batch) != Done():
             return False
-        # The result arrives before views show the batch, and apply would reject a repeated batch.
+        # The result arrives before views show the batch. Wait for it, because apply would reject
+        # the same batch a second time.
         await member.passes_barrier()
         if (state := self._keys.state()) is not None and state.position is None:
             log.info("master_key.rewrapped", key_id=state.current, rows=state.rows_rewrapped)

@@ -46,7 +46,10 @@ def master_key_status(member: LocalMember) -> MasterKeyStatus | None:
 
 
 def _is_root_secret_in_identity(member: LocalMember) -> bool:
-    """Compare the secrets, because a provisioned root pair can change either half alone."""
+    """Return whether the formation record holds the current root secret unencrypted.
+
+    The secrets are compared, because provisioning can change either half of the root pair alone.
+    """
     with member.store.view() as view:
         root = view.root_key()
     if not root.enabled or member.record.sealed_root_secret is not None:

@@ -107,7 +107,8 @@ def parse_change(document: object) -> Change:
         raise BadChange("action is add, remove, replace, move, promote or demote") from error
     needs_new = action is Action.REPLACE
     needs_address = action in (Action.ADD, Action.REPLACE, Action.MOVE)
-    for name in (texts["name"], *((texts["new"],) if needs_new else ())):
+    names = [texts["name"], texts["new"]] if needs_new else [texts["name"]]
+    for name in names:
         if not NAME_PATTERN.match(name):
             raise BadChange(f"{name!r} is no node name: 1 to 32 characters of a-z, 0-9 and -")
     if needs_new and texts["new"] == texts["name"]:

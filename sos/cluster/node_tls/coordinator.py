@@ -96,7 +96,7 @@ class TlsCoordinator:
                     self._raft.send_app(node, NewClusterKey(key.text, key.rotation).encode())
 
     def take_key(self, sender: NodeId, key: ClusterKey) -> None:
-        """Trust the key of the running rotation. The sender repeats a key that comes too early."""
+        """Trust the key of the running rotation. A key that arrives too early is sent again."""
         record = self.follow_catalog()
         state = self.local.state
         if record is None or record.phase is RotationPhase.DONE:
@@ -141,7 +141,9 @@ class TlsCoordinator:
         """Return the cluster's state as this node sees it."""
         record = self._record()
         reports = self._reports()
-        opted_out = _names(node for node, one in reports.items() if one and not one.is_enabled)
+        opted_out = _names(
+            node for node, report in reports.items() if report and not report.is_enabled
+        )
         if self.local.is_required:
             state = "required"
             waiting_for = []
@@ -161,7 +163,7 @@ class TlsCoordinator:
             key_rotation=key_rotation,
             waiting_for=waiting_for,
             outdated_key=_names(
-                n for n, one in reports.items() if one and one.are_settings_outdated
+                node for node, report in reports.items() if report and report.are_settings_outdated
             ),
             certificate_expires_ms=None if files is None else int(files.expires_s * 1000),
         )
@@ -198,11 +200,15 @@ class TlsCoordinator:
         return AdvanceKeyRotation(to=replace(record, phase=RotationPhase(record.phase.value + 1)))
 
     def _can_require_tls(self) -> bool:
-        """Connected non-members count too, because a rebuilding member is briefly one of them."""
+        """Return whether the cluster can start to require TLS.
+
+        Connected non-members must support it too, because a rebuilding member is briefly unlisted.
+        """
         gate = self._feature_gate
         members = self._raft.members.nodes
         if len(members) == 1 and gate.applied_level() < LEVEL_QUOTAS:
-            return False  # This would rule out a downgrade, and protect no connection.
+            # Requiring TLS would prevent a downgrade, and there is no connection to protect.
+            return False
         reports = [self._peers.tls(NodeId(node)) for node in {*members, *self._connected()}]
         is_everywhere = all(report and report.is_enabled for report in reports)
         return is_everywhere and gate.supported_level() >= LEVEL_QUOTAS

@@ -107,9 +107,10 @@ class KeyDelivery:
                 await asyncio.sleep(_RETRY_S)
 
     async def offer_until_formed(self, directory: DataDirectory) -> None:
-        """Pass the key on under the configured password, while no catalog can have a newer one.
+        """Offer the key under the configured password until this node has promised to form.
 
-        Only a seed that has made no promise knows that, because formation needs its promise.
+        Formation needs the promise of every seed. Until this node has promised, no catalog exists
+        that could hold a newer password.
         """
         while self._config.node.seeds and directory.is_new and not self._local.state.cluster_id:
             await self.offer(self.others, self._given_root)
@@ -118,7 +119,10 @@ class KeyDelivery:
     async def offer(
         self, hosts: Iterable[Seed], root: Callable[[], Awaitable[RootPair]]
     ) -> list[str]:
-        """Send the key to each host that waits and proves ``root()``. Return the failures."""
+        """Send the key to each waiting host that proves the pair ``root()``.
+
+        Return the failures.
+        """
 
         async def attempt(host: Seed) -> str:
             resolver = self._resolvers[host]
@@ -138,7 +142,7 @@ class KeyDelivery:
 
     async def _send(self, sock: socket.socket, root: RootPair) -> None:
         context = (await self._credentials(root)).client_context()
-        # The loop closes the descriptor that it gets, so it needs its own.
+        # The event loop closes the descriptor that it is given, so give it a duplicate.
         reader, writer = await asyncio.open_connection(
             sock=sock.dup(), ssl=context, server_hostname=""
         )

@@ -41,7 +41,8 @@ class KeyFile:
         self._content = read_file(self._disk, self._path)
         document = None if self._content is None else decode_document(self._content)
         if document is None:
-            if self._content is not None:  # The catalog restores everything but the keys.
+            # The file is corrupt. The catalog restores all of the state except the keys.
+            if self._content is not None:
                 log.warning("node_tls.file.damaged", path=self._path)
             return KeyState(current=self._given)
         check_version(self._path, document["version"], _VERSION)
@@ -65,7 +66,7 @@ class KeyFile:
         if not state.is_required:
             return None
         roles = {"current": state.current, "incoming": state.incoming, "outgoing": state.outgoing}
-        # During a rotation the settings may change at any time, so no key is left to them.
+        # During a rotation the settings may change at any time, so the file must hold every key.
         is_given = [key.digest for key in state.trusted] == [self._given.digest]
         keys = {role: self._encode(key, is_given) for role, key in roles.items() if key}
         content = encode_document(

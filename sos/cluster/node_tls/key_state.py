@@ -25,7 +25,7 @@ class ClusterKey:
 
 @value()
 class KeyState:
-    """What a node must know before its first connection."""
+    """The TLS state that a node needs before its first connection."""
 
     current: ClusterKey
     incoming: ClusterKey | None = None  # Trusted, and not in use yet.

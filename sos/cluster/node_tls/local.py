@@ -68,7 +68,8 @@ class CertificateFiles:
         if self._problem:
             found.append(f"{self._problem}; fix these files: until then, this node cannot restart")
         left = self._end - datetime.fromtimestamp(self._clock.wall_ms() / 1000, UTC)
-        # Renewal tools act when about a third of the lifetime is left, be that hours or a year.
+        # Renewal tools act when about a third of the lifetime is left, whether it is hours or a
+        # year.
         if left <= min(_RENEW_WITHIN, (self._end - self._begin) / 10):
             found.append(
                 f"--node-tls-cert {self._paths[1]} {'expires' if left > timedelta() else 'expired'}"
@@ -81,7 +82,8 @@ class CertificateFiles:
         check_certificates(certificates)
         if (period := validity(certificates.chain)) is None:
             raise ValueError(f"--node-tls-cert {self._paths[1]}: malformed certificate")
-        self.current, (self._begin, self._end) = certificates, period
+        self.current = certificates
+        self._begin, self._end = period
 
 
 class LocalTls:
@@ -126,12 +128,12 @@ class LocalTls:
         return bool(self._given.text) and self._given.digest != self.state.current.digest
 
     def adopt_first_key(self, text: str, cluster_id: str) -> None:
-        """Store a key for a node whose settings have none, as if a rotation had replaced that."""
+        """Store a key for a node whose settings have none, as if a rotation had delivered it."""
         assert not self.cluster_key()
         key = ClusterKey(text)
         former = (self._given.digest,)
         state = KeyState(current=key, former=former, is_required=True, cluster_id=cluster_id)
-        with self._storing(state):  # Raft does not run yet, so the loop may wait.
+        with self._storing(state):  # Raft does not run yet, so blocking the event loop is harmless.
             self._file.store(state)
         self.adopt(state)
 

@@ -29,7 +29,7 @@ class JoinCandidate:
     address: str
     blob_address: str
     s3_address: str
-    requests_promotion: bool  # It asks to become a member without an operator.
+    requests_promotion: bool  # The node asks to become a member without an operator.
     version: str
     level: int = LEVEL_BASE  # The feature level that its build supports.
     role: Role = Role.VOTER  # The role that it was started with.

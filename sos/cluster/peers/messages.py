@@ -60,7 +60,7 @@ class Message(wire.Extensible, frozen=True):
 
     @staticmethod
     def sanitize(array: list[Any]) -> None:
-        """Replace the received values that are unusable, but no reason to reject the message.
+        """Replace received values that are unusable, but do not justify rejecting the message.
 
         This runs before the types are checked. ``array[0]`` is the tag.
         """
@@ -108,8 +108,8 @@ class NodeReport(Message, frozen=True, tag=3):
     is_fit: bool  # Gateway 0 runs, no master key is missing, and no inline bodies await repair.
     version: str
     free_bytes: int
-    # The inventory generation. It rises whenever a replica may have been lost unreported, and the
-    # leader then compares the node's blobs with the catalog again, unless it has ``comparison``.
+    # The inventory generation. It rises whenever a replica may have been lost without a report. The
+    # leader then compares the node's blobs with the catalog again, unless ``comparison`` is set.
     inventory_generation: int
     level: _Level = LEVEL_BASE  # The highest feature level that the release supports.
     # The settings that should be equal on all members, by flag.
@@ -117,8 +117,10 @@ class NodeReport(Message, frozen=True, tag=3):
     # The ids of the master keys that the node is configured with, and that its catalog needs.
     master_keys: tuple[str, ...] = ()
     master_keys_needed: tuple[str, ...] = ()
-    comparison: Comparison | None = None  # The last one, while it is valid.
-    is_comparison_on_hold: bool = False  # It counts only after an exchange with the leader.
+    comparison: Comparison | None = None  # The last full comparison, while it is valid.
+    # ``comparison`` does not count yet: the node has uncommitted losses, or has not yet checked its
+    # boot number against the catalog.
+    is_comparison_on_hold: bool = False
 
     def encode(self) -> bytes:
         if self.level == LEVEL_BASE:  # The first release rejects a message with more fields.
@@ -150,7 +152,7 @@ def _usable_key_ids(sent: object) -> list[str]:
 
 
 class Disk(Message, frozen=True, tag=16):
-    """A ``DiskReport``. It is no part of ``NodeReport``, which the first release must accept."""
+    """A ``DiskReport``. It is not part of ``NodeReport``, which the first release must accept."""
 
     sync_us: int  # Negative if there are too few samples.
     is_full: bool
@@ -486,7 +488,7 @@ class ScrubReport(Message, frozen=True, tag=21):
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """The size of the catalog's pages around a compaction, and the reason if it failed."""
+    """The size of the catalog's pages before and after a compaction, and any failure's reason."""
 
     before_bytes: int
     after_bytes: int
@@ -501,13 +503,13 @@ Phase = Literal["idle", "waiting", "running"]
 
 
 class CompactionState(msgspec.Struct, frozen=True, kw_only=True):
-    """What a member announces. Its ``requests`` have ended once its ``phase`` is idle."""
+    """A member's compaction state. Its ``requests`` have ended once its ``phase`` is idle."""
 
     phase: Phase = "idle"
     turn: str | None = None  # The member that may compact now, in the sender's view.
     requests: tuple[str, ...] = ()  # The ids of the most recent requests.
     copied_bytes: int = 0
-    outcome: Outcome | None = None  # Of the last compaction.
+    outcome: Outcome | None = None  # The outcome of the last compaction.
 
 
 class CompactionReport(Message, frozen=True, tag=70):
@@ -555,7 +557,10 @@ assert len(KINDS) == len(Message.__subclasses__()), "two messages have the same 
 
 
 def decode(payload: bytes) -> Message:
-    """Raises: InvalidMessage, or its subclass UnknownKind, which is expected during an upgrade."""
+    """Decode a message from a peer.
+
+    Raises: InvalidMessage, or its subclass UnknownKind, which is expected during an upgrade.
+    """
     kind, array = _unpack(payload)
     kind.sanitize(array)
     return _convert(array, kind)

@@ -38,11 +38,8 @@ REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # An older table or report is ignored.
 # An older report does not prove that its sender keeps up. This allows for two lost reports.
 _UP_TO_DATE_S: Final = 1.5
-ABSENT_LEVEL_S: Final = (
-    # The feature level of a node outside the member list counts for this long, which covers a
-    # reboot.
-    600.0
-)
+# The feature level of a node outside the member list counts for this long, which covers a reboot.
+ABSENT_LEVEL_S: Final = 600.0
 
 _Message = TypeVar("_Message")
 
@@ -53,7 +50,8 @@ class _ReceivedReport:
 
     at: float
     report: NodeReport
-    # This node's time and commit index at this report and at the recent ones, oldest first.
+    # This node's time and commit index when each recent report arrived, oldest first. The last pair
+    # belongs to this report.
     commits: tuple[tuple[float, int], ...]
     keeps_up: bool
 
@@ -109,9 +107,7 @@ class _LatestByPeer(Generic[_Message]):
 
 
 class PeerState:
-    """What this node knows about its peers from their reports. It includes this node's own
-    report.
-    """
+    """What this node knows about its peers, and about itself, from their reports."""
 
     def __init__(self, *, clock: Clock, slowdown: Slowdown) -> None:
         self._clock = clock
@@ -133,9 +129,8 @@ class PeerState:
         self._recent_levels: _LatestByPeer[int] = _LatestByPeer(
             clock, ABSENT_LEVEL_S, slowdown=slowdown
         )
-        self._durable_index: dict[
-            NodeId, int
-        ] = {}  # The highest committed index that each peer is known to have stored durably.
+        # The highest committed index that each peer is known to have stored durably.
+        self._durable_index: dict[NodeId, int] = {}
         self._log_ends: _LatestByPeer[LogEnd] = _LatestByPeer(clock, slowdown=slowdown)
         # The end of each peer's durable log, and when it was last seen to move.
         self._synced: dict[NodeId, tuple[int, float]] = {}
@@ -153,7 +148,10 @@ class PeerState:
         self._recent_levels.take(peer, report.level)
 
     def _commits_from_due(self, peer: NodeId, now: float) -> tuple[tuple[float, int], ...]:
-        """Return the earlier commit indexes, from the one that the peer must have applied."""
+        """Return this node's commit indexes at the peer's recent reports, oldest first.
+
+        The first is the index that the peer must have applied by ``now`` to count as up to date.
+        """
         before = self._fresh(peer, _UP_TO_DATE_S)
         disk = self.disk(peer)
         if before is None:
@@ -203,11 +201,10 @@ class PeerState:
         return frozenset(self._intact)
 
     def lowest_level(self, nodes: Collection[NodeId], *, active: int) -> int:
-        """Return the highest level that all ``nodes`` support, but at least the cluster's
-        ``active`` one.
+        """Return the highest level that all ``nodes`` support, but at least ``active``.
 
-        A node that has not reported to this process counts as ``active``, because it never had to
-        support more.
+        ``active`` is the cluster's current level. A node that has not reported to this process
+        counts as ``active``, because it never had to support more.
         """
         return min((max(self._levels.get(node, active), active) for node in nodes), default=active)
 
@@ -216,9 +213,7 @@ class PeerState:
         return min((n for node, n in self._levels.items() if node in nodes), default=LEVEL)
 
     def levels_by_name(self) -> dict[str, int]:
-        """Return the level of every node that reported recently, by name, for its newest
-        incarnation.
-        """
+        """Return the level of each recently reporting node by name, for its newest incarnation."""
         return {name_of(peer): level for peer, level in self._recent_levels.all_fresh().items()}
 
     def have_reported_levels(self, nodes: Collection[NodeId]) -> bool:
@@ -249,7 +244,9 @@ class PeerState:
         waits_s: dict[str, float] = {
             peer: disk.wait_s
             for peer, disk in self._disks.all_fresh().items()
-            if self._fresh(peer, _UP_TO_DATE_S)  # A disk may have blocked a silent peer since.
+            # Ignore a peer that has gone silent, because its disk may have blocked it since that
+            # report.
+            if self._fresh(peer, _UP_TO_DATE_S)
         }
         return cluster_wait_s(waits_s, members.voters)
 
@@ -262,8 +259,9 @@ class PeerState:
     def hung_s(self) -> dict[NodeId, float]:
         """Return the nodes that count as unreachable because their disks hang, and for how long.
 
-        A node that syncs and applies new entries is only slow, as during a long checkpoint. Being
-        up to date is not enough: when a majority hangs, nothing commits, and nobody falls behind.
+        A node that still syncs and applies new entries is only slow, as during a long checkpoint.
+        Being up to date does not prove that: when the disks of a majority hang, nothing commits, so
+        no node falls behind. The node must also have synced an entry recently.
         """
         return {
             peer: disk.unfinished_s
@@ -274,11 +272,14 @@ class PeerState:
         }
 
     def has_stalled_disk(self, peer: NodeId) -> bool:
-        """Return whether the peer lacks evidence that its disks work, and so is no spare."""
+        """Return whether there is no evidence that the peer's disks work.
+
+        Such a peer does not count towards the failure tolerance.
+        """
         return self._has_stalled_process(peer) or self._has_stalled_blob_disk(peer)
 
     def has_only_stalled_blob_disk(self, peer: NodeId) -> bool:
-        """Return whether the peer is no spare, but can still write to its other disks."""
+        """Return whether a blob disk of the peer has stalled, while its other disks work."""
         return self._has_stalled_blob_disk(peer) and not self._has_stalled_process(peer)
 
     def _has_stalled_blob_disk(self, peer: NodeId) -> bool:
@@ -286,7 +287,7 @@ class PeerState:
         return storage is not None and any(disk.is_stalled for disk in storage.disks)
 
     def _has_stalled_process(self, peer: NodeId) -> bool:
-        """Return whether the core waits in vain for the data directory, or a gateway is hung."""
+        """Return whether the core's wait for the data directory is overdue, or a gateway hangs."""
         disk = self.disk(peer)
         if disk is None:
             return False
@@ -294,10 +295,10 @@ class PeerState:
         return disk.is_hung or silent_s >= spare_silent_s_max(disk.usual_s) or peer in self.hung_s()
 
     def needs_test_write(self, peer: NodeId) -> bool:
-        """Return whether only a new log entry can tell if the peer's disk works.
+        """Return whether only a new log entry can show if the peer's disk works.
 
-        In an idle cluster, a long checkpoint looks like a hang. A real hang may show only in a read
-        of a gateway, which a busy disk delays too.
+        In an idle cluster, a long checkpoint looks like a hang. A real hang may show only as a slow
+        read in a gateway, which a busy disk also causes.
         """
         disk = self.disk(peer)
         if disk is None:
@@ -305,7 +306,7 @@ class PeerState:
         return needs_test_write(self._silent_s(peer, disk.wait_s), disk.usual_s)
 
     def _silent_s(self, peer: NodeId, waited_s: float) -> float:
-        """Return the part of a wait in which the peer synced no entry, less a possible spin-up."""
+        """Return the part of ``waited_s`` in which the peer synced no entry, minus spin-up time."""
         _, synced_at = self._synced.get(peer, (0, -inf))
         storage = self.storage(peer)
         silent_s = min(waited_s, self._clock.monotonic() - synced_at)
@@ -315,7 +316,7 @@ class PeerState:
         self._storage.take(peer, storage)
 
     def storage(self, peer: NodeId) -> StorageReport | None:
-        """Return the peer's zone and space, if fresh. Only the leader receives those of others."""
+        """Return the peer's zone and space, if fresh. Peers send these only to the leader."""
         return self._storage.fresh(peer)
 
     def supports(self, peer: NodeId, level: int) -> bool:
@@ -340,9 +341,7 @@ class PeerState:
         self._snapshot_downloads.take(peer, copy)
 
     def catalog_copy(self, peer: NodeId) -> SnapshotProgress | None:
-        """Return the progress of the peer's snapshot download. It expires when the download
-        ends.
-        """
+        """Return the progress of the peer's snapshot download. It expires after the download."""
         return self._snapshot_downloads.fresh(peer)
 
     def take_clock(self, peer: NodeId, wall_ms: int) -> None:
@@ -393,15 +392,15 @@ class PeerState:
         return None if report is None else report.applied_index
 
     def is_up_to_date(self, peer: NodeId) -> bool:
-        """Return whether the peer's last report covers all that was committed at its previous
-        report.
+        """Return whether the peer had applied all entries committed by its previous report.
 
         A peer with a slow disk gets more time: see ``apply_lag_s_max``.
 
         A threshold in entries would fail both ways. Under load, a healthy member is always hundreds
         of entries behind, while a stuck member may be only a few entries behind.
 
-        The age limit is not stretched, because the answer permits stopping another member.
+        The limit on the report's age is not stretched when CPU is short, because the answer permits
+        stopping another member.
         """
         received = self._reports.get(peer)
         if received is None or self._clock.monotonic() - received.at > _UP_TO_DATE_S:

@@ -28,7 +28,7 @@ _NO_BACKUP: Final = CompletedBackup(finished_ms=0, index=0, size_bytes=0)
 class BucketMetrics:
     """Exports the buckets whose quota is nearly full, and then the largest ones.
 
-    Each scrape reads the exported buckets again, and lets the next few others compete with them.
+    Each scrape reads the exported buckets again, and compares them with the next few other buckets.
     """
 
     def __init__(self, metrics: Metrics, open_view: Callable[[], View]) -> None:
@@ -103,7 +103,7 @@ _GAUGES: Final[tuple[tuple[str, str, _Reader], ...]] = (
 
 
 class FeedMetrics:
-    """Exports the first ``BUCKETS_EXPORTED_MAX`` buckets that record, by time of creation."""
+    """Exports the feeds of the oldest ``BUCKETS_EXPORTED_MAX`` buckets that record events."""
 
     def __init__(self, metrics: Metrics, open_view: Callable[[], View]) -> None:
         self._open_view = open_view

@@ -26,7 +26,7 @@ _GAUGES: Final[tuple[tuple[str, str, _Column], ...]] = (
 
 
 class DriveMetrics:
-    """Every drive exports these for all drives, because a failed one exports nothing."""
+    """Exports the state of all drives from each drive, because a failed one exports nothing."""
 
     def __init__(self, metrics: Metrics, member: LocalMember) -> None:
         self._member = member
@@ -35,7 +35,8 @@ class DriveMetrics:
             metrics.gauges(name, help_text, _LABELS, partial(self._samples, column))
 
     def refresh(self) -> None:
-        if self._member.drives():  # Their states depend on none of these arguments.
+        # The drives' states do not depend on the placeholder arguments below.
+        if self._member.drives():
             status = formed_status(self._member, is_ready=True, warnings=[], now_ms=0)
             self._drives = parse_status(status).drives
 

@@ -19,8 +19,8 @@ def history_status(view: View) -> HistoryStatus:
     buckets = (owning_bucket(view, owner) for owner in owners[:_BUCKETS_COUNTED_MAX])
     kept = [bucket.history for bucket in buckets if bucket and bucket.history]
     return HistoryStatus(
-        snapshots=sum(each.snapshot_count for each in kept),
-        retained_bytes=sum(each.retained_bytes for each in kept),
+        snapshots=sum(counters.snapshot_count for counters in kept),
+        retained_bytes=sum(counters.retained_bytes for counters in kept),
         is_partial=len(owners) > _BUCKETS_COUNTED_MAX,
         tasks=[
             TaskStatus(

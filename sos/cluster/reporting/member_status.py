@@ -53,7 +53,7 @@ def member_views(member: LocalMember) -> list[MemberView]:
             counts = view.member_replicas(node)
             applied = -1 if report is None else report.applied_index
             has_stalled_disk = member.peers.has_stalled_disk(node)
-            # The only member has no other to fall behind.
+            # The only member of a cluster cannot fall behind.
             keeps_up = listed == [node] or member.peers.is_up_to_date(node)
             views.append(
                 MemberView(
@@ -88,7 +88,7 @@ def leader_table(member: LocalMember, views: list[MemberView]) -> LeaderTable:
         members=rows,
         acknowledged_index=member.raft.acknowledged_index,
         waiting=waiting_nodes(member),
-        warnings=[one.text for one in warnings],
+        warnings=[warning.text for warning in warnings],
         coded_warnings=warnings,
         risk=[census.at_risk, census.unreachable],
         replication=counted_replication(member, rows),
@@ -194,7 +194,7 @@ def waiting_nodes(member: LocalMember) -> list[WaitingNode]:
 
 
 def _sync_ms(disk: DiskReport, storage: StorageReport | None) -> float | None:
-    """Return the typical length of a sync, or the age of one that does not end."""
+    """Return the typical duration of a sync, or the age of a sync that has not ended."""
     may_sleep = storage is not None and storage.may_sleep
     if (
         classify(unfinished_s=disk.unfinished_s - spin_up_s(may_sleep=may_sleep))

@@ -99,7 +99,11 @@ class CoreMetrics:
             "sos_certificate_expiry_timestamp_seconds",
             "Unix time at which the HTTPS certificate of the S3 or admin port expires",
             ("port",),
-            lambda: [((one.port,), at_s) for one in certificates if (at_s := one.expires_at_s())],
+            lambda: [
+                ((certificate.port,), at_s)
+                for certificate in certificates
+                if (at_s := certificate.expires_at_s())
+            ],
         )
 
     def _observe_tls(self, member: LocalMember) -> None:
@@ -169,7 +173,8 @@ class CoreMetrics:
         def rows() -> list[MemberStatus]:
             nonlocal cached
             if cached[0] != self._count:  # All columns of one scrape use the same table.
-                # A name can have two incarnations but only one series, so the member is kept.
+                # A name can have two incarnations but only one series. Sort members after learners,
+                # so that the member's row wins.
                 ordered = sorted(leader_rows(member) or [], key=lambda row: row.is_listed)
                 cached = (self._count, list({row.name: row for row in ordered}.values()))
             return cached[1]
@@ -182,9 +187,7 @@ class CoreMetrics:
             self._metrics.gauges(name, help_text, ("member",), partial(samples, read))
 
     def _observe_risk(self, member: LocalMember) -> None:
-        """Register the under-replication gauges, which export no sample while their value is
-        unknown.
-        """
+        """Register the under-replication gauges. An unknown value exports no sample."""
 
         def count(name: str, help_text: str, known: Callable[[], int | None]) -> None:
             def read() -> Iterable[tuple[tuple[str, ...], float]]:
@@ -261,8 +264,7 @@ class CoreMetrics:
             self._directory_bytes[directory] = await asyncio.to_thread(directory_bytes, directory)
 
     async def scrape(self, gateways: Iterable[GatewayConnection]) -> bytes:
-        """Return the node's metrics in the Prometheus text format, as of some moment after this
-        call.
+        """Return the node's metrics in the Prometheus text format, collected after this call began.
 
         Concurrent callers share one page. ``gateways`` is iterated only when the scrape starts, so
         pass a live collection.
@@ -315,7 +317,10 @@ class CoreMetrics:
 
 
 def _resync_blobs_left(row: MemberStatus) -> int | None:
-    """Estimate the rest of a resync. Unlike ``blobs_missing``, it is known during a comparison."""
+    """Estimate how many blobs a resync has left.
+
+    Unlike ``blobs_missing``, this is also known during a comparison.
+    """
     if row.resync is None or _snapshot_bytes_left(row) is not None:
         return None
     return row.resync.blobs_total - row.resync.blobs_done
@@ -388,6 +393,6 @@ def directory_bytes(directory: Path) -> float:
         for path in directory.rglob("*"):
             with suppress(FileNotFoundError):
                 total += files.allocated_bytes(path.stat())
-    except OSError:  # File descriptors may be exhausted, and then the other metrics matter most.
+    except OSError:  # File descriptors may be exhausted. The other metrics are then needed most.
         return nan
     return float(total)

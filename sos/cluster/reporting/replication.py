@@ -21,7 +21,8 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
     with member.store.view() as view:
         policy = placement_policy(view)
         is_indexing = view.holder_index() is not None and not view.has_holder_index()
-        encodable, level = view.encodable(), view.level()
+        encodable = view.encodable()
+        level = view.level()
     to_encode = (
         None if encodable is None or encodable.position is not None else encodable.blob_count
     )

@@ -13,8 +13,8 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.health.terms import Terms
 from sos.cluster.local_member import LocalMember
 
-# One failed operation counts as a stall for two commit deadlines: it waits for one, and the
-# proposer remembers the failure for another. This threshold is above that.
+# A single failed operation looks like a stall for two commit deadlines: it waits for one deadline,
+# and the proposer remembers the failure for another. This threshold is higher.
 _WRITE_STALL_S: Final = 2.5 * COMMIT_S_MAX
 
 
@@ -63,7 +63,8 @@ def _write_stall_warnings(leader: LocalMember) -> list[str]:
 
 def _hung_disk_warnings(leader: LocalMember) -> list[StatusWarning]:
     terms = Terms(leader.drives())
-    away = leader.membership.discovery.away_s()  # Doctor has a finding for each of these.
+    # `sos doctor` has a separate finding for each member that is away.
+    away = leader.membership.discovery.away_s()
     return [
         StatusWarning(
             WarningCode.DISK_HUNG,

@@ -139,7 +139,7 @@ def formed_status(
         gc_watermark=counters.gc_watermark,
         digest=DigestStatus(index=digests.applied_index, chain=digests.chain.hex()),
         damaged_blobs=member.replication.scrubs.damaged_blobs,
-        warnings=[one.text for one in warnings],
+        warnings=[warning.text for warning in warnings],
         coded_warnings=warnings,
         used_bytes=counters.size_bytes,
         usable_bytes=capacity.usable_bytes,
@@ -181,7 +181,7 @@ def waiting_status(
         version=__version__,
         waiting=list(waiting),
         is_damaged=is_damaged,
-        warnings=[one.text for one in warnings],
+        warnings=[warning.text for warning in warnings],
         coded_warnings=list(warnings),
     )
     return to_document(with_drives(status, drives))
@@ -195,7 +195,8 @@ def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
         return member_rows(member, views)
     if (rows := _table(member).members) is None:
         return None
-    # An older leader calls a member with a stalled disk in sync for as long as nothing commits.
+    # A leader of an older release reports a member with a stalled disk as in sync for as long as
+    # nothing commits.
     return [replace(row, in_sync=False) if row.has_stalled_disk else row for row in rows]
 
 
@@ -267,7 +268,11 @@ def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> 
 
 
 def _clock_status(member: LocalMember) -> ClockStatus | None:
-    """Only a member that follows a leader knows the newest record and its peers' running time."""
+    """Return the clock jump that the trusted time has not followed yet, or None.
+
+    The result is also None without a leader, because the member may then lack the newest record and
+    its peers' running time.
+    """
     trusted_clock = member.consensus.trusted_clock
     time = trusted_clock.current
     if time is None or not time.jumps or member.leader is None:
@@ -303,7 +308,10 @@ def _table(member: LocalMember) -> LeaderTable:
 
 
 def _with_own_s3_address(member: LocalMember, rows: list[MemberStatus]) -> list[MemberStatus]:
-    """Commands dial this address, and the member list lags after a restore or a change of port."""
+    """Put this node's actual S3 address into its own row.
+
+    Commands dial this address, and the member list lags after a restore or a change of port.
+    """
     own = member.membership.discovery.s3_address
     return [replace(row, s3=own) if row.node == member.node else row for row in rows]
 
@@ -362,11 +370,14 @@ def _cluster_warnings(member: LocalMember) -> list[StatusWarning]:
 
 
 def _retirement_warnings(member: LocalMember) -> list[str]:
-    """The command takes a retirement's steps, so an interrupted one may never end by itself."""
+    """Warn of each unfinished retirement of a drive.
+
+    `sos disk retire` itself executes the steps, so an interrupted retirement may never finish.
+    """
     if not (drives := member.drives()):
         return []
     with member.store.view() as view:
-        names = {one.name for one in view.members() if view.get(RETIREMENTS, one.node)}
+        names = {row.name for row in view.members() if view.get(RETIREMENTS, row.node)}
     return [
         f"the retirement of {drive.path} has not finished, so do not pull it: if it was "
         f"interrupted, repeat `sos disk retire {shlex.quote(drive.path)}`, or add --cancel"

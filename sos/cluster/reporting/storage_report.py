@@ -15,9 +15,12 @@ from sos.host.storage.disk_usage import DiskUsage
 
 def own_storage(member: LocalMember, config: Config) -> StorageReport:
     """Return this node's report. It runs twice a second on Raft's event loop."""
-    space, journal = member.store.space(), member.consensus.journal  # Counters, so there is no I/O.
+    # These are counters, so reading them needs no I/O.
+    space = member.store.space()
+    journal = member.consensus.journal
     disks = list(member.storage.disk.disks())
-    # The gateways check the data directory, which comes first. One read from the device suffices.
+    # The gateways check the data directory, which is the first disk. It counts as checked if the
+    # test read of any gateway has reached the device.
     results = {gateway.is_disk_unchecked for gateway in member.link.connections} - {None}
     disks[0] = replace(disks[0], is_unchecked=results == {True})
     if config.node.let_disks_sleep:

@@ -16,7 +16,7 @@ from sos.link.protocol import Watch
 from sos.link.server import GatewayConnection
 from sos.raft.node import RaftNode
 
-# A node names at most this many buckets to its peers. Further ones get the normal latency.
+# A node announces at most this many buckets to its peers. Further buckets get the normal latency.
 _ANNOUNCED_MAX: Final = 10_000
 
 

@@ -33,7 +33,9 @@ from sos.catalog.store.views import View
 from sos.raft.steps import RunningStep, Worker
 
 _QUEUED_ENTRIES_MAX: Final = 16
-_PARTS_AHEAD: Final = 4 * PARTS_RELEASED_MAX  # Read for each entry, so the thread gains on apply.
+# The number of parts read ahead for each entry. It exceeds a batch, so that the thread gains on
+# apply.
+_PARTS_AHEAD: Final = 4 * PARTS_RELEASED_MAX
 
 
 class Prefetcher:
@@ -67,7 +69,10 @@ class Prefetcher:
         self._read(self._read_released_parts)
 
     def _read(self, read: Callable[[View], None], *, until_index: float = inf) -> None:
-        """Once apply has reached ``until_index``, further reads would only compete for the CPU."""
+        """Run ``read`` on a view, and cancel it once apply has reached ``until_index``.
+
+        Further reads would then only compete with apply for the CPU.
+        """
 
         def is_cancelled() -> bool:
             return self._is_closed or self._store.begun_index >= until_index
@@ -75,7 +80,8 @@ class Prefetcher:
         with self._view_lock:
             if is_cancelled():
                 return
-            # Apply meets and reports every failure that is not caused by the stale view.
+            # Failures are ignored here. Apply encounters and reports each one that the stale view
+            # did not cause.
             with suppress(Exception), self._store.view() as view:
                 transaction = _CancellableTransaction(view.transaction, is_cancelled)
                 read(View(cast(Transaction, transaction), view.generation))

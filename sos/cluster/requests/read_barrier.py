@@ -20,8 +20,7 @@ class Barriers:
         self._count = 0
 
     def request(self, done: Callable[[int | None], None]) -> None:
-        """Call ``done`` with a locally applied index that covers all writes acknowledged before
-        now.
+        """Call ``done`` with a locally applied index that covers all writes acknowledged so far.
 
         The index is None if no majority confirmed the leader in time.
         """

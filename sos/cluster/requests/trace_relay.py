@@ -24,7 +24,8 @@ from sos.link import protocol
 from sos.link.server import LinkServer
 from sos.raft.node import RaftNode
 
-# How long a poll waits for batches. Later ones go to the next poll, so no member delays another.
+# How long a poll waits for batches. Later batches go to the next poll, so that no member delays
+# another.
 _GATHER_S: Final = 0.2
 _MAILBOX_BYTES_MAX: Final = 4 * MIB
 

@@ -40,17 +40,13 @@ class ClusterClock:
 
 
 def time_of_majority(clocks_ms: Iterable[int], majority: int) -> int | None:
-    """Return the latest time that ``majority`` clocks have reached, or None if there are too
-    few.
-    """
+    """Return the latest time that ``majority`` clocks have reached, or None if too few report."""
     latest = sorted(clocks_ms, reverse=True)
     return latest[majority - 1] if len(latest) >= majority else None
 
 
 def is_clock_off(own_ms: int, clocks_ms: Collection[int]) -> bool:
-    """Return whether at least half of the clocks differ from ``own_ms`` by more than the skew
-    limit.
-    """
+    """Return whether at least half of the clocks are beyond the skew limit from ``own_ms``."""
     far = sum(abs(ms - own_ms) > CLOCK_SKEW_S_MAX * 1000 for ms in clocks_ms)
     return far > 0 and 2 * far >= len(clocks_ms)
 

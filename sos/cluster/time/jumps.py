@@ -9,7 +9,7 @@ waits in the record, and meanwhile nothing expires by it. The trusted time follo
 - the clock has been behind for 12 running hours, and for longer than the store had existed. Such a
   store was probably created with a wrong clock.
 
-A jump that the clock takes back leaves only a note of the wrong dates that writes got meanwhile.
+If the clock undoes a jump, the record keeps only the period in which writes got wrong dates.
 """
 
 from __future__ import annotations
@@ -33,13 +33,14 @@ class ClockReading:
 
     clock_ms: int
     is_synchronized: bool
-    # Whether this process has run by the clock, unconfirmed. A jump forward is then no downtime.
+    # Whether this process has already run with the unconfirmed clock. A jump forward then cannot be
+    # downtime.
     was_running: bool
-    is_test: bool  # A test sets the clock, and means each jump as time that has passed.
+    is_test: bool  # A test sets the clock, and each jump counts as time that has passed.
 
 
 def first_time(reading: ClockReading) -> TrustedTime:
-    """Return the record of a store that has no evidence but the clock."""
+    """Return the first record of a store, for which the clock is the only evidence."""
     since_ms = None if reading.is_synchronized else max(reading.clock_ms - TOLERANCE_MS, 0)
     return TrustedTime(trusted_ms=reading.clock_ms, unconfirmed_since_ms=since_ms)
 
@@ -69,7 +70,8 @@ def accept_clock(time: TrustedTime) -> TrustedTime:
     """Return the record for a clock that is known to be right."""
     while time.jumps:
         time = _accept_oldest(time)
-    accepted = None if _set_back_ms(time) else time.accepted  # No return is to be expected.
+    # The clock is right, so an accepted backward jump will not be undone.
+    accepted = None if _set_back_ms(time) else time.accepted
     return replace(time, accepted=accepted, unconfirmed_since_ms=None, step_back=None)
 
 
@@ -94,10 +96,11 @@ def total_wait_ms(time: TrustedTime, *, created_ms: int) -> int | None:
 
 
 def _doubt_large_jumps(time: TrustedTime) -> TrustedTime:
-    """The kernel confirms the clock now, but not the one that dated the writes before the jump.
+    """Mark the dates from before each large jump as doubtful.
 
-    That clock may have been years behind, as in a store that was created without a network. Only
-    the operator can tell that the store was really off for so long.
+    The kernel confirms the clock now, but not the clock that dated the writes before the jump. That
+    clock may have been years behind, as in a store that was created without a network. Only the
+    operator can confirm that the store was really off for so long.
     """
     doubted = []
     for jump in time.jumps:
@@ -113,12 +116,15 @@ def _needed_ms(time: TrustedTime, jump: ClockJump, created_ms: int) -> int | Non
 
 
 def _set_back_ms(time: TrustedTime) -> int:
-    """Return how far the trusted time has followed a clock backward, which may yet return."""
+    """Return the size of the last accepted jump if it went backward, or else 0.
+
+    The clock may still undo that jump.
+    """
     return 0 if time.accepted is None else max(-time.accepted.size_ms, 0)
 
 
 def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
-    """Drop the jumps that the clock has taken back, and add one for the remaining difference."""
+    """Drop the jumps that the clock has undone, and add one for the remaining difference."""
     gap_ms = reading.clock_ms - time.trusted_ms
     step_ms = gap_ms - time.offset_ms
     date_ms = max(reading.clock_ms, time.trusted_ms)
@@ -130,7 +136,8 @@ def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
     if (late_ms := _total_ms(undone)) > 0:
         time = _with_period(time, WrongDates(undone[-1].at_ms + kept_ms, date_ms, late_ms=late_ms))
 
-    # Find since when the dates are too early, should the clock prove to be ahead of them.
+    # Collect the times from which writes may have been dated too early. The new jump records the
+    # earliest, in case the clock proves to be right.
     doubts_ms = [jump.doubted_since_ms for jump in undone]
     if gap_ms < -TOLERANCE_MS:
         # Writes are now dated by the trusted time, which lacks any downtime before this jump.
@@ -138,7 +145,7 @@ def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
     if step_ms < 0:
         time = _with_step_back(time, date_ms, step_ms)
     else:
-        # A step forward that makes up for most of a step back is no downtime, but its correction.
+        # A step forward that undoes at least half of a step back is a correction, not downtime.
         if (back := time.step_back) is not None and 2 * step_ms >= -back.size_ms:
             doubts_ms.append(back.at_ms)
             time = replace(time, step_back=None)
@@ -157,7 +164,10 @@ def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
 
 
 def _with_step_back(time: TrustedTime, date_ms: int, size_ms: int) -> TrustedTime:
-    """Note that writes get dates from ``date_ms`` on again. An earlier step stays in doubt."""
+    """Record that the clock stepped back, so that dates from ``date_ms`` on are used again.
+
+    An earlier step back is merged with this one, so its dates remain doubtful.
+    """
     step = ClockJump(date_ms, size_ms)
     if (earlier := time.step_back) is not None:
         step = ClockJump(min(earlier.at_ms, date_ms), max(earlier.size_ms, size_ms))

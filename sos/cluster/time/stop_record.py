@@ -31,7 +31,7 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StopRecord:
-    """Reads and writes the file. An older one is harmless, because its time has been reached."""
+    """Reads and writes the file. An outdated file is harmless, because its time has passed."""
 
     def __init__(self, disk: Disk, directory: str, cluster_id: bytes) -> None:
         self._disk = disk

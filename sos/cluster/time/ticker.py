@@ -14,7 +14,7 @@ _IDLE_SLEEP_S: Final = 2.0
 
 
 class Ticker:
-    """Calls ``tick`` whenever Raft asks, every 20 ms while it is busy, and seldom otherwise."""
+    """Calls ``tick`` when Raft requests it, every 20 ms while Raft is busy, and else rarely."""
 
     def __init__(self, tick: Callable[[], float]) -> None:
         """``tick`` returns how long the next tick can wait, as ``RaftNode.idle_s`` does."""

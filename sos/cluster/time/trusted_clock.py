@@ -19,7 +19,7 @@ from sos.catalog.schema.trusted_time import RECORD_AGE_MS_MAX, TOLERANCE_MS, Rec
 from sos.catalog.store.views import View
 from sos.cluster.time import jumps
 
-_JITTER_MS: Final = 1000  # Two readings of the clocks that differ by less count as equal.
+_JITTER_MS: Final = 1000  # Two readings of the clocks that differ by less than this count as equal.
 
 
 class RunningTime(NamedTuple):
@@ -71,23 +71,26 @@ class TrustedClock:
         self._was_running = False
         self._suspended_s = clock.suspended_s()
         self._wall_offset_ms = 0  # The wall clock minus the monotonic clock, at that update.
-        self._fresh_until_ms: float = -inf  # Until then, the stored record needs no successor.
+        # Until this time, the stored record need not be replaced.
+        self._fresh_until_ms: float = -inf
         self._has_unrecorded_jump = False
         self.current: TrustedTime | None = None  # What the last ``update`` would record.
         # The trusted time minus the monotonic clock, which the processes of a node share.
         self.offset_ms: int | None = None
 
     def update(self) -> ClusterTime | None:
-        """Read the catalog and the clocks. Return None while the time is unknown.
+        """Read the catalog and the clocks, and return the cluster's time, or None if it is unknown.
 
-        That is so until a majority has reported its clocks, and until a jump is in the catalog.
+        The time is unknown until a majority has reported its clocks, and while a detected jump is
+        not in the catalog yet.
         """
         monotonic_ms = self._monotonic_ms()
         wall_ms = self._clock.wall_ms()
         self._wall_offset_ms = wall_ms - monotonic_ms
         self._note_sleep()
         with self._open_view() as view:
-            level, stored = view.level(), view.get(TRUSTED_TIME, None)
+            level = view.level()
+            stored = view.get(TRUSTED_TIME, None)
         time = None if stored is None else self._continue(stored, monotonic_ms)
         self._stored = stored
         self._has_unrecorded_jump = False
@@ -107,7 +110,7 @@ class TrustedClock:
         return ClusterTime(clock_ms, clock_ms, time)
 
     def running_time(self) -> RunningTime | None:
-        """Return what to tell the peers, and the next start of this node."""
+        """Return the running time to send to the peers, and to store for this node's next start."""
         if self._stored is None:
             return None
         return RunningTime(self._stored.revision, self._running_offset_ms + self._monotonic_ms())
@@ -140,7 +143,10 @@ class TrustedClock:
         return jumps.total_wait_ms(time, created_ms=self._created_ms)
 
     def _note_sleep(self) -> None:
-        """The jump after a machine's sleep is downtime, and casts no doubt on earlier dates."""
+        """Detect that the machine was suspended.
+
+        The resulting jump of the clock is downtime, and does not make earlier dates doubtful.
+        """
         suspended_s = self._clock.suspended_s()
         if (suspended_s - self._suspended_s) * 1000 > RECORD_AGE_MS_MAX:
             self._was_running = False
@@ -156,7 +162,9 @@ class TrustedClock:
             self._at_last_stop = None
         known = [RunningTime(stored.revision, stored.trusted_ms), *self._peers.running_times()]
         latest_ms = max(other.trusted_ms for other in known if other.revision == stored.revision)
-        if latest_ms > trusted_ms + RECORD_AGE_MS_MAX:  # Skew between the nodes must not add up.
+        # Adopt only a clearly later time, so that small differences between nodes do not
+        # accumulate.
+        if latest_ms > trusted_ms + RECORD_AGE_MS_MAX:
             trusted_ms = latest_ms
         self._running_offset_ms = trusted_ms - monotonic_ms
         return replace(stored, trusted_ms=trusted_ms)
@@ -182,7 +190,8 @@ class TrustedClock:
                 self._running_offset_ms = clock_ms - monotonic_ms
                 time = replace(time, trusted_ms=clock_ms)
         new = jumps.after_reading(time, reading, created_ms=self._created_ms)
-        # Nothing may expire by an accepted jump before the catalog says which dates it voids.
+        # Nothing may expire because of an accepted jump until the catalog records which dates were
+        # wrong.
         self._has_unrecorded_jump |= new.wrong_dates != time.wrong_dates
         return new
 
