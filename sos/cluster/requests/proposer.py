@@ -94,7 +94,7 @@ class Proposer:
         self._is_closed = False
         # When an entry was last applied, or operations arrived after an idle period.
         self._progress_at_s = 0.0
-        self._failed_at_s = -inf  # When an entry last failed, if that was later.
+        self._failed_at_s = -inf  # When an entry last failed, if none was applied since.
         self._is_pump_due = False
         self._gather_timer: asyncio.TimerHandle | None = None
         # By request id: (leader, origin, time of sending).
@@ -127,9 +127,7 @@ class Proposer:
         self._failed_at_s = -inf
 
     def submit(self, rows: Sequence[Row], origin: Origin) -> None:
-        """Queue the operations on the leader, or forward them. Each one is answered exactly
-        once.
-        """
+        """Queue the operations on the leader, or forward them. Each is answered exactly once."""
         if self._raft.is_leader:
             self.enqueue(rows, origin)
         else:
@@ -167,8 +165,9 @@ class Proposer:
             self._loop.call_soon(self.pump)
 
     def _may_propose(self, command: bytes) -> bool:
-        """Return whether every member can apply ``command``. No member can skip an entry in the
-        log.
+        """Return whether every member can apply ``command``.
+
+        A member cannot skip an entry, so any other command must stay out of the log.
         """
         level = command_level(command)
         if level > LEVEL_BASE and level > self._lowest_level():
@@ -191,7 +190,7 @@ class Proposer:
             self._gather_timer = None
         self._refuse_overdue()
         if self._in_flight and self.stalled_s > _admission_s(self._slowdown):
-            return  # In the log, these operations could no longer be refused.
+            return  # Once in the log, these operations could no longer be refused.
         while self._queue and self._in_flight < _ENTRIES_IN_FLIGHT_MAX:
             batch: list[tuple[Row, Origin]] = []
             size = 0
@@ -256,18 +255,14 @@ class Proposer:
                 origin.answer(row[0], Answer.NO_LEADER)
 
     def take_answers(self, peer: str, rows: Sequence[tuple[bytes, int, bytes]]) -> None:
-        """Deliver the answers to forwarded operations. An answer from an earlier leader is valid
-        too.
-        """
+        """Deliver the answers to forwarded operations, even if an earlier leader sent them."""
         for request_id, answer, payload in rows:
             waiting = self._forwarded.pop(request_id, None)
             if waiting is not None:
                 waiting[1].answer(request_id, answer_of(answer), payload)
 
     def abandon_forwarded(self, is_lost: Callable[[str], bool]) -> None:
-        """Answer UNKNOWN for operations that were forwarded to a leader for which ``is_lost`` is
-        true.
-        """
+        """Answer UNKNOWN for the operations that were forwarded to a leader that ``is_lost``."""
         if not self._forwarded:
             return
         for request_id, (leader, origin, _) in list(self._forwarded.items()):
@@ -374,7 +369,8 @@ class CoreProposals:
         self._slowdown = slowdown
         self._operations = Operations(clock=clock, slowdown=slowdown, session=session)
         self._applied = applied
-        # A retry resends all refused commands, so a timer for each would multiply in every round.
+        # One timer serves all commands. A retry resends every refused command, so with a timer
+        # for each command, the timers would multiply with every retry.
         self._is_retry_due = False
         self._loop = asyncio.get_running_loop()
 
