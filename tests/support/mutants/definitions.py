@@ -1099,7 +1099,7 @@ MUTANTS: Final = (
         name="M73",
         bug="A removal ignores the blobs that may be only on the member's missing disk.",
         promises=("P1",),
-        edits=[Edit("_on_broken_disk", "node in situation.disk_broken", "False")],
+        edits=[Edit("_blobs_on_broken_disk", "node in situation.disk_broken", "False")],
         tests={"unit": ["test_blobs_that_may_be_on_a_missing_disk_need_consent"]},
     ),
     Mutant(
