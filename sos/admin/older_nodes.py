@@ -1,4 +1,7 @@
-"""Derives the error codes that nodes up to 0.7.0 omit. No other module reads a message."""
+"""Derives the fields that older nodes omit from the wording of their replies.
+
+Nodes up to 0.7.0 send no error codes, and nodes up to 0.8.0 no ``denied_first``.
+"""
 
 from __future__ import annotations
 
@@ -16,3 +19,8 @@ def error_fields(status: int, message: str) -> JsonObject:
     if head == "unknown":
         return {"code": Code.UNKNOWN_FIELD, "fields": rest.split(", ")}
     return {"code": head if head in IAM_CODES else default_code(status)}
+
+
+def denied_first(rights: JsonObject) -> list[str]:
+    """Return the ``denied_first`` that a current node sends with these ``rights`` by name."""
+    return [name for name, row in rights.items() if "".join(row["lines"]).startswith("nothing")]

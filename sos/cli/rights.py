@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from sos.admin import older_nodes
 from sos.admin.client import Answer, UnknownRoute, decode
 from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
 from sos.admin.messages import JsonObject
@@ -18,15 +19,24 @@ from sos.cli.options import warn
 _Post = Callable[[Operation[Subjects, Any], Subjects], Answer[Any]]
 
 
+class ListedRights(NamedTuple):
+    """The replies of `POST /iam/rights` for any number of names."""
+
+    by_name: JsonObject
+    note: str  # The sentence that names the public buckets, if there are any.
+    denied_first: set[str]  # The names whose first line grants nothing.
+
+
 def fetch_rights(post: _Post, subjects: Subjects) -> JsonObject:
     """Return the rights by name. A node of an older release reports none."""
-    return fetch_rights_and_note(post, subjects)[0]
+    return list_rights(post, subjects).by_name
 
 
-def fetch_rights_and_note(post: _Post, subjects: Subjects) -> tuple[JsonObject, str]:
-    """Also return the sentence that names the public buckets, if there are any."""
+def list_rights(post: _Post, subjects: Subjects) -> ListedRights:
+    """Fetch the rights in batches. A failure only warns, and leaves out the remaining names."""
     found: JsonObject = {}
     note = ""
+    denied_first: set[str] = set()
     for start in range(0, len(subjects.names), RIGHTS_NAMES_MAX):
         batch = replace(subjects, names=subjects.names[start : start + RIGHTS_NAMES_MAX])
         try:
@@ -38,7 +48,11 @@ def fetch_rights_and_note(post: _Post, subjects: Subjects) -> tuple[JsonObject, 
             break
         found |= reply["rights"]
         note = reply.get("note", "")
-    return found, note
+        if "denied_first" in reply:
+            denied_first.update(reply["denied_first"])
+        else:
+            denied_first.update(older_nodes.denied_first(reply["rights"]))
+    return ListedRights(found, note, denied_first)
 
 
 def rights_text(document: JsonObject | None) -> str:

@@ -61,6 +61,7 @@ async def show_rights(call: Call, body: ops.Subjects) -> ops.RightsByName:
     """Return `rights` by name, each with `lines`, `can_destroy_history` and `policies`.
 
     The lines omit what everyone may read. `note` names the buckets that are not private.
+    `denied_first` has the names whose first line grants nothing, as for a suspended user.
     """
     identities = await call.stores.identities()
     return await identities.rights(body.account, body.kind, body.names)

@@ -174,7 +174,7 @@ class Identities:
         ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]
         store = self._member.store
         now_ms = self._clock.wall_ms()
-        rights = await rights_of(
+        listed = await rights_of(
             store,
             await self._indexer.current(store),
             "key",
@@ -186,17 +186,18 @@ class Identities:
         with store.view() as view:
             denials = own_denials(self._directory.scope(actor, view), minio_compat=minio_compat)
         return json_response(
-            {"results": [result], "rights": msgspec.to_builtins(rights), "denials": denials}
+            {"results": [result], "rights": msgspec.to_builtins(listed.rights), "denials": denials}
         )
 
     async def rights(self, account: str, kind: str, names: Sequence[str]) -> RightsByName:
         account_id = await self._keys.find_account(account)
         store = self._member.store
         buckets = await self._indexer.current(store)
-        rights = await rights_of(
+        listed = await rights_of(
             store, buckets, kind, names, account=account_id, now_ms=self._clock.wall_ms()
         )
-        return RightsByName(rights, await public_note(store, buckets, self._clock.wall_ms()))
+        note = await public_note(store, buckets, self._clock.wall_ms())
+        return msgspec.structs.replace(listed, note=note)
 
     async def access_to(self, name: str, after: str) -> AccessPage:
         """Return a page of those who have access to a bucket. Raises: NotFound."""

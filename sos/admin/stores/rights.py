@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
+from sos.admin.operations.identities import RightsByName
 from sos.admin.stores.keys import account_name
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
@@ -74,12 +75,13 @@ async def rights_of(
     account: AccountId,
     now_ms: int,
     hides_buckets: bool = False,
-) -> dict[str, Rights]:
+) -> RightsByName:
     """Describe each "key", "user", "group" or "role" that exists.
 
     With ``hides_buckets``, the result names only the buckets that its own policies name.
     """
     found = {}
+    denied_first = []
     for name in names:
         with store.view() as view:
             reader = IdentityReader(view)
@@ -98,6 +100,7 @@ async def rights_of(
         policies = tuple(dict.fromkeys(labels))
         if reason := suspension(key, record, now_ms):
             found[name] = Rights((f"nothing: {reason}",), False, policies)
+            denied_first.append(name)
             continue
         summary = RightsSummary(principal, key, context_of_time(now_ms))
         for step, _ in enumerate(summary.evaluate(buckets, omits_public=True)):
@@ -106,7 +109,9 @@ async def rights_of(
         found[name] = Rights(
             summary.lines(hides_buckets, owner), summary.can_destroy_history, policies
         )
-    return found
+        if summary.is_first_line_denial:
+            denied_first.append(name)
+    return RightsByName(found, denied_first=tuple(denied_first))
 
 
 async def granted_buckets(store: CatalogStore, listing: BucketListing) -> list[JsonObject]:

@@ -32,7 +32,7 @@ from sos.cli.identity.client import (
 )
 from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.repetition import one_value_option
-from sos.cli.rights import fetch_rights_and_note, rights_text
+from sos.cli.rights import list_rights, rights_text
 from sos.cli.text import TEXT_FILE, columns
 from sos.iam.results import AccessChange, Description, Identity
 from sos.iam.shapes import named
@@ -404,4 +404,5 @@ def delete_policy(client: Client, kind: Kind, name: str, policy: str) -> None:
 def _rights(client: Client, kind: Kind, names: list[str]) -> tuple[JsonObject, str]:
     """Return the rights by name, and the note on the public buckets that they omit."""
     subjects = Subjects(cast(SubjectKind, str(kind)), tuple(names), client.account)
-    return fetch_rights_and_note(client.post, subjects)
+    listed = list_rights(client.post, subjects)
+    return listed.by_name, listed.note

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Set
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -52,7 +53,7 @@ from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, wa
 from sos.cli.quantities import DURATION_S
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, checked, list_all
-from sos.cli.rights import fetch_rights_and_note, rights_text
+from sos.cli.rights import ListedRights, list_rights, rights_text
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.target.profile import own_profile_flag
@@ -111,35 +112,41 @@ def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     rows = checked(list_all(admin, data, LIST_KEYS, by="access_key"), list[KeyReply])
     for row in rows:  # a node of release 0.2.0 reports only read_only
         row.setdefault("access", "read" if row.get("read_only") else "admin")
-    note = _add_rights(admin, data, rows)
+    listed = _add_rights(admin, data, rows)
     if as_json:
         click.echo(json.dumps(rows, indent=2))
         return
     heading = ("access key", "name", "account", "user", "state", "age", "creator", "may")
-    click.echo("\n".join(columns([heading, *map(_cells, rows)])))
-    if note:
-        click.echo(for_terminal(note), err=True)
+    cells = [_cells(row, listed.denied_first) for row in rows]
+    click.echo("\n".join(columns([heading, *cells])))
+    if listed.note:
+        click.echo(for_terminal(listed.note), err=True)
 
 
-def _add_rights(admin: Address, data: str | None, rows: list[KeyReply]) -> str:
-    """Add the rights to each row, and return the note on public buckets."""
+def _add_rights(admin: Address, data: str | None, rows: list[KeyReply]) -> ListedRights:
+    """Add the rights to each row, and return all that the node has reported."""
     post = partial(ask, admin, data)
-    rights, note = fetch_rights_and_note(
-        post, Subjects("key", tuple(row["access_key"] for row in rows))
-    )
+    listed = list_rights(post, Subjects("key", tuple(row["access_key"] for row in rows)))
     for row in rows:
-        if row["access_key"] in rights:
-            row["rights"] = rights[row["access_key"]]
-    return note
+        if row["access_key"] in listed.by_name:
+            row["rights"] = listed.by_name[row["access_key"]]
+    return listed
 
 
-def _cells(row: KeyReply) -> tuple[str, ...]:
+def _cells(row: KeyReply, denied_first: Set[str]) -> tuple[str, ...]:
     user = "(root)" if row["root"] else row.get("user") or "-"
     state = "revoked" if not row["enabled"] else "expired" if row.get("is_expired") else "enabled"
     if state == "enabled" and not row.get("active", True):
         state = "inactive"
     names = (row["access_key"], row.get("name", ""), row.get("account", "root"))
-    return (*names, user, state, _age(row), row.get("creator", "-"), _permissions(row))
+    return (
+        *names,
+        user,
+        state,
+        _age(row),
+        row.get("creator", "-"),
+        _permissions(row, denied_first),
+    )
 
 
 def _age(row: KeyReply) -> str:
@@ -296,9 +303,10 @@ def limit(
         raise click.UsageError("nothing to change: give --access, --bucket, --prefix or --name")
     reply = ask(admin, data, LIMIT_KEY, change).document
     row = checked(reply, KeyReply)
+    denied_first: Set[str] = frozenset()
     with suppress(SosError):  # The change is stored, so the command has succeeded.
-        _add_rights(admin, data, [row])
-    summary = for_terminal(f"{access_key} may: {_permissions(row)}")
+        denied_first = _add_rights(admin, data, [row]).denied_first
+    summary = for_terminal(f"{access_key} may: {_permissions(row, denied_first)}")
     click.echo(json.dumps(row, indent=2) if as_json else summary)
 
 
@@ -356,16 +364,15 @@ def rotate_root(
         )
 
 
-def _permissions(row: KeyReply) -> str:
+def _permissions(row: KeyReply, denied_first: Set[str]) -> str:
     """Summarize what a key may do. A node of an older release reports only the limits."""
     text = rights_text(row["rights"]) if "rights" in row else _limits(row)
     if "expires" not in row or row.get("is_expired") or not row["enabled"]:
         return text
     expires = format_iso_time(row["expires"])
-    # A suspension does not end when the key expires.
-    return (
-        f"{text} (expires {expires})" if text.startswith("nothing") else f"{text} until {expires}"
-    )
+    if row["access_key"] in denied_first:
+        return f"{text} (expires {expires})"  # "until" would say that the denial ends then.
+    return f"{text} until {expires}"
 
 
 def _limits(row: KeyReply) -> str:

@@ -282,6 +282,14 @@ class RightsSummary:
             lines.insert(0, f"administer {', '.join(areas)}")
         return tuple(lines or ["nothing"])
 
+    @property
+    def is_first_line_denial(self) -> bool:
+        """Whether the first of ``lines`` grants nothing, anywhere or in some buckets."""
+        if not self._is_evaluated:
+            return False
+        first_bucket = min(self._found, key=lambda name: name == "*", default="*")
+        return not self._found.get(first_bucket) and not self._administered()
+
     def _administered(self) -> list[str]:
         principal = self._principal
         key = self._key

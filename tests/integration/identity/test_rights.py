@@ -212,3 +212,24 @@ def test_own_keys_need_no_policy_in_minio_mode(tmp_path):
         [node] = cluster.nodes
         pair = ConsoleClient(node).sign_in().new_user("alice")
         assert own(ConsoleClient(node).sign_in(**pair), "IssueAccessKey").status == 200
+
+
+def test_expiry_of_a_key_never_reads_as_the_end_of_a_denial(sos, s3, name):
+    sos(f"user create {name}")
+    sos(f"user key create {name} --expires 1d")
+
+    def expiring_row():
+        rows = [row for row in sos("key list").splitlines() if f" {name} " in row]
+        (row,) = (row for row in rows if " until " in row or "(expires " in row)
+        return row
+
+    assert " nothing (expires " in expiring_row()
+    sos(f"user attach {name} read-only")
+    assert " list, read in all buckets until " in expiring_row()
+    s3.create_bucket(Bucket=name)
+    arn = sos(f"user show {name} --json")["User"]["Arn"]
+    deny = statement("s3:*", name, f"{name}/*", effect="Deny", Principal={"AWS": arn})
+    s3.put_bucket_policy(Bucket=name, Policy=policy(deny))
+    assert f" nothing in {name}; list, read in other buckets (expires " in expiring_row()
+    sos(f"user disable {name}")
+    assert " nothing: the user is disabled (expires " in expiring_row()

@@ -53,7 +53,7 @@
 /** @typedef {{name: string, failure: string | null}} TestedWebhook */
 /** @typedef {{name: string, bytes?: number | null, objects?: number | null}} NewQuota */
 /** @typedef {{kind: "group" | "key" | "role" | "user", names: Array<string>, account?: string}} Subjects */
-/** @typedef {{rights: Record<string, Rights>, note: string}} RightsByName */
+/** @typedef {{rights: Record<string, Rights>, note: string, denied_first: Array<string>}} RightsByName */
 /** @typedef {{request?: string | null}} StartScrub */
 /** @typedef {{request: string}} Started */
 
