@@ -271,7 +271,7 @@ class Batch:
                 self._blobs.finish_discarding(member.node)
                 counters = self._rows.member_replicas(member.node)
                 sequence = 0 if counters is None else counters.report_sequence
-                self._rows.set_copies(member.node, (index, sequence, 0, 0))
+                self._rows.set_replica_counters(member.node, (index, sequence, 0, 0))
         removed = [member for member in self._rows.members() if member.node not in now]
         for member in removed:
             self._blobs.remove_member(member.node)

@@ -343,7 +343,11 @@ class BlobRowWriter:
     def _set_report_sequence(self, write: writes.SetReportSequence) -> None:
         counters = self._rows.member_replicas(write.node)
         if counters is None:  # A learner reports replicas before it becomes a member.
-            self._rows.set_copies(write.node, (self._rows.state.index, write.sequence, 0, 0))
+            self._rows.set_replica_counters(
+                write.node, (self._rows.state.index, write.sequence, 0, 0)
+            )
             return
         missing = (counters.blobs_missing, counters.bytes_missing)
-        self._rows.set_copies(write.node, (counters.since_index, write.sequence, *missing))
+        self._rows.set_replica_counters(
+            write.node, (counters.since_index, write.sequence, *missing)
+        )

@@ -300,7 +300,7 @@ class RowWriter(RowReader):
             if before:
                 return  # The parent node has the same rows as before.
 
-    def set_copies(self, node: NodeId, fields: tuple[int, int, int, int]) -> None:
+    def set_replica_counters(self, node: NodeId, fields: tuple[int, int, int, int]) -> None:
         since_index, sequence, blobs, size_bytes = fields
         assert blobs >= 0, "a member has a negative number of missing blobs"
         assert size_bytes >= 0, "a member has a negative number of missing bytes"
@@ -322,7 +322,9 @@ class RowWriter(RowReader):
         if not is_total:
             blobs = before.blobs_missing + blobs
             size_bytes = before.bytes_missing + size_bytes
-        self.set_copies(node, (before.since_index, before.report_sequence, blobs, size_bytes))
+        self.set_replica_counters(
+            node, (before.since_index, before.report_sequence, blobs, size_bytes)
+        )
 
     def delete_replica_counters(self, node: NodeId) -> None:
         """Delete the replica counters of a removed member."""

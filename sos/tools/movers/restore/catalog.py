@@ -185,7 +185,7 @@ def complete_catalog(
         rows = RowWriter(transaction, replace(cluster.state, record_sum=staging.record_sum))
         rows.replace(keys.FORMATION_KEY, encode_formation(cluster.formation))
         rows.add(keys.MEMBERS_KEY, records.encode_number_and_bytes(index, encode_members([member])))
-        rows.set_copies(member.node, (index, 0, 0, 0))
+        rows.set_replica_counters(member.node, (index, 0, 0, 0))
         pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=now_ms)
         rows.replace(LIFECYCLE_PAUSES.row_key(WHOLE_CLUSTER), LIFECYCLE_PAUSES.encode(pause))
         for mirror in mirrors(rows):  # A running mirror would overwrite the restored objects.
