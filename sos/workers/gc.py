@@ -391,7 +391,7 @@ class GarbageCollector:
         if len(self._orphans) >= _ORPHANS_MAX:
             self.has_overflowed = True
             return
-        index, orphans = self._access.peek(partial(_unnamed, blobs=below))
+        index, orphans = self._access.peek(partial(_unreferenced, blobs=below))
         found_at = self._clock.monotonic()
         self._orphans.extend((found_at, index, blob) for blob in orphans)
 
@@ -440,7 +440,9 @@ class GarbageCollector:
         window = await listing.window(id_prefix(watermark), b"\xff", nullcontext)
         found: list[BlobId] = []
         while page := list(islice(window.ids, _PAGE)):
-            found += self._access.peek(partial(_unnamed, blobs=[*filter(is_fragment_id, page)]))[1]
+            found += self._access.peek(
+                partial(_unreferenced, blobs=[*filter(is_fragment_id, page)])
+            )[1]
             await asyncio.sleep(0)  # Yield to client requests.
         return found
 
@@ -454,7 +456,7 @@ class GarbageCollector:
             # The encoder may only have been slow. Wait longer each time, so that one of its
             # attempts eventually commits.
             self._abandon_wait_s = min(2 * self._abandon_wait_s, _ABANDON_WAIT_S_MAX)
-        index, orphans = await self._access.read(partial(_never_named, blobs=blobs))
+        index, orphans = await self._access.read(partial(_permanently_unreferenced, blobs=blobs))
         self._orphans.extend((self._clock.monotonic(), index, blob) for blob in orphans)
 
 
@@ -466,11 +468,11 @@ def _may_abandon(view: View) -> bool:
     return view.level() >= LEVEL_PROTECTION and placement_policy(view).may_have_fragments
 
 
-def _never_named(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
-    """Like ``_unnamed``, but only for the ids that apply would reject in any later command."""
-    return _unnamed(view, [blob for blob in blobs if id_refusal(view, blob) is not None])
+def _permanently_unreferenced(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
+    """Like ``_unreferenced``, but only for the ids that apply would reject in any later command."""
+    return _unreferenced(view, [blob for blob in blobs if id_refusal(view, blob) is not None])
 
 
-def _unnamed(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
+def _unreferenced(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:
     """Return the applied index, and the ``blobs`` that have no row at that index."""
     return view.applied_index, [blob for blob in blobs if view.blob_file(blob) is None]

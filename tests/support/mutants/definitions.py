@@ -499,7 +499,7 @@ MUTANTS: Final = (
                     self.on_unreferenced(files[:file_count])
                 """,
             ),
-            Edit("_unnamed", "return ...", "return view.applied_index, blobs"),
+            Edit("_unreferenced", "return ...", "return view.applied_index, blobs"),
         ],
         tests={
             "unit": ["test_sweep_removes_only_unreferenced_blobs_below_the_watermark"],
@@ -1577,7 +1577,7 @@ MUTANTS: Final = (
         promises=("P13",),
         edits=[
             Edit("decide_abandon_fragments", "map(AddTombstone, unused)", "()"),
-            Edit("_never_named", "id_refusal(view, blob) is not None", "True"),
+            Edit("_permanently_unreferenced", "id_refusal(view, blob) is not None", "True"),
         ],
         tests={"sim": ["test_late_commit_cannot_list_fragments_that_were_deleted_for_space"]},
     ),
