@@ -47,8 +47,7 @@ class StopChecks:
         self._entries = SharedRuns(self._try_commit, pause_s=CHECK_PAUSE_S)
 
     async def reasons_not_to_stop(self, name: str) -> list[str]:
-        """Return why the cluster needs the member ``name`` now. An empty list means that it may
-        stop.
+        """Return why the cluster needs the member ``name`` now, or nothing if it may stop.
 
         The answer takes at most ``write_check_s_max``. No sleeping disk is woken if the status
         alone decides.

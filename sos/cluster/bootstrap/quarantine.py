@@ -132,9 +132,8 @@ def move_to_quarantine(disk: Disk, path: str, *, name: str, part: str, why: str)
     if not disk.exists(os.path.join(directory, WHY_NAME)):
         if _marks_only_copy(why):
             write_file(disk, directory, _ONLY_COPY_NAME, b"")
-        if earlier := [
-            os.fsencode(other_name) for other_name in disk.listing(quarantine) if other_name != name
-        ]:
+        earlier = [os.fsencode(sibling) for sibling in disk.listing(quarantine) if sibling != name]
+        if earlier:
             write_file(disk, directory, _EARLIER_NAME, b"\n".join(earlier))
         write_file(disk, directory, WHY_NAME, f"{why}\n".encode())
     target = os.path.join(directory, part)
@@ -235,7 +234,6 @@ def _is_deletable(disk: Disk, quarantined: QuarantineEntry) -> bool:
 
 
 def _earlier(disk: Disk, quarantined: QuarantineEntry) -> list[str]:
-    """Return the names of the directories that are older. Older releases did not record them."""
-    return os.fsdecode(
-        read_file(disk, os.path.join(quarantined.path, _EARLIER_NAME)) or b""
-    ).splitlines()
+    """Return the names of the directories that existed before. Old releases recorded none."""
+    content = read_file(disk, os.path.join(quarantined.path, _EARLIER_NAME)) or b""
+    return os.fsdecode(content).splitlines()

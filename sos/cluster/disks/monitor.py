@@ -244,6 +244,7 @@ class DiskMonitor:
             period_s = _HURRIED_THOROUGH_S if is_hurried else _THOROUGH_S
             is_thorough = prepares or now >= watch.thorough_at + period_s
             watch.thorough_at = now if is_thorough else watch.thorough_at
+            # A failed disk gets only cheap probes until its back-off has passed.
             if disk.fault is DiskState.FAILED and not watch.backoff.is_due(now):
                 prepares = is_thorough = False
             may_wake = is_thorough

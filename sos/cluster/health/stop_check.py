@@ -14,7 +14,7 @@ NOT_SERVING: Final = "the node that was asked does not serve, so it cannot tell"
 def reasons_not_to_stop(
     status: ClusterStatus | UnformedStatus, name: str, *, unproven: Collection[str] = ()
 ) -> list[str]:
-    """Return why the cluster needs the node ``name`` now. Missing data counts as a reason.
+    """Return why the cluster needs the node ``name`` now. An unknown figure is a reason too.
 
     ``unproven`` names the members that have not confirmed a test write. The Helm chart's jobs of
     other releases import this function.

@@ -107,8 +107,7 @@ class CleanMark:
             file.close()
 
     def _digest(self) -> str:
-        """Return a digest that changes whenever a file is added to or removed from a blob
-        directory.
+        """Return a digest that changes whenever a blob directory gains or loses a file.
 
         Raises: OSError, or ValueError if the file system's change times could miss a change.
         """

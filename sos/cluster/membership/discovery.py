@@ -166,8 +166,7 @@ class PeerDiscovery:
         return self.is_listed and members.is_majority({*peers, self._node})
 
     def may_elect(self, index: int, term: int) -> bool:
-        """Return whether this node may vote for a candidate whose log ends at ``index`` and
-        ``term``.
+        """Return whether this node may vote for a candidate whose log ends as given.
 
         The candidate may be this node. A log that lacks a committed entry can win only with votes
         from rolled-back disks (Raft dissertation 3.6.1), and this node's disk may be rolled back.
@@ -411,11 +410,12 @@ class PeerDiscovery:
         responding = {name_of(peer) for peer in self._transport.connected()} | self._accusers()
         is_seed_turn = int(self._clock.monotonic() / _OTHER_ADDRESS_S) % 2 == 1
         for name, address in seeds.items():
-            if name in responding and name in self._dialed and name in addresses:
-                addresses[name] = self._dialed[name]
-            elif (name not in addresses and not self.is_listed) or (
-                name in addresses and is_seed_turn
-            ):
+            if name not in addresses:
+                if not self.is_listed:
+                    addresses[name] = address
+            elif name in responding and name in self._dialed:
+                addresses[name] = self._dialed[name]  # Keep the address that works.
+            elif is_seed_turn:
                 addresses[name] = address
         addresses |= {
             override.name: str(override.address)

@@ -97,11 +97,12 @@ class WebhookMonitor:
                     examined += len(row.deliveries)
                     self._after = row.bucket
         end = self._after
+        has_read_last = end == ""
         # Replace the whole range that was read, so that buckets without a row disappear.
         self._samples = fresh | {
             bucket: samples
             for bucket, samples in self._samples.items()
-            if bucket <= start or "" < end < bucket
+            if bucket <= start or (not has_read_last and bucket > end)
         }
 
 

@@ -92,10 +92,9 @@ class RollbackDetector:
         )
         # If enough voters have been running to elect a leader and there is none, this node may be
         # the obstacle.
+        could_others_elect = len(observation.others) >= observation.majority
         leaderless_s = self._leaderless.seconds(
-            holds=is_accused
-            and not follows_majority
-            and len(observation.others) >= observation.majority
+            holds=is_accused and not follows_majority and could_others_elect
         )
         if not is_accused:
             return False

@@ -504,7 +504,8 @@ class ResyncScheduler:
         # each blob's ranking.
         replaced = [node for node in self._stuck[:_STUCK_MAX] if node != member.node]
         # Only under full replication does a repair follow the comparison in the same job.
-        retries_lost = self._plan.policy.replicas is None if compares else state.is_rebuild_due(now)
+        is_fully_replicated = self._plan.policy.replicas is None
+        retries_lost = is_fully_replicated if compares else state.is_rebuild_due(now)
         job = ResyncMember(
             node=member.node,
             conditions=replace(conditions, full=(*conditions.full, *replaced)),

@@ -76,8 +76,8 @@ class StepRunner:
             for step in steps:
                 try:
                     committed.append((step, await self._propose(step)))
-                # A later update finds the step again.
                 except (Unavailable, OutcomeUnknown) as error:
+                    # A later update finds the step again.
                     log.info(self.work.failure_event, command=type(step).__name__, why=str(error))
                     return
             steps = self._next_batch(committed)
