@@ -45,7 +45,7 @@ from sos.catalog.store.reader import CatalogReader, ViewBehind
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
 from sos.node.core.watchdogs import GatewayWatchdog
-from sos.workers.gc import _unnamed
+from sos.workers.gc import _unreferenced
 from tests.support.faults import tmpfs
 from tests.support.faults.calls import failing
 from tests.support.faults.capabilities import needs
@@ -918,7 +918,7 @@ def test_blob_file_lookup_tolerates_a_corrupt_inline_body(path: Path) -> None:
 
     with store.view() as view:
         assert view.is_counted(NODES[0], forgotten)
-        assert _unnamed(view, [forgotten]) == (view.applied_index, [forgotten])
+        assert _unreferenced(view, [forgotten]) == (view.applied_index, [forgotten])
 
 
 def test_key_corrupted_into_the_inline_table_is_detected(path: Path) -> None:
