@@ -73,7 +73,7 @@ class BodyRestorer:
             for blob in wanted:
                 self._defer(blobs[blob])
         else:
-            absent = self.lost
+            absent = self.lost  # The same set, so it also gets the blobs that fail below.
             async with aclosing(read_bodies(self._repository, self._index, wanted)) as items:
                 for blob in wanted:
                     if not await self._write_file(blobs[blob], next_body(items)):
@@ -119,7 +119,7 @@ class BodyRestorer:
         return any(self._is_intact(path, record) for path in paths)
 
     def _is_intact(self, path: str, record: BlobRecord) -> bool:
-        """Whether ``path`` is an intact file of the blob. A damaged or partial one is removed."""
+        """Whether ``path`` is an intact file of the blob. Any other file there is discarded."""
         if not os.path.lexists(path):
             return False
         with (
@@ -136,11 +136,12 @@ class BodyRestorer:
     async def _write_file(
         self, record: BlobRecord, items: AsyncIterator[Piece | Unreadable]
     ) -> bool:
-        """Write one blob file. Return False, and leave none, if the bytes differ from the row."""
+        """Write one blob file. If the bytes do not match the row, delete it and return False."""
         path = blob_path(self._disks.roomiest(), record.blob)
         checksums = BlockChecksums()
         is_intact = True
         with closing(self._disk.create(path)) as file:
+            # The loop continues after damage, because the next body follows in the same stream.
             async for item in items:
                 if isinstance(item, Unreadable) or (
                     checksums.size_bytes + len(item.data) > record.size_bytes

@@ -1,7 +1,7 @@
 """The directories to which a restore writes blob files: `--blob-dir`, or the data directory.
 
 A disk of another cluster is used only with `--reuse-disks`. Its intact files then need no transfer,
-and those that the backup does not name are set aside, where garbage collection does not look.
+and the files that the backup does not name are moved to a folder that garbage collection ignores.
 """
 
 from __future__ import annotations
