@@ -276,3 +276,11 @@ def test_end_of_a_mirror_that_lifts_a_deny_with_a_leading_slash_names_the_user(s
     found = differences(sites, "remove", BUCKET, "--yes")
     assert named(found[OPEN]) == {"app", "KEYOFAPP"}
     assert "stops covering" in found["leading_slash", "more_open"]
+
+
+def test_local_user_that_can_only_mirror_is_not_reported(sites):
+    (target,) = sites.target.nodes
+    create_with(target, "failback", allow("sos:MirrorBucket"))
+    create_with(target, "wider", allow("sos:MirrorBucket"), allow("s3:GetBucketTagging"))
+    follow(sites, BUCKET)
+    assert named(differences(sites, "verify", BUCKET)[NOTE]) == {"wider", "KEYOFWIDER"}
