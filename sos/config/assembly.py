@@ -2,6 +2,9 @@
 
 This module computes the defaults that depend on the machine or on other settings, and runs the
 checks that involve more than one setting. An independent setting needs no code here.
+
+Each ``_assemble_*`` and ``_check_*`` function adds its problems and warnings to the ``Draft``
+instead of raising, so that the user sees all of them at once.
 """
 
 from __future__ import annotations
@@ -82,7 +85,7 @@ class Draft:
 def build_config(draft: Draft, *, cores: int) -> Config | None:
     """Build the configuration, which is usable only if ``draft.problems`` is empty afterwards.
 
-    Returns None if the problems leave the node's name or addresses open.
+    Returns None if a problem prevents building the ``node`` section.
     """
     requested_memory_bytes = _limit_memory(draft)
     node = _assemble_node(draft, cores=cores)
@@ -251,6 +254,7 @@ def _check_seeds(name: str, seeds: tuple[Seed, ...], problems: list[str]) -> Non
 
 
 def _check_ports(node: NodeConfig, s3: S3Config, admin: Address, problems: list[str]) -> None:
+    """Report addresses that collide, and node or blob ports that are invalid or ephemeral."""
     problems.extend(
         f"node address {seed.address} of {seed.name}: {_EPHEMERAL_PORT_PROBLEM}"
         for seed in node.seeds
@@ -286,7 +290,7 @@ def _check_ports(node: NodeConfig, s3: S3Config, admin: Address, problems: list[
 
 
 def _assemble_s3(draft: Draft) -> S3Config:
-    """An explicit value always overrides a default that another setting implies."""
+    """Build the S3 section. An explicit value overrides a default that another setting implies."""
     given = draft.given["s3"]
     if (data := draft.given["node"].get("data")) and (region := recorded_region(data)):
         given.setdefault("region", region)
@@ -495,7 +499,9 @@ def default_name(data: str, *, has_peers: bool) -> str:
     """
     if data and (name := _recorded_name(data)):
         return name
-    if data and any(_is_used(os.path.join(data, part)) for part in _NODE_FILES):
+    if data and any(
+        _is_file_or_nonempty_directory(os.path.join(data, part)) for part in _NODE_FILES
+    ):
         raise ValueError(
             f"no name can be read from {os.path.join(data, 'identity')}; give the name that this "
             f"node had ({_SINGLE_NODE_NAME}, if it was never given one)"
@@ -516,7 +522,7 @@ def _recorded_name(data: str) -> str:
     return name if NAME_PATTERN.match(name) else ""
 
 
-def _is_used(path: str) -> bool:
+def _is_file_or_nonempty_directory(path: str) -> bool:
     try:
         return bool(os.listdir(path))
     except OSError:

@@ -148,7 +148,7 @@ def _parse_into(draft: Draft, setting: Setting, text: str, source: str) -> None:
     try:
         if value_format.is_path:
             paths = text.split(",") if value_format.is_list else [text]
-            cleaned = ",".join(_resolve(draft, path, source) for path in paths)
+            cleaned = ",".join(_expand_path(draft, path, source) for path in paths)
         else:
             cleaned = text if value_format.keeps_blanks else trim(text)
         draft.given[setting.section][setting.name] = value_format.parse(cleaned)
@@ -158,7 +158,8 @@ def _parse_into(draft: Draft, setting: Setting, text: str, source: str) -> None:
         draft.invalid_keys.add(setting.key)
 
 
-def _resolve(draft: Draft, path: str, source: str) -> str:
+def _expand_path(draft: Draft, path: str, source: str) -> str:
+    """Trim ``path`` and expand ``~``. A path that exists as typed is kept, with a warning."""
     return resolve_path(path, lambda warning: draft.warnings.append(f"{source}: {warning}"))
 
 
@@ -175,7 +176,7 @@ def _read_file(path: str, draft: Draft) -> None:
     as missing that the file may contain.
     """
     try:
-        if not (path := _resolve(draft, path, "config file")):
+        if not (path := _expand_path(draft, path, "config file")):
             return
         document = _parse_toml(decode_text(read_file(path)))
     except ValueError as error:

@@ -749,7 +749,7 @@ class DeclaredIssuer:
 
 @value()
 class OverlookedAuthority:
-    """A service, such as LDAP, that decided on MinIO's keys, and that the conversion missed."""
+    """A service, such as LDAP, that controlled MinIO's keys without the conversion noticing."""
 
     variable: str
     spares_root: bool  # MinIO still accepted the root's service accounts.

@@ -113,7 +113,11 @@ def _parse_join(text: str) -> tuple[Address, ...]:
 
 
 def _parse_admin_listener(text: str) -> tuple[str, Address]:
-    """Keep the scheme: commands read SOS_ADMIN too, and it must agree with the certificate."""
+    """Return the scheme, or "", and the address.
+
+    Commands read SOS_ADMIN too, so ``sos.config.assembly`` checks that the scheme matches the
+    port's TLS settings.
+    """
     scheme, rest = split_scheme(text)
     return scheme, parse_listener(rest)
 
@@ -257,6 +261,7 @@ def _parse_rate(text: str) -> int:
 
 
 def _parse_resync_rate(text: str) -> int:
+    """Parse a rate in bytes per second, which must be at least 1 MiB."""
     if (rate := _parse_rate(text)) < MIB:
         raise ValueError("expected at least 1MiB per second")
     return rate
@@ -286,7 +291,10 @@ def parse_token(text: str) -> str:
 
 
 def parse_root_secret(text: str) -> str:
-    """Keep spaces, because an existing cluster may have a secret that starts or ends with one."""
+    """Strip tabs, line ends and byte order marks. The secret is not validated here.
+
+    Spaces stay, because an existing cluster may have a secret that starts or ends with one.
+    """
     return text.strip("\t\r\n" + BYTE_ORDER_MARK)
 
 

@@ -20,7 +20,8 @@ def describe(config: Config) -> str:
         value = setting.value_in(config)
         if setting.option.is_secret:
             lines.append(f"# {setting.name}: {'set' if value else 'not set'}")
-        # The key file is reported through the key. The loader would reject an empty list of nodes.
+        # A secret's file is omitted, because the secret shows as set. Empty values are omitted,
+        # because the loader would reject an empty list of nodes.
         elif setting.section != "secrets" and value not in ((), None):
             lines.append(f"{setting.name} = {toml_value(value)}")
     sections["secrets"] = sections.pop("secrets")  # This section comes last.

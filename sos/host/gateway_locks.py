@@ -27,7 +27,8 @@ class GatewayLocks:
     """One gateway's handle on the locks. Without ``memory``, it locks within the process only."""
 
     def __init__(self, memory: int | None = None) -> None:
-        self._ends: dict[bytes, asyncio.Event] = {}
+        # For each key that a task of this process holds, the event that is set when it unlocks.
+        self._unlocked: dict[bytes, asyncio.Event] = {}
         self._descriptor: int | None = None
         if memory is not None:
             # Reopen the file. Locks belong to an open file description, and all gateways inherited
@@ -47,26 +48,29 @@ class GatewayLocks:
         All keys are acquired together, which rules out deadlock.
         """
         while True:
-            if others := [self._ends[key] for key in keys if key in self._ends]:
+            if others := [self._unlocked[key] for key in keys if key in self._unlocked]:
                 await others[0].wait()
             elif self._lock(keys, is_locked=True):
                 break
             else:
                 self._lock(keys, is_locked=False)
                 await asyncio.sleep(_POLL_S)
-        ended = asyncio.Event()
-        taken = dict.fromkeys(keys, ended)
-        self._ends |= taken
+        unlocked = asyncio.Event()
+        taken = dict.fromkeys(keys, unlocked)
+        self._unlocked |= taken
         try:
             yield
         finally:
             self._lock(taken, is_locked=False)
             for key in taken:
-                del self._ends[key]
-            ended.set()
+                del self._unlocked[key]
+            unlocked.set()
 
     def _lock(self, keys: Collection[bytes], *, is_locked: bool) -> bool:
-        """Lock or unlock one byte per key. Return False if another gateway holds one of them."""
+        """Lock or unlock one byte per key. Return False if another gateway holds one of them.
+
+        The keys before that one then stay locked, and the caller must unlock them.
+        """
         for key in keys:
             offset = int.from_bytes(hashlib.blake2b(key, digest_size=7).digest())
             if not lock_range(self._descriptor, offset, 1, is_locked=is_locked):

@@ -37,6 +37,7 @@ class InProcessAddress:
         self._listener = InProcessListener()
 
     def listen(self) -> socket.socket:
+        """Return the listener, which has queued connections since the constructor ran."""
         return self._listener
 
     def connect(self) -> socket.socket:

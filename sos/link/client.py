@@ -73,7 +73,7 @@ class CoreLink:
         self.state = NodeState()
         self.slowdown: Final = slowdown
         self.waits: Final = waits or DiskWaits(clock)
-        # The results are sent with every heartbeat.
+        # The gateway replaces these callbacks. Every heartbeat carries their results.
         self.is_disk_hung: Callable[[], bool] = lambda: False
         self.is_disk_behind: Callable[[float], bool] = lambda _: False
         self.disk_checked_at_ms: Callable[[], int | None] = lambda: None
@@ -115,7 +115,7 @@ class CoreLink:
         self._heartbeat = self._loop.call_later(_RECONNECT_S, self._send_heartbeat)
 
     async def close(self) -> None:
-        """Disconnect. Pending requests fail with ``Unavailable`` or ``OutcomeUnknown``."""
+        """Disconnect and cancel the jobs. Pending requests raise Unavailable or OutcomeUnknown."""
         if self._sweeper is not None:
             self._sweeper.cancel()
         if self._runner is not None:
@@ -198,7 +198,8 @@ class CoreLink:
         """Ask the core to apply ``index``, which the leader of ``term`` has committed.
 
         Returns False if the core is disconnected, or has not answered the previous request. A lost
-        connection drops the request, because the next core may be in another epoch.
+        connection drops the request without a call of ``on_ended``, because the next core may be in
+        another epoch.
         """
         if self._transport is None or self._on_catch_up_ended is not None:
             return False
@@ -327,6 +328,7 @@ class CoreLink:
             self._transport.write(b"".join(frames) if len(frames) > 1 else frames[0])
 
     def _send_heartbeat(self) -> None:
+        """Send the disk's health and schedule the next heartbeat. Start the sweep for barriers."""
         # Reschedule first, so that a failure below does not stop the timer.
         self._heartbeat = self._loop.call_later(_HEARTBEAT_S, self._send_heartbeat)
         if not self._rounds.is_empty:  # A barrier's deadline spans several heartbeats.
@@ -385,7 +387,10 @@ class CoreLink:
         self._schedule_flush()
 
     def disconnected(self) -> None:
-        """Handle a lost connection. Unanswered proposals become unknown and are resent."""
+        """Handle a lost connection: fail the replica reports, and cancel the jobs.
+
+        Unanswered proposals become unknown. They are resent, and so are barriers.
+        """
         self._transport = None
         self._operations.connection_lost()
         self._rounds.connection_lost()
@@ -397,7 +402,7 @@ class CoreLink:
             job.cancel()
 
     def pause(self, is_paused: bool) -> None:
-        """Pause or resume sending, because the core reads more slowly than this gateway writes."""
+        """Pause or resume ``_flush`` while the core reads too slowly. ``send`` is not affected."""
         self._is_paused = is_paused
         if not is_paused:
             self._schedule_flush()
@@ -418,13 +423,13 @@ class CoreLink:
                 self.note_applied(message.index)
                 barrier = Barrier(generation=message.generation, index=message.index)
                 self._rounds.passed(message.round_number, barrier)
-                if self._rounds.has_waiters:
+                if self._rounds.has_next_waiters:
                     self._schedule_flush()
             case m.BarrierFailed():
                 self._rounds.failed(message.round_number)
                 self._loop.call_later(_RETRY_S, self._schedule_flush)
             case m.State():
-                self._adopt(message.state)
+                self._take_state(message.state)
             case m.HoldersAnswer():
                 self._end_report(message)
             case m.FeedsChanged():
@@ -457,7 +462,8 @@ class CoreLink:
         else:
             answer.set_exception(Unavailable("the replica report was not committed"))
 
-    def _adopt(self, state: NodeState) -> None:
+    def _take_state(self, state: NodeState) -> None:
+        """Store ``state``, wake its waiters, resend the watches if due, and call the callbacks."""
         self.state = state
         self._applied_index = max(self._applied_index, state.applied_index)
         if state.is_formed:

@@ -120,7 +120,11 @@ class DiskWaits:
         return max(self._numbers[_CLUSTER_S], self.finished_s())
 
     def assumed_s(self) -> float:
-        """Like ``known_s``, but assume at first that all disks pause if the core is blocked."""
+        """Return ``known_s``, or the age of the unfinished call if that blocks the core's loop.
+
+        A blocked core cannot tell whether the other members' disks pause too. This assumes that
+        they do, until the call is ``COMMON_PAUSE_S_MAX`` old.
+        """
         unfinished_s = self.unfinished_s()
         is_blocked = self._clock.monotonic() - self._numbers[_CLUSTER_AT] > _SILENT_S
         is_pause = is_blocked and unfinished_s < COMMON_PAUSE_S_MAX

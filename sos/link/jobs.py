@@ -1,4 +1,4 @@
-"""Typed background jobs: work that the core delegates to gateway 0, because it does no blob I/O.
+"""Typed background jobs: the core does no blob I/O, so it delegates that work to gateway 0.
 
 The core starts a job in a ``sos.cluster.schedulers.jobs.JobSlot``, and
 ``sos.node.gateway_wiring.jobs`` registers its handler. Both processes run the same release, so a

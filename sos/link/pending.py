@@ -174,9 +174,8 @@ class Operations:
     def expire(self, error: Callable[[str], Unavailable] = NoMajority) -> None:
         """Fail the expired operations. One that no leader has accepted has a shorter deadline."""
         now = self._clock.monotonic()
-        stretch = cache(
-            self._slowdown.disk_stretched
-        )  # Thousands of operations share a few deadlines.
+        # Thousands of operations share a few deadlines.
+        stretch = cache(self._slowdown.disk_stretched)
         for operation in list(self._waiting.values()):
             is_definite = not operation.was_unknown and not operation.is_in_flight
             began_s = operation.began_s
@@ -223,10 +222,12 @@ class BarrierRounds:
 
     @property
     def is_empty(self) -> bool:
+        """Whether no caller waits. A round whose waiters have expired may still be in flight."""
         return not (self._next or self._in_flight)
 
     @property
-    def has_waiters(self) -> bool:
+    def has_next_waiters(self) -> bool:
+        """Whether a caller waits for a round that has not been sent yet."""
         return bool(self._next)
 
     def join(self, deadline_s: float, schedule: Callable[[], None]) -> asyncio.Future[Barrier]:

@@ -80,6 +80,7 @@ class GatewayConnection(asyncio.Protocol):
 
     # --- from the gateway -------------------------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Record the gateway's process id, or abort the connection if that fails."""
         # uvloop's transports are not subclasses of asyncio's.
         transport = cast(asyncio.Transport, transport)
         self._transport = transport
@@ -193,11 +194,13 @@ class LinkServer:
 
     def first_gateway(self) -> GatewayConnection | None:
         """Return the connection of gateway 0 if it accepts jobs."""
-        ready = (c for c in self.connections if c.gateway == 0 and c.takes_jobs)
-        return next(ready, None)
+        for connection in self.connections:
+            if connection.gateway == 0 and connection.takes_jobs:
+                return connection
+        return None
 
     async def close(self) -> None:
-        """Stop listening and close all connections."""
+        """Stop listening, close all connections, and remove the socket file."""
         if self._listener is None:
             return
         await self._accepting.stop()

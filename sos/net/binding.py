@@ -142,6 +142,7 @@ def open_listener(
     ``patience_s`` is how long to wait for a port that is in use. SO_REUSEPORT is not set, because
     two programs could then share the port unnoticed, each receiving half of the clients.
     ``only_binds`` tries the address without accepting clients or keeping another program off it.
+    On the ``dual_stack_ports``, a wildcard host accepts both IPv4 and IPv6.
     """
     try:
         resolved = resolve(address)

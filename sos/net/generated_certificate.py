@@ -55,6 +55,7 @@ class Authority:
 
 
 def write_pem(path: str, content: bytes) -> None:
+    """Replace the file atomically and durably, and create its directory if that is missing."""
     disk = OwnerPreservingDisk()
     directory, name = os.path.split(path)
     if not disk.exists(directory):

@@ -53,7 +53,7 @@ class Listener:
         loop.add_reader(self._socket, self._accept)
 
     async def stop(self) -> None:
-        """Stop accepting. The listening socket stays open."""
+        """Stop accepting, and close the sockets that await ``adopt``. The listener stays open."""
         loop = self._loop
         self._loop = None
         if loop is None:
@@ -85,9 +85,9 @@ class Listener:
             sock.setblocking(False)
             task = self._loop.create_task(self._adopt(sock))
             self._tasks[task] = sock
-            task.add_done_callback(self._adopted)
+            task.add_done_callback(self._adoption_ended)
 
-    def _adopted(self, task: asyncio.Task[None]) -> None:
+    def _adoption_ended(self, task: asyncio.Task[None]) -> None:
         sock = self._tasks.pop(task)
         if task.cancelled():
             sock.close()  # The task may have been cancelled before it started.

@@ -99,6 +99,7 @@ class Certificate:
     def _choose(
         self, connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _context: ssl.SSLContext
     ) -> None:
+        """Give the handshake the first certificate that covers ``name``, or else the main one."""
         assert self._newest is not None
         candidates = (self, *self._others) if self._others else ()
         matching = filter(None, (candidate.context_for(name or "") for candidate in candidates))

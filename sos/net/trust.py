@@ -19,6 +19,8 @@ def verifying_context(ca_path: str | None = None) -> ssl.SSLContext:
 def context_trusting(ca_pem: str) -> ssl.SSLContext:
     """Like ``verifying_context``, for certificates that are given as text.
 
+    Empty text selects the certificates of the system.
+
     Raises: ssl.SSLError, ValueError.
     """
     if not ca_pem:

@@ -62,7 +62,11 @@ async def connect(resolver: Resolver, local_ports: LocalPorts | None = None) -> 
 async def connect_to_any(
     addresses: Resolved, failed: Callable[[tuple[str, int]], None] = lambda _: None
 ) -> socket.socket:
-    """Like ``connect``. All addresses but the last share half of the time."""
+    """Connect to the first of ``addresses`` that accepts. Raises: OSError.
+
+    All addresses but the last share half of ``PEER_CONNECT_S_MAX``, and are passed to ``failed`` if
+    they do not accept.
+    """
     *others, last = addresses
     for family, address in others:
         with suppress(OSError):  # This includes TimeoutError.

@@ -76,7 +76,10 @@ class FrameReader:
             self.partial_bytes += count
 
     def take(self) -> bytes | memoryview | None:
-        """Return the payload of the next complete frame, or None. The caller owns the payload."""
+        """Return the payload of the next complete frame, or None. The caller owns the payload.
+
+        Raises: whatever ``check_head`` raises.
+        """
         if self._long is not None:
             if self.partial_bytes < len(self._long):
                 return None

@@ -147,7 +147,7 @@ class Refusal:
 
     @property
     def text_for_refused(self) -> str:
-        """The problem and its remedy from the refused node's point of view."""
+        """Like ``text``, but worded for the refused node. Read it from the ``mirrored`` refusal."""
         return _TEXTS_FOR_REFUSED.get(self.code, self.text)
 
     @property
@@ -157,7 +157,7 @@ class Refusal:
 
 
 class HandshakeFailed(Exception):
-    """The peer did not prove the key or is not an SOS node. The connection must be closed."""
+    """The handshake failed for the reason in ``code``. The connection must be closed."""
 
     def __init__(self, code: RefusalCode, text: str = "") -> None:
         super().__init__(text or _TEXTS[code])

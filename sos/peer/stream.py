@@ -72,7 +72,8 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
 
     ``protocol.connection_made`` is called once TLS is established or ruled out.
     ``protocol.connection_lost`` is always called. Its error is HandshakeFailed for a peer that TLS
-    rejects or that needs TLS, and NoTlsAnswer for a dialed peer that may have no TLS.
+    rejects or that lacks the required TLS, and NoTlsAnswer for a dialed peer that may have no
+    TLS.
     """
 
     def __init__(
@@ -83,7 +84,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         role: Role,
         refuses_plain: bool = True,
     ) -> None:
-        """Without ``refuses_plain``, ``protocol`` itself must refuse a peer that needs TLS."""
+        """Without ``refuses_plain``, ``protocol`` must refuse a peer that lacks the required TLS."""
         asyncio.Transport.__init__(self)
         self.host = ""
         self.remote = "?"  # HOST:PORT
@@ -113,6 +114,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
 
     # --- calls from the socket's transport --------------------------------------------------------
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Set up the socket and begin as ``role`` says. Abort a Unix socket of another user."""
         # uvloop's transports are not subclasses of asyncio's.
         self._socket = cast(asyncio.Transport, transport)
         sock = transport.get_extra_info("socket")
@@ -158,6 +160,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Notify the protocol. This stream's own error, or NoTlsAnswer, replaces ``exc``."""
         if self._role is Role.DIAL_TLS and not self._handshake_bytes and not self._is_closed:
             exc = NoTlsAnswer("the other side closed the connection without answering in TLS")
         self._is_closed = True
@@ -201,7 +204,10 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         self._send_outgoing()
 
     def _queue(self, data: Buffer) -> None:
-        """Encrypt ``data``, and send only full pieces, so a head leaves with its payload."""
+        """Encrypt ``data`` and send the full pieces. Without TLS, send all of it.
+
+        The rest waits, so that a frame's head and its payload share a system call.
+        """
         assert self._socket is not None
         view = memoryview(data)
         while view and not self._socket.is_closing():

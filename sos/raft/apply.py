@@ -158,7 +158,8 @@ class Applier:
         # No proposer waits for a follower's results, so a follower applies only when a commit is
         # due.
         has_new = commit_index > held and (is_leader or is_due)
-        if not (has_new or is_due) or (has_new and not self._log.is_at_hand(held + 1)):
+        is_waiting_for_log = has_new and not self._log.is_at_hand(held + 1)
+        if is_waiting_for_log or not (has_new or is_due):
             return
         self._is_space_checked = False
         if not has_new:
@@ -182,9 +183,8 @@ class Applier:
                 self._wake()
                 # The next batch shares this commit and its sync, unless a reader waits for this
                 # batch.
-                is_due = self._is_transaction_full() or (
-                    bool(self._wanted) and self._wanted[0] <= held
-                )
+                has_waiting_reader = bool(self._wanted) and self._wanted[0] <= held
+                is_due = self._is_transaction_full() or has_waiting_reader
         if is_due:
             if has_new and is_leader:
                 self._flush_results()
@@ -239,6 +239,7 @@ class Applier:
                 return first - 1
 
     def _may_block(self, entries: list[Entry]) -> bool:
+        """Whether applying may block the loop, because the disk is slow or an entry is bulk."""
         return self._runner.is_disk_slow or any(self._is_bulk(entry[0][1:]) for entry in entries)
 
     def _leave_loop(self, held: int) -> Steps[None]:
@@ -278,7 +279,7 @@ class Applier:
         """Whether to commit the ``count`` unapplied entries now.
 
         A commit is due if a reader is waiting, the batch is full, or the oldest entry has waited
-        for ``apply_gather_s``.
+        for ``apply_gather_s``. The first call after a commit starts that wait.
         """
         settings = self._settings
         now = self._clock.monotonic()
@@ -299,6 +300,7 @@ class Applier:
 
 
 def decode_entry(entry: Entry) -> LogEntry:
+    """Decode a journal entry. Raises: NewerFormat or FatalStop if its kind is unknown."""
     command, index, term = entry
     if command == NO_OP:
         return LogEntry(index=index, term=term, kind=EntryKind.NOOP, payload=b"")

@@ -29,12 +29,13 @@ _SLEEP_S_MAX: Final = 1.0
 _SLEEP_SHARE: Final = 0.25
 _WAKE_UPS_MAX: Final = 16
 _WAKE_UPS_KEPT_S: Final = 10.0
-_SHORT_DELAY_S: Final = 0.02  # CPU is short if wake-ups are often this late. A clock step is 16 ms.
+# CPU time is scarce if wake-ups are often this late. One step of a coarse clock is 16 ms.
+_SHORTAGE_DELAY_S: Final = 0.02
 _SCHEDSTAT_BYTES: Final = 128
 
 
 def _sleep(seconds: float) -> None:
-    """Under libfaketime 0.9.10, ``time.sleep`` fails, and would end the witness."""
+    """Sleep without ``time.sleep``, which fails under libfaketime 0.9.10."""
     threading.Event().wait(seconds)
 
 
@@ -81,7 +82,10 @@ class MeasuredCpuWaits(CpuWaits):
 
     @property
     def is_short(self) -> bool:
-        return super().is_short or (self._delay_s >= _SHORT_DELAY_S and self._has_woken_recently())
+        """Whether CPU time is scarce: the event loop waits for it, or the witness wakes late."""
+        return super().is_short or (
+            self._delay_s >= _SHORTAGE_DELAY_S and self._has_woken_recently()
+        )
 
     def lock_wait_s(self) -> float:
         return self._lock_wait_s if self._has_woken_recently() else 0.0
@@ -100,8 +104,8 @@ class MeasuredCpuWaits(CpuWaits):
 
     def begin_call(self, call: object) -> float:
         with self._lock:
-            if self._due_at == inf and self._has_witness():
-                self._promise(_SLEEP_S_MIN)
+            if self._due_at == inf and self._ensure_witness():
+                self._set_deadline(_SLEEP_S_MIN)
                 self._is_needed.release()
             began_s = self._calls[call] = self.running.now_s()
         return began_s
@@ -110,7 +114,8 @@ class MeasuredCpuWaits(CpuWaits):
         with self._lock:
             self._calls.pop(call, None)
 
-    def _has_witness(self) -> bool:
+    def _ensure_witness(self) -> bool:
+        """Start the witness thread unless it runs. Return False if it cannot be started."""
         if self._witness is None:
             with suppress(RuntimeError, MemoryError):  # Without threads, the next call tries again.
                 witness = threading.Thread(target=self._watch, name="sos-witness", daemon=True)
@@ -118,7 +123,8 @@ class MeasuredCpuWaits(CpuWaits):
                 self._witness = witness
         return self._witness is not None
 
-    def _promise(self, within_s: float | None) -> None:
+    def _set_deadline(self, within_s: float | None) -> None:
+        """Set when the witness must wake up. If it is late, the running time stands still."""
         self.running.promise(within_s)
         self._due_at = inf if within_s is None else time.monotonic() + within_s
 
@@ -131,7 +137,7 @@ class MeasuredCpuWaits(CpuWaits):
                     self._sleep_until(self._due_at)
                 with self._lock:
                     is_needed = bool(self._calls)
-                    self._promise(self._next_sleep_s() if is_needed else None)
+                    self._set_deadline(self._next_sleep_s() if is_needed else None)
 
     def _next_sleep_s(self) -> float:
         age_s = self.running.now_s() - next(iter(self._calls.values()))

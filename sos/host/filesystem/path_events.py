@@ -25,9 +25,10 @@ _POLL_WITHOUT_EVENTS_S: Final = 0.1
 
 
 class PathEvents:
-    """Check the path whenever this object is readable, and at least every ``poll_s``.
+    """Becomes readable when a directory may have been emptied, moved or unmounted.
 
-    The descriptors stay open until the process exits. Only Linux has events.
+    The caller checks the directory then, and at least every ``poll_s``. The descriptors stay open
+    until the process exits. Only Linux has events.
     """
 
     def __init__(self, path: str) -> None:

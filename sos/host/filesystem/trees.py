@@ -31,9 +31,10 @@ def syncing_file_system(path: Path) -> Iterator[None]:
 
 
 def _sync_tree(path: Path) -> None:
+    """Sync ``path`` and everything below it, except directories that this user cannot write."""
     for entry in path.iterdir():
         if entry.is_dir() and not entry.is_symlink():
-            if os.access(entry, os.W_OK):  # The root of a volume has folders of the system.
+            if os.access(entry, os.W_OK):  # The root of a volume also has system directories.
                 _sync_tree(entry)
         else:
             files.sync_path(entry)

@@ -34,7 +34,7 @@ class ProcessIdentity:
             return False
         if not _exists(self.pid):
             return True
-        status = _status(str(self.pid))
+        status = _stat_fields(str(self.pid))
         return bool(status) and (
             status[0] == b"Z" or int(status[_START_TIME_FIELD]) != self.start_ticks
         )
@@ -42,7 +42,7 @@ class ProcessIdentity:
 
 def this_process() -> ProcessIdentity:
     """The identity of the calling process."""
-    status = _status("self")
+    status = _stat_fields("self")
     return ProcessIdentity(_machine(), os.getpid(), int(status[_START_TIME_FIELD]) if status else 0)
 
 
@@ -72,7 +72,8 @@ def _machine() -> str:
     return hashlib.sha256(f"{socket.gethostname()!a} {scope}".encode()).hexdigest()[:16]
 
 
-def _status(process: str) -> list[bytes]:
+def _stat_fields(process: str) -> list[bytes]:
+    """The fields of /proc/PROCESS/stat after the command name, or [] if it is unreadable."""
     if sys.platform != "linux":
         return []
     try:

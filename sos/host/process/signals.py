@@ -28,7 +28,7 @@ def on_stop_signal(callback: Callable[[int], object], *, hangup: bool = False) -
     if sys.platform == "win32":
 
         def forward(number: int, _frame: object) -> None:
-            if loop.is_closed():
+            if loop.is_closed():  # No callback can run any more, so interrupt the main thread.
                 raise KeyboardInterrupt
             loop.call_soon_threadsafe(callback, number)
 
@@ -59,7 +59,7 @@ def is_crash(exit_code: int) -> bool:
 
 
 def is_killed(exit_code: int) -> bool:
-    """Whether a child was ended from outside. Windows shows that only for Ctrl-C."""
+    """Whether a child ended by SIGKILL, or on Windows by Ctrl-C."""
     if sys.platform == "win32":
         return exit_code == _NTSTATUS_CONTROL_C
     return exit_code == -signal.SIGKILL

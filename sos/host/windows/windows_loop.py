@@ -43,6 +43,7 @@ class _Selector(selectors.SelectSelector):
     def _select(
         self, readers: set[int], writers: set[int], _: object, timeout_s: float | None = None
     ) -> tuple[list[int], list[int], list[int]]:
+        """Like ``select.select``, but remove closed sockets from ``readers`` and ``writers``."""
         # An fd_set is a count and then the sockets. The third set reports failed connects.
         sets = [
             (ctypes.c_size_t * (len(sockets) + 1))(len(sockets), *sockets)

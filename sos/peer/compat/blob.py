@@ -90,7 +90,10 @@ class Seals(NamedTuple):
 
 
 async def greet(channel: Channel, hello: Hello, keys: KeyRing) -> Seals:
-    """Run the client's side. Raises: HandshakeFailed, and the errors of ``channel``."""
+    """Run the client's side, and record in ``keys`` which spelling the server proved.
+
+    Raises: HandshakeFailed, FrameError, and the errors of ``channel``.
+    """
     payload = encode_hello(hello)
     channel.write_frame(Kind.HELLO, payload)
     challenge = await _expect(channel, Kind.CHALLENGE)
@@ -120,7 +123,8 @@ async def receive(
     """Run the server's side, and return the client's node id.
 
     ``check_receiver`` gets the cluster id and the node that the client wants to reach.
-    ``check_sender`` gets the client's node id, after its proof.
+    ``check_sender`` gets the client's node id, after its proof. ``keys`` records which spelling of
+    the cluster key the client proved or abandoned.
 
     Raises: HandshakeFailed after sending the reason, and the errors of ``channel``.
     """

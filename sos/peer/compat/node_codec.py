@@ -65,7 +65,10 @@ class ReleasedCodec:
         self._filled += count
 
     def take(self) -> Message | None:
-        """Raises: HandshakeFailed, OtherSpelling, Downgraded."""
+        """Return the next complete message, or None. The hello is handled here, not returned.
+
+        Raises: HandshakeFailed, OtherSpelling, Downgraded.
+        """
         if self._filled < len(self._message):
             return None
         data = bytes(self._message)
@@ -76,6 +79,7 @@ class ReleasedCodec:
         return None
 
     def send(self, message: Message) -> None:
+        """Send ``message``. After its own claim, an acceptor derives the session keys."""
         handshake = self._handshake
         if isinstance(message, Claim):
             self._stream.write(handshake.claim(message))
@@ -93,6 +97,7 @@ class ReleasedCodec:
         return reader, SealedFrameWriter(keys.send, self.version)
 
     def _take_hello(self, data: bytes) -> None:
+        """Read the peer's hello, which an acceptor answers. Raises: HandshakeFailed, Downgraded."""
         handshake = self._handshake
         try:
             handshake.take_hello(data)
@@ -111,6 +116,10 @@ class ReleasedCodec:
         self.is_ready = True
 
     def _verify(self, data: bytes) -> Message:
+        """Verify and decode a message. A dialer then derives the session keys.
+
+        An acceptor answers a wrong MAC with a refusal. Raises: HandshakeFailed, OtherSpelling.
+        """
         handshake = self._handshake
         remote = self._stream.remote
         try:

@@ -100,6 +100,7 @@ class SealedFrameReader(FrameReader):
         self._counter = 0
 
     def read_head(self, buffer: memoryview, offset: int) -> tuple[int, int]:
+        """Return type 0 and the length of the rest. ``take`` sets ``kind`` after the MAC check."""
         return 0, _LENGTH.unpack_from(buffer, offset)[0]
 
     def take(self) -> bytes | memoryview | None:

@@ -164,6 +164,7 @@ def find_records(data: bytes, seed: int) -> Iterator[RecordHead]:
 
 
 def encode_vote(vote: StoredVote, incarnation: str) -> bytes:
+    """Encode the vote as a fixed head, the candidate's id and a CRC, without padding."""
     name = b"" if vote.voted_for is None else vote.voted_for.encode()
     name_bytes = -1 if vote.voted_for is None else len(name)
     body = (
@@ -227,6 +228,7 @@ def _padded(body: bytes) -> bytes:
 
 
 def _checked_sector(data: bytes, magic: bytes) -> bytes | None:
+    """Return the sector without its CRC, or None if it is invalid. Raises: NewerFormat."""
     if len(data) != SECTOR_BYTES or not data.startswith(magic):
         return None
     body = data[: -_CRC.size]

@@ -70,10 +70,12 @@ class SegmentStore:
 
     @property
     def failed(self) -> bool:
+        """Whether the store has failed or is closed. This is also true while ``write`` runs."""
         return self._failed
 
     @property
     def used_bytes(self) -> int:
+        """The size of all segments, including their headers but not their unused space."""
         return sum(segment.used_bytes for segment in self._chain.segments)
 
     def removed_path(self) -> str | None:
@@ -164,7 +166,10 @@ class SegmentStore:
         self._count_written(segment, entries)
 
     def _start_segment(self, pending: list[Entry], done: int) -> Steps[int]:
-        """Durably create a segment with the next entries, and return how many it holds."""
+        """Durably create a segment with the next entries, and return how many it holds.
+
+        Older segments that it supersedes are then truncated or deleted.
+        """
         last = self.last_segment
         if last is not None:
             failpoints.hit("journal.segment.switch")

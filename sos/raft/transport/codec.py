@@ -62,7 +62,7 @@ class TlsCodec:
     def __init__(self, stream: PeerStream) -> None:
         self._stream = stream
         self._length_max = MESSAGE_BYTES_MAX
-        self._reader = FrameReader(self._check_head, buffer_bytes=MESSAGE_BYTES_MAX)
+        self._reader = FrameReader(self._check_length, buffer_bytes=MESSAGE_BYTES_MAX)
 
     def space(self) -> memoryview:
         return self._reader.space()
@@ -89,6 +89,6 @@ class TlsCodec:
         parts += FRAME_HEAD.pack(channel, len(payload)), payload
         return FRAME_HEAD.size + len(payload)
 
-    def _check_head(self, kind: int, length: int) -> None:
+    def _check_length(self, kind: int, length: int) -> None:
         if length > self._length_max:
             raise FrameError(f"invalid frame length: a frame of {length} bytes")

@@ -47,7 +47,10 @@ class ConnectionOwner(Protocol):
     """Makes the decisions for a connection and receives its events, in the loop's thread."""
 
     def own_claim(self, connection: NodeConnection) -> Claim | None:
-        """Return the claim to send, or None if a better connection exists or is about to open."""
+        """Register the attempt and return the claim to send.
+
+        Returns None if a better connection exists or is about to open.
+        """
         ...
 
     def check_claim(
@@ -56,11 +59,12 @@ class ConnectionOwner(Protocol):
         """Return the reason to refuse an authenticated peer, or None to accept it.
 
         A future postpones the decision. The connection asks again when the future is done.
+        Before it accepts, the owner may record the peer's boot number and close a rival connection.
         """
         ...
 
     def take_refusal(self, refusal: Refusal) -> Ended:
-        """Interpret the peer's refusal."""
+        """Act on the peer's refusal, which may stop this node. Return the reason to close."""
         ...
 
     def opened(self, connection: NodeConnection) -> None:

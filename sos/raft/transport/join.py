@@ -34,7 +34,7 @@ class _Join:
 class Joins:
     """One dialer per address. Dialing pauses while ``knows_cluster`` returns True.
 
-    Failures are logged to ``seldom``, unless that is None.
+    Failures are logged to ``failure_log``, unless that is None.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class Joins:
         is_connected: Callable[[str], bool],
         knows_cluster: Callable[[], bool],
         ids: IdSource,
-        seldom: RateLimitedLog | None,
+        failure_log: RateLimitedLog | None,
         slowdown: Slowdown,
     ) -> None:
         self._own_name = own_name
@@ -56,7 +56,7 @@ class Joins:
         self._is_connected = is_connected
         self._knows_cluster = knows_cluster
         self._ids = ids
-        self._seldom = seldom
+        self._failure_log = failure_log
         self._joins: dict[str, _Join] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -117,15 +117,16 @@ class Joins:
             return self._is_connected(join.answered) or self._knows_cluster()
 
         def failed(_: str, ended: Ended) -> None:
+            """Forget the node's name, and keep and log the failure, unless it is routine."""
             if ended.is_ordinary:
                 return
             join.name = ANY_NAME  # A different node may have the address now.
             if self._knows_cluster():
                 return
             join.trouble = ended
-            if self._seldom is None:
+            if self._failure_log is None:
                 return
-            self._seldom.warning(
+            self._failure_log.warning(
                 "transport.dial.failed",
                 f"{address} {ended.text}",
                 peer="",

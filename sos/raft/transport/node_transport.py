@@ -112,9 +112,9 @@ class NodeTransport:
             ids=ids,
             slowdown=slowdown,
         )
-        self._joins = joins(knows_cluster=self._knows_cluster, seldom=self._seldom)
+        self._joins = joins(knows_cluster=self._knows_cluster, failure_log=self._seldom)
         # The addresses of nodes that a recovery excluded. Those may be gone for good.
-        self.excluded = joins(knows_cluster=lambda: False, seldom=None)
+        self.excluded = joins(knows_cluster=lambda: False, failure_log=None)
         self._last_errors: dict[str, Ended] = {}  # The reason why each name is not connected.
         self._timer: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
