@@ -24,7 +24,7 @@ async def dial(
 ) -> _Connection:
     """Run ``handshake`` with TLS, and again without TLS if it raises NoTlsAnswer.
 
-    Anyone on the network can cause NoTlsAnswer. A released handshake therefore states under its
+    Anyone on the network can cause NoTlsAnswer. A legacy handshake therefore states under its
     MAC whether each side has TLS, and fails if both do.
 
     Raises: NoTlsAnswer if the cluster requires TLS, and whatever the two functions raise.

@@ -33,7 +33,7 @@ from sos.base.values import value
 from sos.base.wire import Extensible, Id, Node
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
-VERSION: Final = 3  # Versions 1 and 2 are the released protocols without TLS.
+VERSION: Final = 3  # Versions 1 and 2 are the legacy protocols without TLS.
 VERSION_LOWEST: Final = 3
 MESSAGE_BYTES_MAX: Final = 2 * KIB
 ANY_NAME: Final = ""  # The dialed name for a join address, where any node may answer.

@@ -1,4 +1,4 @@
-"""The byte stream between two nodes: TLS, or plain TCP for the released protocols.
+"""The byte stream between two nodes: TLS, or plain TCP for the legacy protocols.
 
 The stream drives ``ssl.SSLObject`` itself. The event loop's TLS transport cannot choose by the
 first byte, keeps large buffers for each unauthenticated connection, and does not exist in the
@@ -27,7 +27,7 @@ from sos.peer.refusals import HandshakeFailed, RefusalCode
 
 Buffer = bytes | bytearray | memoryview
 
-# The content types of TLS records (RFC 8446 5.1). No released handshake starts with one of them.
+# The content types of TLS records (RFC 8446 5.1). No legacy handshake starts with one of them.
 _ALERT: Final = 21
 _HANDSHAKE: Final = 22
 _HANDSHAKE_BYTES_MAX: Final = 64 * KIB  # Enough for a long certificate chain.
@@ -84,7 +84,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
         role: Role,
         refuses_plain: bool = True,
     ) -> None:
-        """Without ``refuses_plain``, ``protocol`` must refuse a peer that lacks the required TLS."""
+        """Without ``refuses_plain``, ``protocol`` must refuse a plain peer if TLS is required."""
         asyncio.Transport.__init__(self)
         self.host = ""
         self.remote = "?"  # HOST:PORT
@@ -261,7 +261,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
             self._handshake_bytes = 1
             self._start_tls()
         elif byte == _HANDSHAKE:
-            self.abort()  # The dialer then falls back to a released handshake.
+            self.abort()  # The dialer then falls back to a legacy handshake.
         elif self._refuses_plain and not self._credentials.allows_plain:
             self._fail(HandshakeFailed(RefusalCode.TLS_REQUIRED))
         else:

@@ -1,6 +1,6 @@
 """Both sides of the blob port's handshake, and its identity rules.
 
-With TLS, the client sends the claim of ``sos.peer.handshake``. Without TLS, the released handshake
+With TLS, the client sends the claim of ``sos.peer.handshake``. Without TLS, the legacy handshake
 in ``sos.peer.compat.blob`` carries the same facts.
 """
 
@@ -14,7 +14,7 @@ from sos.base.timing.clock import IdSource
 from sos.blob.rpc.connection import BlobConnection
 from sos.catalog.schema.model import NodeId
 from sos.config.cluster_key import KeyRing
-from sos.peer.compat import blob as released
+from sos.peer.compat import blob as legacy
 from sos.peer.credentials import NodeCredentials
 from sos.peer.handshake import Acceptance, Claim, Message, Port, decode, encode
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
@@ -33,7 +33,7 @@ class PeerIdentity:
 
     @property
     def keys(self) -> KeyRing:
-        """The spellings of the current cluster key, for the released handshake."""
+        """The spellings of the current cluster key, for the legacy handshake."""
         if self._keys.spellings[0] != self.credentials.cluster_key:
             self._keys = KeyRing(self.credentials.cluster_key)
         return self._keys
@@ -53,14 +53,14 @@ async def greet(
     """Run the client's side. Raises: HandshakeFailed, NoTlsAnswer, PeerUnreachable, FrameError."""
     await connection.established()
     if not connection.stream.is_tls:
-        hello = released.Hello(
-            nonce=ids.random_bytes(released.NONCE_BYTES),
+        hello = legacy.Hello(
+            nonce=ids.random_bytes(legacy.NONCE_BYTES),
             cluster_id=identity.cluster_id,
             sender=identity.node,
             receiver=receiver,
             has_tls=identity.credentials.is_tls_enabled,
         )
-        connection.trust(await released.greet(connection, hello, identity.keys))
+        connection.trust(await legacy.greet(connection, hello, identity.keys))
         return
     _send(connection, Claim(node=identity.node, cluster_id=identity.cluster_id, wanted=receiver))
     match decode(Port.BLOB, *await connection.read_handshake()):
@@ -85,10 +85,10 @@ async def receive(
     if connection.stream.is_tls:
         sender = await _receive_claim(connection, identity, admit)
     else:
-        sender, seals = await released.receive(
+        sender, seals = await legacy.receive(
             connection,
             identity.keys,
-            nonce=ids.random_bytes(released.NONCE_BYTES),
+            nonce=ids.random_bytes(legacy.NONCE_BYTES),
             has_tls=identity.credentials.is_tls_enabled,
             check_receiver=partial(_check_receiver, identity),
             check_sender=partial(_check_sender, admit),

@@ -1,4 +1,4 @@
-"""The released handshake of the blob port, and the MACs of the frames that follow it.
+"""The legacy handshake of the blob port, and the MACs of the frames that follow it.
 
 The framing is that of ``sos.peer.frames``. Both sides prove the cluster key::
 
@@ -11,7 +11,7 @@ Both nonces are fresh, so a recorded connection cannot be replayed. Both proofs 
 HELLO, and each direction derives its own key from this transcript. Control frames carry a MAC
 under that key that includes their sequence number. Data frames carry only a checksum.
 
-A client with TLS says so in a field that released servers ignore. A server with TLS refuses such a
+A client with TLS says so in a field that legacy servers ignore. A server with TLS refuses such a
 HELLO without sending a proof. A valid proof therefore shows that the server has no TLS.
 """
 
@@ -172,7 +172,7 @@ def _refuse(channel: Channel, refusal: Refusal) -> HandshakeFailed:
 
 
 def is_core_hello(kind: int, length: int) -> bool:
-    """Return whether this frame head is really the start of the node port's released handshake."""
+    """Return whether this frame head is really the start of the node port's legacy handshake."""
     return FRAME_HEAD.pack(kind, length).startswith(_CORE_HELLO)
 
 

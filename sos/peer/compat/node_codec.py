@@ -1,4 +1,4 @@
-"""Runs the node port's released handshake and frames on one plain connection."""
+"""Runs the node port's legacy handshake and frames on one plain connection."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Downgraded(Exception):
     """Both nodes have TLS, so they must not use a plain connection."""
 
 
-class ReleasedCodec:
+class LegacyCodec:
     """A ``NodeCodec`` that reads exactly the bytes of each fixed-size handshake message.
 
     An unauthenticated connection therefore holds less than 1 KiB.

@@ -1,4 +1,4 @@
-"""The node port's released frames, which are authenticated but not encrypted. Pure.
+"""The node port's legacy frames, which are authenticated but not encrypted. Pure.
 
     u32 length of the rest | u64 counter | u8 channel | payload | 16-byte MAC of the frame
 

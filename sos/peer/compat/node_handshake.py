@@ -1,4 +1,4 @@
-"""The node port's released handshake, in which both sides prove the cluster key. Pure.
+"""The node port's legacy handshake, in which both sides prove the cluster key. Pure.
 
 Each side sends an HMAC-SHA-256 over fresh nonces from both sides, together with a claim of its
 identity. Every message has a fixed size, and only the hello is parsed before its MAC is checked.

@@ -35,7 +35,7 @@ _READ_BYTES: Final = 128 * KIB
 class Stage(Enum):
     """The message that a connection is waiting for."""
 
-    HELLO = "hello"  # The TLS handshake, or the hello of the released protocol.
+    HELLO = "hello"  # The TLS handshake, or the hello of the legacy protocol.
     CLAIM = "claim"
     DECISION = "decision"  # No message: the owner is still checking the claim.
     ACCEPTANCE = "acceptance"
@@ -112,13 +112,13 @@ class NodeConnection(asyncio.BufferedProtocol):
         owner: ConnectionOwner,
         *,
         credentials: NodeCredentials,
-        released_codec: Callable[[PeerStream, bool], NodeCodec],
+        legacy_codec: Callable[[PeerStream, bool], NodeCodec],
         role: Role,
         wanted: str | None,
         loop: asyncio.AbstractEventLoop,
         output_bytes_max: int = OUTPUT_BYTES_MAX,
     ) -> None:
-        """``released_codec(stream, is_dialing)`` creates the codec for a stream without TLS."""
+        """``legacy_codec(stream, is_dialing)`` creates the codec for a stream without TLS."""
         # The owner refuses a plain peer after its claim, so that the refusal is authenticated.
         self.transport = PeerStream(self, credentials, role=role, refuses_plain=False)
         self.stage = Stage.HELLO
@@ -139,7 +139,7 @@ class NodeConnection(asyncio.BufferedProtocol):
         self.stalled_at = self.created_at
         self._loop = loop
         self._owner = owner
-        self._released_codec = released_codec
+        self._legacy_codec = legacy_codec
         self._codec: NodeCodec | None = None
         self._reader: FrameReader | None = None
         self._writer: FrameWriter | None = None
@@ -152,9 +152,7 @@ class NodeConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         stream = self.transport
         is_dialing = self.wanted is not None
-        self._codec = (
-            TlsCodec(stream) if stream.is_tls else self._released_codec(stream, is_dialing)
-        )
+        self._codec = TlsCodec(stream) if stream.is_tls else self._legacy_codec(stream, is_dialing)
         self._take_messages(self._codec)
 
     def get_buffer(self, sizehint: int) -> memoryview:

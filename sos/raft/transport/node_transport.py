@@ -27,7 +27,7 @@ from sos.base.timing.slowdown import Slowdown
 from sos.config.cluster_key import KeyRing
 from sos.net.listener import Listener
 from sos.net.resolver import Resolved
-from sos.peer.compat.node_codec import ReleasedCodec
+from sos.peer.compat.node_codec import LegacyCodec
 from sos.peer.credentials import NodeCredentials, tls_off_refusal
 from sos.peer.handshake import Claim
 from sos.peer.refusals import Refusal, RefusalCode
@@ -492,16 +492,16 @@ class NodeTransport:
         return NodeConnection(
             owner,
             credentials=self._credentials,
-            released_codec=self._released_codec,
+            legacy_codec=self._legacy_codec,
             role=role,
             wanted=wanted,
             loop=asyncio.get_running_loop(),
             output_bytes_max=self._settings.output_bytes_max,
         )
 
-    def _released_codec(self, stream: PeerStream, is_dialing: bool) -> ReleasedCodec:
+    def _legacy_codec(self, stream: PeerStream, is_dialing: bool) -> LegacyCodec:
         has_tls = self._credentials.is_tls_enabled
-        return ReleasedCodec(
+        return LegacyCodec(
             stream, is_dialing=is_dialing, has_tls=has_tls, keys=self._keys, ids=self._ids
         )
 
