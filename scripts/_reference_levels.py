@@ -1,7 +1,8 @@
 """Lists the actions that raise a cluster's feature level, for the table on the formats page.
 
-The levels come from the declarations in sos/catalog/schema/commands.py. Every command version that
-the oldest supported release lacks must appear here, so the table cannot miss one.
+The levels come from the declarations in sos/catalog/schema/. Every command version that the oldest
+supported release lacks must appear here, and so must each field and enum member with ``Since`` that
+a command can carry. The table therefore cannot miss one.
 """
 
 from __future__ import annotations
@@ -9,11 +10,14 @@ from __future__ import annotations
 from _environment import fail
 
 from sos.base.features import LEVEL_DEFERRED_CLEANUP, LEVEL_TRANSACTIONS
-from sos.catalog.schema.commands import COMMAND_REGISTRY
+from sos.catalog.schema.command_registry import COMMAND_REGISTRY
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.later_fields import EXTENDED_TAG, declared_levels, extended_levels
 
 _OLDEST_LEVEL = LEVEL_DEFERRED_CLEANUP  # The level of 0.2.0.
 
-# Each action, with the (tag, version) of the commands that it proposes or that follow from it.
+# Each action, with the commands that it proposes or that follow from it. Name a command by its
+# (tag, version), and a field or an enum member as "Class.name".
 _ACTIONS = {
     "A conditional write from an AWS SDK": [(37, 1)],
     "A storage class other than `STANDARD`": [(36, 1)],
@@ -85,7 +89,13 @@ _ACTIONS = {
     ],
     "A conversion of MinIO's volume, or its cleanup": [(58, 1)],
     "`--access deploy`, `sos:DeployWebsite`": [(49, 3), (125, 1)],
-    "`sos cluster raise-level`": [(12, 12), (12, 15), (12, 16), (12, 17), (88, 1)],
+    "`sos cluster raise-level`": [
+        (12, 12),
+        (12, 15),
+        (12, 16),
+        *((EXTENDED_TAG, level) for level in extended_levels()),
+        (88, 1),
+    ],
     "Setting a new erasure scheme, once every member supports the level": [
         (124, 1),
         (37, 6),
@@ -96,7 +106,7 @@ _ACTIONS = {
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
 _NOT_AFTER_UPGRADES = [
-    (49, 4),
+    "TokenSeal.former_grants",
     (9, 5),
     (12, 3),
     *((12, version) for version in range(5, 11)),
@@ -115,10 +125,18 @@ _NOT_AFTER_UPGRADES = [
 
 def actions_by_level() -> list[tuple[int, str]]:
     """Return each action with the level that it activates, the highest level first."""
-    levels = COMMAND_REGISTRY.levels
-    newer = {command for command, level in levels.items() if level > _OLDEST_LEVEL}
-    if unlisted := newer.difference(_NOT_AFTER_UPGRADES, *_ACTIONS.values()):
-        fail(f"scripts/_reference_levels.py needs an action for (tag, version) {sorted(unlisted)}")
+    members = declared_levels(Command)
+    levels = COMMAND_REGISTRY.levels | members
+    listed = set(_NOT_AFTER_UPGRADES).union(*_ACTIONS.values())
+    newer = {
+        (tag, version)
+        for (tag, version), level in COMMAND_REGISTRY.levels.items()
+        if level > _OLDEST_LEVEL and tag != EXTENDED_TAG
+    }
+    if unlisted := sorted(newer - listed):
+        fail(f"scripts/_reference_levels.py needs an action for (tag, version) {unlisted}")
+    if unlisted := sorted(members.keys() - listed):
+        fail(f"scripts/_reference_levels.py needs an action for {unlisted}")
     rows = []
     for action, commands in _ACTIONS.items():
         rows += [(level, action) for level in {levels[command] for command in commands}]

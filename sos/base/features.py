@@ -1,10 +1,10 @@
 """Feature levels: what this build can apply, and how it recognizes data from a newer one. Pure.
 
-Each command version and each behaviour of the state machine has the level of the release that
-introduced it. All members must apply the log identically, so the leader proposes a command only
-when every member supports its level. The first such command raises the catalog's level. From then
-on, an older build can neither start on the catalog nor join. Until then, the cluster can be
-downgraded. Likewise, a new file or record format is written only once its level is active. See
+Each command, field and behaviour of the state machine has the level of the release that introduced
+it. All members must apply the log identically, so the leader proposes a command only when every
+member supports its level. The first such command raises the catalog's level. From then on, an older
+build can neither start on the catalog nor join. Until then, the cluster can be downgraded.
+Likewise, a new file or record format is written only once its level is active. See
 docs/internals/formats.md, "Versions".
 """
 
@@ -15,14 +15,12 @@ from typing import Final
 from sos.base.errors import FeatureNotEnabled, NewerFormat
 
 LEVEL_BASE: Final = 1  # Also the level of a release that reports none.
-LEVEL_MULTIPART: Final = (
-    2  # Multipart uploads, versions, tags, bucket settings and restricted keys.
-)
+# Multipart uploads, versions, tags, bucket settings and restricted keys.
+LEVEL_MULTIPART: Final = 2
 LEVEL_ACCESS_CONTROL: Final = 3  # Accounts, access settings, lifecycle and object lock.
 LEVEL_PAGED_INLINE: Final = 4  # Inline bodies are cut to fill whole catalog pages.
-LEVEL_RECOVERY_EPOCH: Final = (
-    5  # Command numbers, and thus version ids, are not reused after `sos recover`.
-)
+# Command numbers, and thus version ids, are not reused after `sos recover`.
+LEVEL_RECOVERY_EPOCH: Final = 5
 LEVEL_DEFERRED_CLEANUP: Final = 6  # The uploads of a deleted bucket are removed incrementally.
 # Exactly-once conditional writes, storage classes, keys for objects only, root key rotation.
 LEVEL_IDEMPOTENT_WRITES: Final = 7

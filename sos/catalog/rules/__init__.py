@@ -44,7 +44,8 @@ from sos.catalog.rules.history import (  # noqa: F401
 from sos.catalog.rules.mirror import management, rounds, staging  # noqa: F401
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.view import CatalogView, Decision
-from sos.catalog.schema.commands import COMMAND_REGISTRY, Position, RaiseLevel
+from sos.catalog.schema.command_registry import COMMAND_REGISTRY
+from sos.catalog.schema.commands import Position, RaiseLevel
 from sos.catalog.schema.results import Done
 
 __all__ = ["CatalogView", "Decision", "decide"]

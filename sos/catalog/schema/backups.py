@@ -5,12 +5,11 @@ See docs/internals/blob-lifecycle.md, "Holds".
 
 from __future__ import annotations
 
-from dataclasses import field
-from enum import Enum
 from typing import Annotated, Final
 
 from sos.base.values import value
-from sos.catalog.schema.fields import ID_BYTES, SINCE_V2, fixed_bytes
+from sos.catalog.schema.fields import ID_BYTES, fixed_bytes
+from sos.catalog.schema.since import StoredEnum
 
 HOLDS_MAX: Final = 64
 
@@ -28,7 +27,7 @@ class GcHold:
     index: int
     lease_s: int
     renewals: int = 0
-    snapshot_index: int | None = field(default=None, metadata=SINCE_V2)  # Since level 19.
+    snapshot_index: int | None = None  # Since level 19.
 
     def keeps(self, first_index: int, released_index: int) -> bool:
         """Return whether the backup may need a file that was unlisted at ``released_index``.
@@ -62,7 +61,7 @@ class BackupState:
         return next((each for each in self.holds if each.hold == hold), None)
 
 
-class PauseReason(Enum):
+class PauseReason(StoredEnum):
     """What paused lifecycle rules. Values are stored: never reuse one."""
 
     OPERATOR = 1

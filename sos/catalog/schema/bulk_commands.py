@@ -7,12 +7,19 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.packing import PackingError, unpack
-from sos.catalog.schema import commands
 from sos.catalog.schema.codec import decode_entry_rows
+from sos.catalog.schema.later_fields import EXTENDED_TAG
+from sos.catalog.schema.released import commands
 
 _BULK_ITEMS_MIN: Final = 16
 _WRAPPER_TAGS: Final = bytes(
-    (commands.IDEMPOTENT_TAG, commands.ENCODED_TAG, commands.IF_DELETED_TAG, commands.BYPASS_TAG)
+    (
+        EXTENDED_TAG,
+        commands.IDEMPOTENT_TAG,
+        commands.ENCODED_TAG,
+        commands.IF_DELETED_TAG,
+        commands.BYPASS_TAG,
+    )
 )
 # These list keys or parts, or release the parts of an object or upload.
 _TAGS: Final = _WRAPPER_TAGS + bytes(

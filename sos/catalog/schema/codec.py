@@ -10,28 +10,16 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN, check_version
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.packing import PackingError, check_request_rows, pack, unpack
-from sos.catalog.schema.commands import (
-    BYPASS_TAG,
-    COMMAND_REGISTRY,
-    DELETE_OBJECTS_TAG,
-    ENCODED_TAG,
-    IDEMPOTENT_TAG,
-    IF_DELETED_TAG,
-    REPORT_HOLDERS_TAG,
-    TRANSACT_TAG,
-    Command,
-    Operation,
-)
+from sos.catalog.schema.command_registry import COMMAND_REGISTRY
+from sos.catalog.schema.commands import Command, Operation
 from sos.catalog.schema.fields import (
-    ALGORITHM_NUMBERS,
-    ALGORITHMS,
-    ID_BYTES,
     NUMBER_MAX,
     access_key_id,
     exact_bytes,
@@ -41,32 +29,34 @@ from sos.catalog.schema.fields import (
     number,
     refuse,
     text,
-    version_or_none,
 )
-from sos.catalog.schema.layout import Layout, decode_versioned
+from sos.catalog.schema.later_fields import (
+    EXTENDED_TAG,
+    extended_levels,
+    extension_of,
+    forbid_later_fields,
+)
+from sos.catalog.schema.layout import Layout, base_codec, decode_versioned
 from sos.catalog.schema.model import (
-    Checksum,
-    EncryptionMode,
-    Expiry,
     FormationRecord,
     Member,
     RequestId,
-    Stored,
-    UploadId,
-    VersionNumber,
 )
+from sos.catalog.schema.released.commands import (
+    BYPASS_TAG,
+    DELETE_OBJECTS_TAG,
+    ENCODED_TAG,
+    IDEMPOTENT_TAG,
+    IF_DELETED_TAG,
+    REPORT_HOLDERS_TAG,
+    TRANSACT_TAG,
+)
+from sos.catalog.schema.released.results import COMPACT_RESULT_DECODERS, encode_compact_result
 from sos.catalog.schema.results import (
-    Deleted,
-    DeletedMany,
-    Done,
-    PartFault,
-    PartRefused,
-    Rejection,
     Result,
     TaskStarted,
     Transacted,
     TransactionRefused,
-    UploadCreated,
 )
 from sos.catalog.schema.security.master_keys import wrapped_key_fields, wrapped_key_from
 
@@ -84,7 +74,8 @@ _LONG_REPORT_BYTES: Final = 600
 _MANY_KEYS_TAGS: Final = tuple(
     bytes([tag]) for tag in (DELETE_OBJECTS_TAG, BYPASS_TAG, IF_DELETED_TAG, TRANSACT_TAG)
 )
-_WRAPPER_TAGS: Final = (bytes([IDEMPOTENT_TAG]), bytes([ENCODED_TAG]))  # The outer one is first.
+# The forms that can enclose a command with many keys, the outermost first.
+_WRAPPER_TAGS: Final = tuple(bytes([tag]) for tag in (EXTENDED_TAG, IDEMPOTENT_TAG, ENCODED_TAG))
 _KEYS_WEIGHT: Final = 64  # Deleting 1,000 keys takes only 20 KB, but 20 ms.
 
 
@@ -100,7 +91,13 @@ def decode_command(data: bytes) -> Command:
 
 def _is_long_report(data: bytes) -> bool:
     """Return whether ``data`` is a ``ReportHolders`` with as many blobs as a resync batch."""
-    return len(data) > _LONG_REPORT_BYTES and data[1] == REPORT_HOLDERS_TAG
+    if len(data) <= _LONG_REPORT_BYTES:
+        return False
+    if data[1] == EXTENDED_TAG:
+        match unpack(data):
+            case [_, _, bytes(base), _]:
+                return base[1:2] == bytes([REPORT_HOLDERS_TAG])
+    return data[1] == REPORT_HOLDERS_TAG
 
 
 def command_weight(data: bytes) -> int:
@@ -135,147 +132,35 @@ def command_level(data: bytes) -> int:
 
 
 # --- results --------------------------------------------------------------------------------------
+# The tags of the results whose base form is derived from their class. Add a new result here.
+_RESULT_TAGS: Final[dict[type, int]] = {TaskStarted: 105, Transacted: 110, TransactionRefused: 111}
+_RESULT_ENCODERS: Final = {cls: Layout(cls).encoder(1, tag, 1) for cls, tag in _RESULT_TAGS.items()}
+_RESULT_EXTENSION: Final = extension_of(Result)
+
+
 def encode_result(result: Result) -> bytes:
     """Return the bytes of ``result``, as stored under the request id and sent to the gateway."""
-    if type(result) is Stored:
-        checksum = result.checksum
-        plain = (
-            result.etag,
-            result.modified_ms,
-            ALGORITHM_NUMBERS[checksum.algorithm],
-            checksum.digest,
-            result.commit_index,
-        )
-        more = (result.version, result.composite, result.source_version)
-        if result.encryption_mode is not None:
-            return pack((1, 4, *plain, more, result.expiry, result.encryption_mode.value))
-        if result.expiry is not None:
-            return pack((1, 3, *plain, more, result.expiry))
-        if more == _NOTHING_MORE_STORED:
-            return pack((1, 1, *plain))
-        return pack((1, 2, *plain, more))
-    if type(result) is Done:
-        return pack((2, 1, result.existed))
-    if type(result) is DeletedMany:
-        version = 2 if any(type(outcome) is Deleted for outcome in result.outcomes) else 1
-        return pack((3, version, [_outcome_field(outcome) for outcome in result.outcomes]))
-    if type(result) is Deleted:
-        return pack((5, 1, result.version, result.is_marker))
-    if type(result) is UploadCreated:
-        if result.expiry is not None:
-            return pack((6, 2, result.upload, result.expiry))
-        return pack((6, 1, result.upload))
-    if type(result) is PartRefused:
-        return pack((7, 1, result.fault.value, result.number, result.size_bytes))
-    if type(result) is Transacted:
-        return pack(_TRANSACTED.encoder(1, 110, 1)(result))
-    if type(result) is TransactionRefused:
-        return pack(_TRANSACTION_REFUSED.encoder(1, 111, 1)(result))
-    if type(result) is TaskStarted:
-        return pack((105, 1, result.task_id))
-    assert type(result) is Rejection
-    return pack((4, 1, result.value))
+    to_array = _RESULT_ENCODERS.get(type(result))
+    base = encode_compact_result(result) if to_array is None else pack(to_array(result))
+    extended = _RESULT_EXTENSION and _RESULT_EXTENSION.extend(result, base)
+    return pack(extended) if extended else base
 
 
-_NOTHING_MORE_STORED: Final = (None, False, None)
-_TASK_STARTED: Final = Layout(TaskStarted)
-_TRANSACTED: Final = Layout(Transacted)
-_TRANSACTION_REFUSED: Final = Layout(TransactionRefused)
+def _extended_result(level: int, fields: list[Any]) -> Result:
+    base, later = fields
+    if _RESULT_EXTENSION is None:
+        raise refuse("extended result")
+    base_result = decode_versioned(_BASE_RESULTS, base, "result")
+    result: Result = _RESULT_EXTENSION.restore(base_result, level, later)
+    return result
 
 
-def _outcome_field(outcome: Rejection | Deleted | None) -> object:
-    if outcome is None:
-        return None
-    if isinstance(outcome, Rejection):
-        return outcome.value
-    return (outcome.version, outcome.is_marker)
-
-
-def _stored(fields: list[Any], mode: EncryptionMode | None = None) -> Stored:
-    etag, modified_ms, algorithm, digest, commit_index, *more = fields
-    version, composite, source_version = items(more[0]) if more else _NOTHING_MORE_STORED
-    if type(digest) is not bytes:
-        raise refuse("digest")
-    return Stored(
-        etag=text(etag),
-        modified_ms=number(modified_ms),
-        checksum=Checksum(algorithm=ALGORITHMS[algorithm], digest=digest),
-        commit_index=number(commit_index),
-        version=version_or_none(version),
-        composite=flag(composite),
-        source_version=version_or_none(source_version),
-        expiry=_expiry(items(more[1])) if len(more) > 1 else None,
-        encryption_mode=mode,
-    )
-
-
-def _stored_encrypted(fields: list[Any]) -> Stored:
-    *plain, expiry, mode = fields
-    return _stored(plain if expiry is None else [*plain, expiry], EncryptionMode(number(mode)))
-
-
-def _expiry(fields: list[Any]) -> Expiry:
-    when_ms, rule = fields
-    return Expiry(number(when_ms), text(rule))
-
-
-def _deleted(fields: list[Any]) -> Deleted:
-    version, is_marker = fields
-    return Deleted(version=VersionNumber(number(version)), is_marker=flag(is_marker))
-
-
-def _upload_created(fields: list[Any]) -> UploadCreated:
-    upload, *more = fields
-    return UploadCreated(
-        upload=UploadId(exact_bytes(upload, ID_BYTES)),
-        expiry=_expiry(items(more[0])) if more else None,
-    )
-
-
-def _part_refused(fields: list[Any]) -> PartRefused:
-    fault, part, size_bytes = fields
-    return PartRefused(
-        fault=PartFault(number(fault)), number=number(part), size_bytes=number(size_bytes)
-    )
-
-
-def _outcome(value: object) -> Rejection | Deleted | None:
-    if value is None:
-        return None
-    return Rejection(value) if type(value) is int else _deleted(items(value))
-
-
-def _done(fields: list[Any]) -> Done:
-    (existed,) = fields
-    return Done(existed=flag(existed))
-
-
-def _deleted_many(fields: list[Any]) -> DeletedMany:
-    (outcomes,) = fields
-    return DeletedMany(outcomes=tuple(_outcome(outcome) for outcome in items(outcomes)))
-
-
-def _rejection(fields: list[Any]) -> Rejection:
-    (value,) = fields
-    return Rejection(number(value))
-
-
-_RESULTS: Final[dict[tuple[int, int], Callable[[list[Any]], Result]]] = {
-    (1, 1): _stored,
-    (1, 2): _stored,
-    (1, 3): _stored,
-    (1, 4): _stored_encrypted,
-    (2, 1): _done,
-    (3, 1): _deleted_many,
-    (3, 2): _deleted_many,
-    (4, 1): _rejection,
-    (5, 1): _deleted,
-    (6, 1): _upload_created,
-    (6, 2): _upload_created,
-    (7, 1): _part_refused,
-    (105, 1): lambda fields: TaskStarted(**_TASK_STARTED.decode(fields)),
-    (110, 1): lambda fields: Transacted(**_TRANSACTED.decode(fields)),
-    (111, 1): lambda fields: TransactionRefused(**_TRANSACTION_REFUSED.decode(fields)),
+_ResultDecoders = dict[tuple[int, int], Callable[[list[Any]], Result]]
+_BASE_RESULTS: Final[_ResultDecoders] = COMPACT_RESULT_DECODERS | {
+    (tag, 1): base_codec(cls).decode for cls, tag in _RESULT_TAGS.items()
+}
+_RESULTS: Final[_ResultDecoders] = _BASE_RESULTS | {
+    (EXTENDED_TAG, level): partial(_extended_result, level) for level in extended_levels()
 }
 
 
@@ -323,6 +208,10 @@ def has_long_report(payload: bytes) -> bool:
 
 
 # --- members and formation ------------------------------------------------------------------------
+# Nodes exchange these values before they share a catalog, so the formats have their own versions.
+forbid_later_fields(Member, FormationRecord)
+
+
 def _member_fields(member: Member) -> tuple[str, ...]:
     return (member.node, member.name, member.address, member.blob_address, member.s3_address)
 

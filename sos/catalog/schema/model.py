@@ -5,14 +5,15 @@ from __future__ import annotations
 import hmac
 import re
 from dataclasses import replace
-from enum import Enum
-from typing import Final, NamedTuple, NewType
+from typing import TYPE_CHECKING, Final, NamedTuple, NewType
 
+from sos.base import features
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.names.leading_slash import without_leading_slash
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.values import value
+from sos.catalog.schema.since import Since, StoredEnum
 
 # 16 bytes: the applied index when the upload began (8, big-endian), then 8 more. See
 # ``sos.blob.ids``.
@@ -36,12 +37,17 @@ STANDARD_CLASS: Final = "STANDARD"
 
 
 # --- values ---------------------------------------------------------------------------------------
-class ChecksumAlgorithm(Enum):
+class ChecksumAlgorithm(StoredEnum):
     """S3's checksum algorithms. The value is the suffix of the header name."""
 
     # Members are singletons. ``Enum`` would hash the name in Python, three times per PUT on every
     # node.
     __hash__ = object.__hash__
+
+    if TYPE_CHECKING:
+
+        @property
+        def value(self) -> str: ...  # type: ignore[override]
 
     CRC32 = "crc32"
     CRC32C = "crc32c"
@@ -110,7 +116,7 @@ class BlobBody:
 Body = InlineBody | BlobBody
 
 
-class LockMode(Enum):
+class LockMode(StoredEnum):
     """The mode of a retention (S3 User Guide, Object Lock). The value is stored."""
 
     GOVERNANCE = 1  # A principal with the bypass permission can override it.
@@ -134,7 +140,7 @@ class Origin(NamedTuple):
     has_client_acl: bool = False
 
 
-class EncryptionMode(Enum):
+class EncryptionMode(StoredEnum):
     """Whose key protects the data key of an object. The value is stored."""
 
     SSE_S3 = 1  # The cluster's master key.
@@ -196,7 +202,7 @@ class ObjectRecord:
         return NULL_VERSION if self.is_null else VersionNumber(self.number)
 
 
-class Versioning(Enum):
+class Versioning(StoredEnum):
     """The versioning state of a bucket (S3 API: PutBucketVersioning). The value is stored."""
 
     NEVER = 0
@@ -210,25 +216,29 @@ BOUND_POLICY_START: Final = b'{"Bindings":'
 CARRIED_POLICY_START: Final = BOUND_POLICY_START + b'{"!'
 
 
-class BucketSetting(Enum):
+class BucketSetting(StoredEnum):
     """A kind of bucket configuration document. Each has its own row. The value is stored.
 
-    Each member needs a declaration in ``bucket_aspects``.
+    Each member needs its feature level, and a declaration in ``bucket_aspects``.
     """
 
-    TAGGING = 1
-    CORS = 2
-    LIFECYCLE = 3
-    POLICY = 4
-    ACL = 5
-    OWNERSHIP = 6
-    PUBLIC_ACCESS_BLOCK = 7
-    OBJECT_LOCK = 8  # This setting enables object lock and is never removed.
-    ENCRYPTION = 9  # While it is set, no new object is stored in clear.
-    CHANGES = 10  # Only the commands of the change feed write this setting.
-    NOTIFICATION = 11
-    WEBSITE = 12
-    LEADING_SLASH = 13  # While it is set, no key of the bucket begins with a slash.
+    TAGGING = 1, Since(features.LEVEL_MULTIPART)
+    CORS = 2, Since(features.LEVEL_MULTIPART)
+    LIFECYCLE = 3, Since(features.LEVEL_ACCESS_CONTROL)
+    POLICY = 4, Since(features.LEVEL_ACCESS_CONTROL)
+    ACL = 5, Since(features.LEVEL_ACCESS_CONTROL)
+    OWNERSHIP = 6, Since(features.LEVEL_ACCESS_CONTROL)
+    PUBLIC_ACCESS_BLOCK = 7, Since(features.LEVEL_ACCESS_CONTROL)
+    # This setting enables object lock and is never removed.
+    OBJECT_LOCK = 8, Since(features.LEVEL_ACCESS_CONTROL)
+    # While it is set, no new object is stored in clear.
+    ENCRYPTION = 9, Since(features.LEVEL_QUOTAS)
+    # Only the commands of the change feed write this setting.
+    CHANGES = 10, Since(features.LEVEL_TRANSACTIONS)
+    NOTIFICATION = 11, Since(features.LEVEL_TRANSACTIONS)
+    WEBSITE = 12, Since(features.LEVEL_ENCODED_BODIES)
+    # While it is set, no key of the bucket begins with a slash.
+    LEADING_SLASH = 13, Since(features.LEVEL_LEADING_SLASH)
 
 
 _LEADING_SLASH_BIT: Final = 1 << BucketSetting.LEADING_SLASH.value

@@ -29,8 +29,9 @@ from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, WebhookNames, WebhookRecord
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
-from sos.catalog.schema.records import decode_object, encode_object, unseal_fields
+from sos.catalog.schema.records import decode_object, encode_object
 from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass, RetirementRecord
+from sos.catalog.schema.rows import RowCodec, unseal_fields
 from sos.catalog.schema.security.encryption_default import ClusterEncryption
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.security.node_tls import NodeTlsRecord
@@ -84,7 +85,8 @@ def declare_table(
 ) -> Table[Key, Record]:
     """Declare a table whose rows are ``[tag, version, fields of record_type...]``."""
     layout = Layout(record_type)
-    encode, lengths = layout.record_encoder(tag), layout.lengths()
+    to_array = layout.record_encoder(tag)
+    lengths = layout.lengths()
 
     def decode(row_key: bytes, stored: bytes) -> Record:
         array = unseal_fields(row_key, stored, tag, *lengths)
@@ -94,7 +96,8 @@ def declare_table(
             raise Corruption(f"{keys.describe(row_key)}: {error}") from error
 
     prefix = keys.table_prefix(number, name, life, secret=secret)
-    return Table(prefix, key, lambda record: pack(encode(record)), decode)
+    codec = RowCodec(record_type, tag, lambda record: pack(to_array(record)), decode)
+    return Table(prefix, key, codec.encode, codec.decode)
 
 
 def id_key(number: int) -> bytes:

@@ -1,6 +1,6 @@
 """The command that changes many keys of a bucket atomically, and its parts. Pure.
 
-``commands`` gives ``Transact`` its tag, and explains the fields that it shares with other commands.
+``commands`` explains the fields that ``Transact`` shares with other commands.
 """
 
 from __future__ import annotations

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from typing import Annotated, Final, NamedTuple
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.fields import Codec, number
+from sos.catalog.schema.since import Since
 
 # Times that differ by no more than this agree. A smaller jump of the clock goes unnoticed.
 TOLERANCE_MS: Final = 60_000
@@ -71,6 +73,7 @@ class TrustedTime:
         return self.trusted_ms + max(self.offset_ms, 0)
 
 
+@Since(LEVEL_TRUSTED_TIME)
 @value()
 class RecordTime:
     """Replace the record, unless it has changed since the proposer read ``if_revision``."""

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
+from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import (
-    COMMAND_REGISTRY,
     CompleteUpload,
     CopyObject,
     CreateUpload,

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from sos.base.packing import pack
 from sos.catalog.schema.commands import FINGERPRINT_BYTES, listed_fields
-from sos.catalog.schema.fields import (
-    checksum_fields,
+from sos.catalog.schema.fields import checksum_fields
+from sos.catalog.schema.released.values import (
     condition_fields,
     headers_fields,
     lock_fields,

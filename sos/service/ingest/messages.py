@@ -15,7 +15,7 @@ from sos.base.limits import KIB
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, Codec, Tags
-from sos.catalog.schema.layout import codec_of
+from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import (
     BucketSetting,
     Checksum,
@@ -223,7 +223,7 @@ class NewBucket:
 # --- encoding -------------------------------------------------------------------------------------
 @cache
 def _codec(kind: type) -> Codec:
-    return codec_of(kind)
+    return document_codec(kind)
 
 
 def encode(message: object) -> bytes:

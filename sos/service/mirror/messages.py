@@ -12,7 +12,6 @@ from sos.base.crypto.cipher import derive
 from sos.base.crypto.key_wrapping import MasterKey
 from sos.base.limits import MIB
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2
 from sos.catalog.schema.model import Versioning
 from sos.service.ingest.messages import NewVersion, Setting
 
@@ -153,9 +152,9 @@ class Round:
     versioning: Versioning
     settings: tuple[Setting, ...]
     # These replace the two fields above if the request has the argument x-revision.
-    revision: str = field(default="", metadata=SINCE_V2)  # A digest of the bucket's protection.
+    revision: str = ""  # A digest of the bucket's protection.
     # None if the revision is the request's.
-    description: Description | None = field(default=None, metadata=SINCE_V2)
+    description: Description | None = None
 
 
 @value()
@@ -175,8 +174,8 @@ class Buckets:
     # The buckets that are mirrors, each with its source's cluster, or "" during the first copy.
     mirrors: tuple[tuple[str, str], ...] = ()
     # The other buckets that the caller may know, each with the reason. Sent only on request.
-    skipped: tuple[tuple[str, str], ...] | None = field(default=None, metadata=SINCE_V2)
-    is_root_key: bool = field(default=False, metadata=SINCE_V2)  # Sent together with ``skipped``.
+    skipped: tuple[tuple[str, str], ...] | None = None
+    is_root_key: bool = False  # Sent together with ``skipped``.
 
     def names_for(self, cluster: str) -> list[str]:
         """Return the names without the mirrors that may follow ``cluster`` itself."""

@@ -12,8 +12,8 @@ from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
-from sos.catalog.schema.fields import headers_fields, source_condition_fields
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
+from sos.catalog.schema.released.values import headers_fields, source_condition_fields
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, PutKey, Transact
 from sos.catalog.store.views import View

@@ -204,6 +204,8 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path, version: str
 
 # Source code that writes version 1 of DeleteObject (tag 5) as version 9, at the next level.
 NEW_DELETE_VERSION = f"""
+from sos.catalog.schema.commands import DeleteObject
+
 def _encode_next(delete, encode=COMMAND_REGISTRY.encoders[DeleteObject]):
     array = encode(delete)
     return [5, 9, *array[2:]] if array[:2] == [5, 1] else array
@@ -223,7 +225,7 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     )
     with (tree / "sos" / "base" / "features.py").open("a") as features:
         features.write(f"LEVEL = {NEXT}\n")
-    with (tree / "sos" / "catalog" / "schema" / "commands.py").open("a") as commands:
+    with (tree / "sos" / "catalog" / "schema" / "command_registry.py").open("a") as commands:
         commands.write(NEW_DELETE_VERSION)
     return tree
 

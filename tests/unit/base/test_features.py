@@ -30,7 +30,8 @@ from sos.base.timing.slowdown import Slowdown
 from sos.catalog.integrity.probe import probe
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import command_level, decode_command, encode_command, encode_entry
-from sos.catalog.schema.commands import COMMAND_REGISTRY, CreateBucket, Operation, RaiseLevel
+from sos.catalog.schema.command_registry import COMMAND_REGISTRY
+from sos.catalog.schema.commands import CreateBucket, Operation, RaiseLevel
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm, Member, NodeId
 from sos.catalog.schema.records import encode_number_and_bytes, seal
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot

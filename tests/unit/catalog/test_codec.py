@@ -26,8 +26,8 @@ from sos.catalog.schema.codec import (
     encode_result,
     has_long_report,
 )
+from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import (
-    COMMAND_REGISTRY,
     Command,
     Idempotent,
     Operation,

@@ -11,7 +11,7 @@ from sos.catalog.rules.view import DeleteRow, PutRow
 from sos.catalog.schema import keys, lives, tables
 from sos.catalog.schema.commands import SetVersioning
 from sos.catalog.schema.fields import BucketName
-from sos.catalog.schema.layout import Registry, Version
+from sos.catalog.schema.released.versions import Registry, Version
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import begin
 from sos.catalog.store.writer import RowWriter

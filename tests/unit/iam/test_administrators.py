@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from sos.base.names.admin_actions import Admin
+from sos.catalog.schema.released.identities import needs_level_16
 from sos.iam.errors import InvalidInput
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.s3.access.administration import admin_denials
@@ -80,7 +81,7 @@ def test_granting_an_action_needs_the_new_feature_level(iam, monkeypatch):
     iam("PutUserPolicy", **ALICE, **inline(READ))
     iam("PutUserPolicy", **ALICE, **inline(GRANT.replace("Admin", r"\u0041DMIN")))
     iam("AttachUserPolicy", **ALICE, PolicyArn=BUILTIN)
-    assert [command.needs_level_16() for command in proposed] == [False, True, True]
+    assert [needs_level_16(command) for command in proposed] == [False, True, True]
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import pytest
 from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.released.identities import needs_level_16
 from sos.catalog.schema.security.condition_keys import KEYS, LATER_KEYS, policy_level
 from sos.catalog.schema.security.identities import (
     ChangeIdentities,
@@ -47,8 +48,8 @@ def test_only_new_forms_of_trust_need_the_level(monkeypatch, text, is_new):
 
 def test_endings_and_new_variables_need_the_level():
     ended = replace(SEAL, endings=(SessionEnding("id", "", 1),))
-    assert ChangeIdentities(access_key="k", seals=(ended,)).needs_level_16()
-    assert not ChangeIdentities(access_key="k", seals=(SEAL,)).needs_level_16()
+    assert needs_level_16(ChangeIdentities(access_key="k", seals=(ended,)))
+    assert not needs_level_16(ChangeIdentities(access_key="k", seals=(SEAL,)))
     assert policy_level(policy(allow("s3:*", "arn:aws:s3:::${ aws:ResourceAccount, 'a'}"))) == 16
 
 

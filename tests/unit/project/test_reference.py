@@ -10,7 +10,7 @@ import click
 import pytest
 
 from sos.base.features import LEVEL
-from sos.catalog.schema.commands import COMMAND_REGISTRY
+from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.cli.commands import sos
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.model import SETTINGS

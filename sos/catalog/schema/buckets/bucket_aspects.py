@@ -6,13 +6,15 @@ import, fork and mirror follow a declaration, and the comparison reports what th
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NamedTuple
 
-from sos.base import features
 from sos.catalog.schema.buckets.differences import Consequence
+from sos.catalog.schema.later_fields import document_level
 from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.security.condition_keys import policy_level
 
 
 class Owner(Enum):
@@ -68,7 +70,6 @@ class Aspect:
     if_added: Consequence = Consequence.OTHER
     remedy: str = ""
     # The remaining fields describe a setting.
-    level: int = 0
     selector: str = ""  # The query parameter of its S3 operations.
     in_use: bytes = b""  # A pattern that another store's document lacks if the setting is unset.
     default: bytes | None = None  # The stored document that its absence stands for.
@@ -78,9 +79,14 @@ class Aspect:
     def setting(self) -> BucketSetting | None:
         return BucketSetting.__members__.get(self.name.upper())
 
+    @property
+    def level(self) -> int:
+        """The feature level of the setting, or 0 for another aspect."""
+        return 0 if self.setting is None else self.setting.level
+
     def __post_init__(self) -> None:
         if self.setting is not None:
-            assert self.level, f"{self.name} needs its feature level"
+            assert self.level, f"{self.setting} needs Since with its feature level"
             assert self.selector or not self.imports.is_carried, "an import reads through S3"
             assert self.secret is None, "a setting is copied in clear: keep secrets in a table"
             is_in_bucket = (self.owner, self.deletion) == (Owner.BUCKET_ID, Deletion.REMOVED)
@@ -118,7 +124,6 @@ _DECLARED: Final = (
         if_missing=Consequence.MORE_OPEN,
         if_added=Consequence.STRICTER,
         remedy="Set it with PutPublicAccessBlock.",
-        level=features.LEVEL_ACCESS_CONTROL,
         selector="publicAccessBlock",
         default=b"1111",
         controls_access=True,
@@ -136,7 +141,6 @@ _DECLARED: Final = (
         if_missing=Consequence.MORE_OPEN,
         if_added=Consequence.STRICTER,
         remedy="Set it with PutBucketOwnershipControls.",
-        level=features.LEVEL_ACCESS_CONTROL,
         selector="ownershipControls",
         in_use=rb"ObjectOwnership>\s*\w",
         default=b"BucketOwnerEnforced",
@@ -155,7 +159,6 @@ _DECLARED: Final = (
         if_missing=Consequence.MORE_OPEN,
         if_added=Consequence.MORE_OPEN,
         remedy="Change the policy with PutBucketPolicy.",
-        level=features.LEVEL_ACCESS_CONTROL,
         selector="policy",
         controls_access=True,
     ),
@@ -172,7 +175,6 @@ _DECLARED: Final = (
         if_missing=Consequence.MORE_DELETABLE,
         if_added=Consequence.STRICTER,
         remedy="Set it with PutObjectLockConfiguration.",
-        level=features.LEVEL_ACCESS_CONTROL,
         selector="object-lock",
         in_use=rb">Enabled<",
     ),
@@ -188,7 +190,6 @@ _DECLARED: Final = (
         mirror=CARRIED,
         if_missing=Consequence.STRICTER,
         remedy="Set it with PutBucketCors.",
-        level=features.LEVEL_MULTIPART,
         selector="cors",
     ),
     Aspect(
@@ -203,7 +204,6 @@ _DECLARED: Final = (
         mirror=_WITHOUT_SNAPSHOT,
         if_missing=Consequence.STRICTER,
         remedy="Set it with `sos bucket website`.",
-        level=features.LEVEL_ENCODED_BODIES,
         selector="website",
         in_use=rb"<(IndexDocument|RedirectAllRequestsTo)>",
     ),
@@ -218,7 +218,6 @@ _DECLARED: Final = (
         fork=_WITHOUT_SLASHES,
         mirror=carried("Omitted where a key or a Deny of the bucket's policy begins with a slash."),
         remedy="Once no key or Deny begins with one, run `sos bucket drop-leading-slash enable`.",
-        level=features.LEVEL_LEADING_SLASH,
         selector="sos-leading-slash",
     ),
     Aspect(
@@ -232,7 +231,6 @@ _DECLARED: Final = (
         fork=_NEW_BUCKET,
         mirror=CARRIED,
         remedy="Set it with PutBucketTagging.",
-        level=features.LEVEL_MULTIPART,
         selector="tagging",
     ),
     Aspect(
@@ -248,7 +246,6 @@ _DECLARED: Final = (
         if_missing=Consequence.STRICTER,
         if_added=Consequence.MORE_DELETABLE,
         remedy="Set it with PutBucketLifecycleConfiguration.",
-        level=features.LEVEL_ACCESS_CONTROL,
         selector="lifecycle",
     ),
     Aspect(
@@ -264,7 +261,6 @@ _DECLARED: Final = (
         if_missing=Consequence.MORE_OPEN,
         if_added=Consequence.STRICTER,
         remedy="Set it with PutBucketEncryption, which needs a master key.",
-        level=features.LEVEL_QUOTAS,
         selector="encryption",
         in_use=rb"<Rule>",
     ),
@@ -279,7 +275,6 @@ _DECLARED: Final = (
         fork=_OWN_FEED,
         mirror=_OWN_FEED,
         remedy="Set it with `sos bucket changes enable`.",
-        level=features.LEVEL_TRANSACTIONS,
     ),
     Aspect(
         name="notification",
@@ -292,7 +287,6 @@ _DECLARED: Final = (
         fork=_WEBHOOKS,
         mirror=_WEBHOOKS,
         remedy="Set it with PutBucketNotificationConfiguration.",
-        level=features.LEVEL_TRANSACTIONS,
         selector="notification",
     ),
     Aspect(
@@ -308,7 +302,6 @@ _DECLARED: Final = (
         if_missing=Consequence.STRICTER,
         if_added=Consequence.MORE_OPEN,
         remedy="Set it with PutBucketAcl.",
-        level=features.LEVEL_ACCESS_CONTROL,
         selector="acl",
         controls_access=True,
     ),
@@ -465,3 +458,13 @@ MIRRORED_SETTINGS: Final = tuple(one for one in SETTINGS if SETTINGS[one].mirror
 DORMANT_SETTINGS: Final = tuple(
     one for one in MIRRORED_SETTINGS if one not in (*ACCESS_SETTINGS, BucketSetting.OBJECT_LOCK)
 )
+
+
+def documents_level(documents: Iterable[tuple[BucketSetting, bytes | None]]) -> int:
+    """Return the feature level that the content of these configuration documents needs."""
+    levels = [
+        policy_level(document) if setting is BucketSetting.POLICY else document_level(document)
+        for setting, document in documents
+        if document is not None
+    ]
+    return max(levels, default=0)

@@ -9,6 +9,7 @@ from typing import Final
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.fields import items
+from sos.catalog.schema.later_fields import forbid_later_fields
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import ROOT_ACCOUNT, BucketSetting, Quota, Versioning
 from sos.catalog.schema.security.encryption_default import BucketEncryption
@@ -97,6 +98,9 @@ class BucketProtection:
             raise PackingError("not a valid description of a bucket's protection") from error
 
 
+# Clusters of different releases exchange descriptions, and share no feature level. A new field is
+# therefore appended to the array, and older releases ignore it.
+forbid_later_fields(BucketProtection)
 _FIELDS: Final = " ".join(field.name for field in fields(BucketProtection))
 _LAYOUT: Final = Layout(
     BucketProtection, _FIELDS.replace("failover sessions", "v2: failover v3: sessions ...")

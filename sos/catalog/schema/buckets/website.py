@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
-from sos.catalog.schema.fields import BucketName, items
-from sos.catalog.schema.layout import Layout
+from sos.catalog.schema.fields import BucketName
+from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import AccessKeyId
 from sos.catalog.schema.snapshots.history import SnapshotName
 
@@ -77,20 +77,22 @@ class DeployWebsite:
     access_epoch: int = 0
 
 
-_LAYOUT: Final = Layout(Website, " ".join(Website._fields))
+_WEBSITE: Final = document_codec(Website)
 
 
 def pack_website(website: Website) -> bytes:
-    return pack(website)
+    assert _WEBSITE.encode is not None
+    return pack(_WEBSITE.encode(website))
 
 
 @lru_cache(maxsize=256)
 def unpack_website(stored: bytes) -> Website:
     """Raises: PackingError."""
     try:
-        return Website(**_LAYOUT.decode(items(unpack(stored))))
+        website: Website = _WEBSITE.decode(unpack(stored))
     except (ValueError, TypeError, LookupError) as error:
         raise PackingError("not a valid website configuration") from error
+    return website
 
 
 def with_own_pin(copied: bytes, own: bytes, *, since: int = 0) -> bytes:

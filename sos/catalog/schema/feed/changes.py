@@ -5,13 +5,12 @@ See docs/internals/catalog.md.
 
 from __future__ import annotations
 
-from dataclasses import field
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
 from sos.base.packing import pack, unpack
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, number, refuse
+from sos.catalog.schema.fields import BucketName, Codec, number, refuse
 from sos.catalog.schema.model import BucketRecord, BucketSetting, StoredHeaders, VersionNumber
 
 KEEP_DEFAULT_S: Final = 7 * 86_400
@@ -102,7 +101,7 @@ class Event:
     access_key: str = ""  # "" for anonymous requests, lifecycle rules and the operator.
     in_transaction: bool = False  # All events of the command then belong to one transaction.
     # Those of the version, unless it is deleted. Only a bucket with an arn:minio: rule has them.
-    headers: StoredHeaders | None = field(default=None, metadata=SINCE_V2)
+    headers: StoredHeaders | None = None
 
 
 class FeedEntry(NamedTuple):

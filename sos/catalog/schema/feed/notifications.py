@@ -5,7 +5,6 @@ Source of the names: S3 User Guide, "Event notification types and destinations".
 
 from __future__ import annotations
 
-from dataclasses import field
 from enum import Enum, StrEnum
 from functools import lru_cache
 from typing import Final
@@ -15,8 +14,7 @@ from sos.base.packing import pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import Cause, Event
 from sos.catalog.schema.feed.webhooks import WebhookName, webhook_arn
-from sos.catalog.schema.fields import SINCE_V2
-from sos.catalog.schema.layout import codec_of
+from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import BucketRecord, FormationRecord
 
 NOTIFICATION_RULES_MAX: Final = 100
@@ -63,7 +61,7 @@ class NotificationRule:
     suffix: str = ""
     destination: Destination = Destination.QUEUE
     # The ARN as it was written, if it selects MinIO's behaviour (see ``minio_rules``).
-    minio_arn: str = field(default="", metadata=SINCE_V2)
+    minio_arn: str = ""
 
     @property
     def arn(self) -> str:
@@ -82,7 +80,7 @@ class NotificationRule:
         )
 
 
-_RULES: Final = codec_of(tuple[NotificationRule, ...])
+_RULES: Final = document_codec(tuple[NotificationRule, ...])
 
 
 def pack_notifications(rules: tuple[NotificationRule, ...]) -> bytes:

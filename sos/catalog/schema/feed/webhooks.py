@@ -10,7 +10,7 @@ from typing import Annotated, Final
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
-from sos.catalog.schema.fields import SINCE_V2, BucketName, Codec, refuse, text
+from sos.catalog.schema.fields import BucketName, Codec, refuse, text
 
 WEBHOOKS_MAX: Final = 100
 SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - not a secret
@@ -70,7 +70,7 @@ class WebhookRecord:
     origin: str
     created_ms: int
     target: WrappedKey = field(repr=False)
-    has_auth_token: bool = field(default=False, metadata=SINCE_V2)
+    has_auth_token: bool = False
 
     def open(self, wrapper: KeyWrapper) -> WebhookTarget:
         """Return the URL and the secrets. Raises: MasterKeyUnavailable."""
@@ -112,8 +112,8 @@ class Delivery:
     failing_since_ms: int | None = None
     gaps: int = 0  # How often events were trimmed before their delivery.
     last_gap_ms: int | None = None
-    skipped: int = field(default=0, metadata=SINCE_V2)  # The events that the receiver rejected.
-    last_skip_ms: int | None = field(default=None, metadata=SINCE_V2)
+    skipped: int = 0  # The events that the receiver rejected.
+    last_skip_ms: int | None = None
 
 
 @value()
@@ -138,4 +138,4 @@ class RecordDelivery:
     error: str | None = None
     ends_gap: bool = False  # Events before ``position`` were trimmed before their delivery.
     # The receiver rejected the event at ``position``.
-    is_skip: bool = field(default=False, metadata=SINCE_V2)
+    is_skip: bool = False

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import field
 from typing import Final, NamedTuple
 
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, BucketName
+from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.model import AccessKeyId
 
 LEASES_MAX: Final = 16  # In one bucket.
@@ -27,7 +26,7 @@ class MirrorLease:
     snapshots: tuple[int, ...] = ()  # Their numbers, ascending.
     advanced_ms: int = 0  # When the mirror last took a snapshot after applying the previous one.
     # A time at which the bucket had the state that the mirror has confirmed, or 0.
-    reached_ms: int = field(default=0, metadata=SINCE_V2)
+    reached_ms: int = 0
 
 
 class MirrorLeases(NamedTuple):
@@ -62,7 +61,7 @@ class SetMirrorLease:
     base: int = 0
     takes_snapshot: bool = False
     access_epoch: int = 0
-    records_progress: bool = field(default=False, metadata=SINCE_V2)  # Updates ``reached_ms``.
+    records_progress: bool = False  # Updates ``reached_ms``.
 
 
 @value()

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import field, replace
-from enum import Enum
 from typing import Annotated, Final
 
 from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
+from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import (
     ORIGIN_BYTES,
-    SINCE_V2,
-    SINCE_V3,
     BucketName,
     ObjectKey,
     Tags,
@@ -26,6 +25,7 @@ from sos.catalog.schema.model import (
     Versioning,
 )
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.since import Since, StoredEnum
 
 MIRRORS_MAX: Final = 1000
 CA_CHARS_MAX: Final = 16_384
@@ -55,7 +55,7 @@ def destination_of(name: str) -> str:
     return name.split("/", 2)[-1] if is_staging(name) else name
 
 
-class MirrorAccess(Enum):
+class MirrorAccess(StoredEnum):
     """What controls the access to a mirror. The value is stored."""
 
     SOURCE = 1  # The source's Denies, and the settings that were put on the mirror.
@@ -136,13 +136,13 @@ class MirrorRecord:
     is_stopped: bool = False  # Whether the finding needs an operator.
     excluded: tuple[str, ...] = ()  # In ``ALL_BUCKETS``, the promoted and removed mirrors.
     # None for a mirror from before level 15, which behaves like ``OWN``.
-    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+    access: MirrorAccess | None = None
     # The access settings that ``SOURCE`` has set aside. Only their Denies apply.
-    former_access: tuple[tuple[BucketSetting, bytes], ...] = field(default=(), metadata=SINCE_V2)
+    former_access: tuple[tuple[BucketSetting, bytes], ...] = ()
     # By the target's clock, a time at which the source answered. It moves with each new state, and
     # otherwise only once, when the rights become outdated. 0 if it was not recorded.
-    contact_ms: int = field(default=0, metadata=SINCE_V3)
-    resumed_revision: int = field(default=0, metadata=SINCE_V3)  # The last that ended a pause.
+    contact_ms: Annotated[int, Since(LEVEL_TRUSTED_TIME)] = 0
+    resumed_revision: Annotated[int, Since(LEVEL_TRUSTED_TIME)] = 0  # The last that ended a pause.
 
     @property
     def was_paused(self) -> bool:
@@ -195,7 +195,7 @@ class AddMirror:
     source: MirrorSource | None
     now_ms: int
     adopts: bool = False  # Whether the bucket may exist.
-    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+    access: MirrorAccess | None = None
 
 
 @value()
@@ -205,7 +205,7 @@ class ChangeMirror:
     bucket: BucketName
     source: MirrorSource | None = None
     is_paused: bool | None = None
-    access: MirrorAccess | None = field(default=None, metadata=SINCE_V2)
+    access: MirrorAccess | None = None
 
 
 @value()
@@ -218,7 +218,10 @@ class Handover:
     quota: Quota | None = None
     pauses_lifecycle: bool = False
     # Digests of the source's Denies that the bucket takes. The source gets them on the way back.
-    inherited_denies: tuple[bytes, ...] = field(default=(), metadata=SINCE_V2)
+    inherited_denies: tuple[bytes, ...] = ()
+
+    def content_level(self) -> int:
+        return documents_level(self.settings)
 
 
 @value()
@@ -227,8 +230,8 @@ class EndMirror:
 
     bucket: BucketName
     promotes: bool = False
-    handover: Handover | None = field(default=None, metadata=SINCE_V2)
-    now_ms: int = field(default=0, metadata=SINCE_V2)
+    handover: Handover | None = None
+    now_ms: int = 0
 
 
 @value()
@@ -243,6 +246,7 @@ class ReportMirror:
     is_stopped: bool = False
 
 
+@Since(LEVEL_TRUSTED_TIME)
 @value()
 class RecordMirrorContact:
     """Store ``MirrorRecord.contact_ms``."""

@@ -6,11 +6,10 @@ A command that changes the form of a blob returns ``Done(existed=False)`` if app
 from __future__ import annotations
 
 import re
-from dataclasses import field
 from typing import Final
 
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, BucketName
+from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.model import FRAGMENTS_MAX, BlobId, Fragment, NodeId, Scheme
 from sos.catalog.schema.replicas.placement import NodeCapacity
 
@@ -46,7 +45,7 @@ class SetErasureAge:
     """Set the age at which a blob is encoded."""
 
     after_s: int
-    is_explicit: bool = field(default=False, metadata=SINCE_V2)  # See ``PlacementPolicy``.
+    is_explicit: bool = False  # See ``PlacementPolicy``.
 
 
 @value()

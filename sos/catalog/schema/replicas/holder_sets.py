@@ -10,14 +10,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import field
 from functools import lru_cache
 from typing import Final
 
 from sos.base.features import LEVEL_HOLDER_INDEX
 from sos.base.values import value
 from sos.catalog.schema import keys, lives
-from sos.catalog.schema.fields import SINCE_V2
 from sos.catalog.schema.model import BlobId, NodeId, Scheme
 from sos.catalog.schema.tables import Table, declare_table, state_key
 
@@ -55,7 +53,7 @@ class HolderSet:
     holders: tuple[NodeId, ...]
     blob_count: int
     size_bytes: int
-    scheme: Scheme | None = field(default=None, metadata=SINCE_V2)
+    scheme: Scheme | None = None
 
     @property
     def node_bytes(self) -> int:

@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import field
 from typing import Annotated, Final, Protocol
 
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, SINCE_V3, Codec, number, refuse, text
+from sos.catalog.schema.fields import Codec, number, refuse, text
 from sos.catalog.schema.model import NodeId, Scheme
 
 AWAY_DEFAULT_S: Final = 600
@@ -67,11 +66,11 @@ class PlacementPolicy:
     away_s: AwaySeconds = AWAY_DEFAULT_S
     revision: int = 0
     nodes: tuple[NodePlacement, ...] = ()
-    erasure: Scheme | None = field(default=None, metadata=SINCE_V2)
-    erasure_after_s: int = field(default=ERASURE_AFTER_DEFAULT_S, metadata=SINCE_V2)
-    may_have_fragments: bool = field(default=False, metadata=SINCE_V2)  # A scheme was ever set.
+    erasure: Scheme | None = None
+    erasure_after_s: int = ERASURE_AFTER_DEFAULT_S
+    may_have_fragments: bool = False  # A scheme was ever set.
     # The operator chose an age that equals the default. Any other age shows the choice by itself.
-    is_age_explicit: bool = field(default=False, metadata=SINCE_V3)
+    is_age_explicit: bool = False
 
     @property
     def is_placed(self) -> bool:

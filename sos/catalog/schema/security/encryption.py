@@ -39,8 +39,8 @@ def body_size(record: ObjectRecord | PartRecord) -> int:
 
 def encryption_fields(encryption: Encryption) -> tuple[int, str, bytes, bytes]:
     """Return the stored form of an ``Encryption``."""
-    mode, key_id, wrapped_key, salt = encryption
-    return (mode._value_, key_id, wrapped_key, salt)  # ``value`` is a slow property.
+    mode = encryption.mode._value_  # ``value`` is a slow property.
+    return (mode, encryption.key_id, encryption.wrapped_key, encryption.salt)
 
 
 def encryption_from(value: object) -> Encryption:

@@ -8,18 +8,16 @@ or have the key id "" in a cluster without one. See docs/internals/catalog.md, "
 from __future__ import annotations
 
 import re
-from dataclasses import field, fields
-from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
 from sos.base.crypto.key_wrapping import WrappedKey
-from sos.base.features import LEVEL_ENCODED_BODIES, LEVEL_TEAMS
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.admin_actions import ADMINISTRATOR_POLICY
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, SINCE_V3, Codec, account_id, items, refuse, text
-from sos.catalog.schema.layout import Computed, Layout
+from sos.catalog.schema.fields import Codec, account_id, refuse, text
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.condition_keys import policy_level
+from sos.catalog.schema.since import Since, StoredEnum
 
 NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
 # Built-in policies that older nodes lack. A stored policy can have one of these names.
@@ -30,7 +28,7 @@ DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _ID: Final = re.compile(r"[!-~]{1,128}")
 
 
-def _id(item: object) -> str:
+def unique_id_from(item: object) -> str:
     if not _ID.fullmatch(text(item)):
         raise refuse("id")
     return text(item)
@@ -42,16 +40,16 @@ def _name(item: object) -> str:
     return text(item)
 
 
-def _account(item: object) -> AccountId:
+def account_or_root(item: object) -> AccountId:
     return AccountId("") if item == "" else account_id(item)
 
 
-_Id = Annotated[str, Codec(_id)]
+_Id = Annotated[str, Codec(unique_id_from)]
 _Name = Annotated[str, Codec(_name)]
-_Account = Annotated[AccountId, Codec(_account)]  # "" is the root account.
+_Account = Annotated[AccountId, Codec(account_or_root)]  # "" is the root account.
 
 
-class IdentityKind(Enum):
+class IdentityKind(StoredEnum):
     USER = 1
     GROUP = 2
     ROLE = 3
@@ -129,17 +127,17 @@ class ProviderRecord:
     ca_certificate: str = ""  # PEM.
     sign_in: SignInSettings | None = None
     tags: tuple[tuple[str, str], ...] = ()
-    internal_url: str = field(default="", metadata=SINCE_V2)  # Where nodes reach the issuer.
-    keys: str = field(default="", metadata=SINCE_V2)  # A JWK set that replaces the published one.
-    allows_http: bool = field(default=False, metadata=SINCE_V2)
-    accepts_azp: bool = field(default=False, metadata=SINCE_V2)
+    internal_url: str = ""  # Where nodes reach the issuer.
+    keys: str = ""  # A JWK set that replaces the published one.
+    allows_http: bool = False
+    accepts_azp: bool = False
     # Each group with the ids of the policies that its members get when they sign in.
-    grants: tuple[tuple[str, tuple[str, ...]], ...] = field(default=(), metadata=SINCE_V2)
+    grants: tuple[tuple[str, tuple[str, ...]], ...] = ()
     # Whether a name in the claim also selects the policy of that name.
-    matches_policy_names: bool = field(default=True, metadata=SINCE_V3)
+    matches_policy_names: bool = True
     # Such an issuer chooses its default scopes, and reads a claim that is an object. Both reveal
     # more groups, so an older issuer does neither: an upgrade must give nobody a right.
-    has_level_20_defaults: bool = field(default=False, metadata=SINCE_V3)
+    has_level_20_defaults: bool = False
 
     @property
     def name(self) -> str:
@@ -148,12 +146,6 @@ class ProviderRecord:
     @property
     def mapped_policy_ids(self) -> set[str]:
         return {policy_id for _, policy_ids in self.grants for policy_id in policy_ids}
-
-    def needs_level_16(self) -> bool:
-        return any(getattr(self, each.name) for each in fields(self) if each.metadata == SINCE_V2)
-
-    def needs_level_20(self) -> bool:
-        return self.has_level_20_defaults or not self.matches_policy_names
 
 
 def issuer_url(url: str) -> str:
@@ -191,8 +183,8 @@ class TokenSeal:
     secret: WrappedKey
     created_ms: int
     # Only the newest seal has these, oldest first. They apply to the tokens of all seals.
-    endings: tuple[SessionEnding, ...] = field(default=(), metadata=SINCE_V2)
-    former_grants: tuple[FormerGrant, ...] = field(default=(), metadata=SINCE_V3)
+    endings: tuple[SessionEnding, ...] = ()
+    former_grants: Annotated[tuple[FormerGrant, ...], Since(LEVEL_TRUSTED_TIME)] = ()
 
     @property
     def unique_id(self) -> str:
@@ -224,30 +216,8 @@ def id_of(record: AnyRecord) -> str:
 # --- the command ----------------------------------------------------------------------------------
 def stored_id(item: object) -> str:
     """An id or an access key, which has spaces if it is the name of such a user."""
-    _id(text(item).replace(" ", "_"))
+    unique_id_from(text(item).replace(" ", "_"))
     return text(item)
-
-
-def _key_id(item: object) -> str:
-    if stored_id(item).startswith("!"):  # ``signers`` reserves these ids.
-        raise refuse("access key")
-    return text(item)
-
-
-_KEY_LAYOUT: Final = Layout(
-    AccessKeyRecord,
-    """access_key secret_key sealed_secret enabled created_ms name account read_only buckets
-    prefixes objects_only expires_ms user active policy description v2: creator""",
-    {
-        "access_key": Computed(_key_id, lambda _, key: key.access_key),
-        "account": Computed(_account, lambda _, key: key.account),
-        "user": Computed(lambda item: text(item) and _id(item), lambda _, key: key.user),
-    },
-)
-_KEY_CODEC: Final = Codec(
-    lambda item: AccessKeyRecord(root=False, **_KEY_LAYOUT.decode(items(item))),
-    lambda key: _KEY_LAYOUT.encoder(2 if key.creator else 1)(key),
-)
 
 
 class SeenRows(NamedTuple):
@@ -276,35 +246,15 @@ class ChangeIdentities:
     policies: tuple[PolicyRecord, ...] = ()
     providers: tuple[ProviderRecord, ...] = ()
     seals: tuple[TokenSeal, ...] = ()
-    keys: tuple[Annotated[AccessKeyRecord, _KEY_CODEC], ...] = ()
+    keys: tuple[AccessKeyRecord, ...] = ()
     deleted: tuple[DeletedRow, ...] = ()
 
     @property
     def records(self) -> tuple[AnyRecord, ...]:
         return (*self.identities, *self.policies, *self.providers, *self.seals, *self.keys)
 
-    def needs_level_16(self) -> bool:
-        """Whether older nodes would refuse one of the access keys or policies."""
-        if any(provider.needs_level_16() for provider in self.providers):
-            return True
-        if any(seal.endings for seal in self.seals):
-            return True
-        if any(LEVEL_16_POLICIES.intersection(row.attached_policies) for row in self.identities):
-            return True
-        has_space = any(" " in key.access_key for key in self.keys)
-        return has_space or self._policy_level() >= LEVEL_ENCODED_BODIES
-
-    def needs_level_20(self) -> bool:
-        if any(provider.needs_level_20() for provider in self.providers):
-            return True
-        if any(key.creator for key in self.keys):
-            return True
-        return self._policy_level() >= LEVEL_TEAMS
-
-    def needs_level_21(self) -> bool:
-        return any(seal.former_grants for seal in self.seals)
-
-    def _policy_level(self) -> int:
+    def content_level(self) -> int:
+        """Return the level that the keys and actions in the command's policies need."""
         documents = [key.policy for key in self.keys]
         documents += [version.document for policy in self.policies for version in policy.versions]
         for identity in self.identities:

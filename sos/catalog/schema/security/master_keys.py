@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.values import value
-from sos.catalog.schema.layout import codec_of
+from sos.catalog.schema.layout import base_codec
 from sos.catalog.schema.model import AccessKeyRecord
 
 RETIRED_KEYS_KEPT: Final = 100
@@ -50,7 +50,7 @@ class RewrappedRow(NamedTuple):
     new: bytes
 
 
-wrapped_key_from: Final = codec_of(WrappedKey).decode
+wrapped_key_from: Final = base_codec(WrappedKey).decode
 
 
 def wrapped_key_fields(wrapped: WrappedKey) -> tuple[str, bytes]:

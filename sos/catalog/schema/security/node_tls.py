@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from enum import Enum
-
 from sos.base.values import value
+from sos.catalog.schema.since import StoredEnum
 
 
-class RotationPhase(Enum):
+class RotationPhase(StoredEnum):
     """How far a rotation of the cluster key has come. Values are stored: never reuse one."""
 
     TRUST = 1  # Members receive the new key and trust both keys.

@@ -5,14 +5,12 @@ A *task* is a rollback, a fork or a mirror's round. See docs/internals/catalog.m
 
 from __future__ import annotations
 
-from dataclasses import field
 from enum import Enum
 from typing import Annotated, Final
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.fields import (
-    SINCE_V2,
-    SINCE_V3,
     BucketName,
     Codec,
     key_text,
@@ -21,6 +19,7 @@ from sos.catalog.schema.fields import (
 )
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.since import Since
 from sos.catalog.schema.snapshots.history import SnapshotName
 
 TASKS_MAX: Final = 64  # The tasks that can run at once in a cluster.
@@ -113,12 +112,12 @@ class BucketTask:
     frees_objects: int = 0
     refusal: Rejection | None = None
     refused_key: str = ""
-    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
-    effects: tuple[tuple[TaskEffect, int], ...] = field(default=(), metadata=SINCE_V2)  # In keys.
-    cancelled_at: int = field(default=0, metadata=SINCE_V2)  # A ``Position.number``.
+    options: TaskOptions | None = None
+    effects: tuple[tuple[TaskEffect, int], ...] = ()  # In keys.
+    cancelled_at: int = 0  # A ``Position.number``.
     # From level 21 on, a rollback counts its lost objects, and names the first ``LOST_NAMED_MAX``.
-    lost_count: int = field(default=0, metadata=SINCE_V3)
-    lost_objects: tuple[LostObject, ...] = field(default=(), metadata=SINCE_V3)
+    lost_count: Annotated[int, Since(LEVEL_TRUSTED_TIME)] = 0
+    lost_objects: Annotated[tuple[LostObject, ...], Since(LEVEL_TRUSTED_TIME)] = ()
 
     @property
     def is_running(self) -> bool:
@@ -168,7 +167,7 @@ class StartRollback:
     now_ms: int
     prefix: Annotated[str, Codec(_prefix)] = ""
     access_epoch: int = 0
-    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
+    options: TaskOptions | None = None
 
 
 @value()
@@ -182,7 +181,7 @@ class StartFork:
     snapshot: SnapshotName | None = None
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()  # As in ``CreateBucket``.
     access_epoch: int = 0
-    options: TaskOptions | None = field(default=None, metadata=SINCE_V2)
+    options: TaskOptions | None = None
 
 
 @value()

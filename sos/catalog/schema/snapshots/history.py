@@ -5,14 +5,15 @@ The state of a bucket *at a number* includes every command up to that ``Position
 
 from __future__ import annotations
 
-from dataclasses import field
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.snapshot_names import alias_of, is_snapshot_name
 from sos.base.values import value
-from sos.catalog.schema.fields import SINCE_V2, SINCE_V3, BucketName, Codec, Tags, refuse, text
+from sos.catalog.schema.fields import BucketName, Codec, Tags, refuse, text
 from sos.catalog.schema.model import AccessKeyId
+from sos.catalog.schema.since import Since
 
 SNAPSHOTS_MAX: Final = 10_000  # In one bucket.
 TRIM_ROWS_MAX: Final = 256  # The before-images or time marks that one command examines.
@@ -47,7 +48,7 @@ class BucketSnapshot:
     created_ms: int
     creator: str = ""  # The id of an access key, if one signed the request.
     owner: str = ""  # The feature that manages the snapshot, such as a schedule. Empty for a user.
-    release: ReleaseState = field(default=ReleaseState.NONE, metadata=SINCE_V2)
+    release: ReleaseState = ReleaseState.NONE
 
     @property
     def alias(self) -> str:
@@ -71,9 +72,9 @@ class TimeMark:
     time_s: int
     number: int
     # During the rollback of a prefix, ``number`` lacks the writes to other keys since this time.
-    frozen_ms: int | None = field(default=None, metadata=SINCE_V2)
+    frozen_ms: int | None = None
     # A wrong clock has hidden the times of the changes between this second and ``time_s``.
-    unknown_since_s: int | None = field(default=None, metadata=SINCE_V3)
+    unknown_since_s: Annotated[int | None, Since(LEVEL_TRUSTED_TIME)] = None
 
 
 class LastTags(NamedTuple):
@@ -138,6 +139,7 @@ class TrimHistory:
     now_ms: int
 
 
+@Since(LEVEL_TRUSTED_TIME)
 @value()
 class RepairMarks:
     """Take one bounded step in replacing the time marks that lie in the future."""

@@ -1,0 +1,204 @@
+"""The notation in which ``released.commands`` declares the versions of each command. Pure.
+
+The encoder writes the oldest version that can hold the value, so that old nodes can apply as much
+as possible. The decoder accepts an array that ends at any version marker of the layout, whatever
+its version number, because released nodes do.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import (
+    Any,
+    Generic,
+    NamedTuple,
+    TypeVar,
+)
+
+from sos.base.packing import pack
+from sos.catalog.schema.fields import refuse
+from sos.catalog.schema.layout import Computed, Layout, decode_versioned
+from sos.catalog.schema.since import field_levels
+
+_Value = TypeVar("_Value")
+_Class = TypeVar("_Class", bound=type)
+
+
+class Version(NamedTuple):
+    """One version of a command, and the feature level that a node needs to apply it.
+
+    The encoder selects a version if a field that the version added differs from its default, if
+    ``when`` returns True, or if the field in ``implies`` has the given value. An implied field is
+    not stored: the version number stands for it. ``check`` refuses decoded fields that this
+    version cannot hold.
+    """
+
+    number: int
+    level: int
+    when: Callable[[Any], bool] | None = None
+    implies: tuple[str, object] | None = None
+    check: Callable[[dict[str, Any]], object] | None = None
+
+
+class Registry(Generic[_Value]):
+    """The encoders, decoders and feature levels of the base forms of tagged values."""
+
+    def __init__(self, noun: str) -> None:
+        self._noun = noun
+        self.encoders: dict[type, Callable[[Any], list[object]]] = {}
+        self.decoders: dict[tuple[int, int], Callable[[list[Any]], _Value]] = {}
+        self.levels: dict[tuple[int, int], int] = {}
+        self.classes: dict[tuple[int, int], tuple[type, ...]] = {}  # What each decoder can return.
+        self.fenced: set[type] = set()
+
+    def encode(self, value: _Value) -> bytes:
+        """Return the canonical bytes of ``value``."""
+        return pack(self.encoders[type(value)](value))
+
+    def decode(self, data: bytes) -> _Value:
+        """Return the value in ``data``. Raises: PackingError."""
+        return decode_versioned(self.decoders, data, self._noun)
+
+    def declare(
+        self,
+        tag: int,
+        *versions: Version,
+        fenced: bool,
+        layout: str | None = None,
+        computed: Mapping[str, Computed] | None = None,
+        finish: Callable[[dict[str, Any]], None] | None = None,
+        indirect: str = "",
+    ) -> Callable[[_Class], _Class]:
+        """Return a decorator that registers a dataclass under ``tag``.
+
+        ``versions`` are in ascending order. ``finish`` validates or converts the decoded fields in
+        place. ``indirect`` names the fields that a wrapper or a computed item stores. Any other
+        field that the layout omits needs ``Since``, because the encoder would drop it.
+
+        ``fenced`` says that a bucket's access settings authorize the command, so that it needs a
+        fencing token. The commands of the operator and of the leader are not fenced.
+        """
+        assert versions, "a declaration needs a version and its feature level"
+
+        def register(cls: _Class) -> _Class:
+            parsed = Layout(cls, layout, computed)
+            defaults = {field.name: field.default for field in dataclasses.fields(cls)}
+            implied = [version.implies[0] for version in versions if version.implies]
+            stored = {*parsed.added_in, *implied, *indirect.split(), *field_levels(cls)}
+            missing = sorted(defaults.keys() - stored)
+            assert not missing, f"{cls.__name__} needs Since on its new fields {missing}"
+            assert fenced == ("access_epoch" in defaults), "fenced commands have an access_epoch"
+            if fenced:
+                self.fenced.add(cls)
+            for version in versions:
+                self._add_decoder(tag, version, (cls,), _decoder(cls, parsed, version, finish))
+            self.encoders[cls] = _encoder(tag, parsed, versions, defaults)
+            return cls
+
+        return register
+
+    def declare_wrapper(
+        self,
+        tag: int,
+        version: Version,
+        classes: tuple[type, ...],
+        *,
+        split: Callable[[Any], tuple[Any, ...]],
+        join: Callable[..., _Value],
+    ) -> None:
+        """Register ``[tag, version, bytes of another value, items...]`` for ``classes``.
+
+        A value is wrapped if ``version.when`` holds. ``split`` returns the inner value followed by
+        the items, and ``join`` is its inverse. A later wrapper encloses an earlier one.
+        """
+        when = version.when
+        assert when is not None
+
+        def encode(encode_inner: Callable[[Any], list[object]], value: object) -> list[object]:
+            if not when(value):
+                return encode_inner(value)
+            inner, *rest = split(value)
+            return [tag, version.number, pack(encode_inner(inner)), *rest]
+
+        def decode(array: list[Any]) -> _Value:
+            data, *rest = array
+            inner = self.decode(data)
+            if not isinstance(inner, classes):
+                raise refuse(f"wrapped {self._noun}")
+            return join(inner, *rest)
+
+        self._add_decoder(tag, version, classes, decode)
+        for cls in classes:
+            self.encoders[cls] = partial(encode, self.encoders[cls])
+
+    def _add_decoder(
+        self,
+        tag: int,
+        version: Version,
+        classes: tuple[type, ...],
+        decode: Callable[[list[Any]], _Value],
+    ) -> None:
+        assert (tag, version.number) not in self.decoders, f"tag {tag} is already in use"
+        assert max(tag, version.number) < 128, "the tag and the version must each pack to one byte"
+        self.decoders[tag, version.number] = decode
+        self.levels[tag, version.number] = version.level
+        self.classes[tag, version.number] = classes
+
+
+def _decoder(
+    cls: type, layout: Layout, version: Version, finish: Callable[[dict[str, Any]], None] | None
+) -> Callable[[list[Any]], Any]:
+    implies = version.implies
+    check = version.check
+
+    def decode(array: list[Any]) -> object:
+        fields = layout.decode(array)
+        if implies is not None:
+            fields[implies[0]] = implies[1]
+        if check is not None:
+            check(fields)
+        if finish is not None:
+            finish(fields)
+        return cls(**fields)
+
+    return decode
+
+
+def _encoder(
+    tag: int, layout: Layout, versions: Sequence[Version], defaults: Mapping[str, object]
+) -> Callable[[Any], list[object]]:
+    """Return an encoder that writes the oldest version that can hold the value."""
+    choices = [
+        (is_needed, layout.encoder(version.number, tag, version.number))
+        for version in reversed(versions)
+        for is_needed in _conditions(layout, version, defaults, is_oldest=version is versions[0])
+    ]
+
+    def encode(value: object) -> list[object]:
+        for is_needed, encode_version in choices:
+            if is_needed is None or is_needed(value):
+                return encode_version(value)
+        raise ValueError(f"no version of tag {tag} can hold this value")
+
+    return encode
+
+
+def _conditions(
+    layout: Layout, version: Version, defaults: Mapping[str, object], *, is_oldest: bool
+) -> Iterator[Callable[[Any], bool] | None]:
+    """Yield the conditions, each of which selects ``version``. None means always."""
+    if version.when is not None:
+        yield version.when
+    if version.implies is not None:
+        name, implied = version.implies
+        yield lambda value: getattr(value, name) == implied
+    elif is_oldest:
+        yield None
+    added = [field for field, since in layout.added_in.items() if since == version.number]
+    if added and not is_oldest:
+        get = attrgetter(*added)
+        unset = tuple(defaults[field] for field in added) if added[1:] else defaults[added[0]]
+        yield lambda value: get(value) != unset

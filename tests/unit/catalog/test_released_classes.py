@@ -1,0 +1,55 @@
+"""A field, enum member or class cannot join a released format without its feature level."""
+
+import json
+from enum import Enum
+from typing import Annotated
+
+import pytest
+
+from sos.base.features import LEVEL
+from sos.base.reporting.level_notice import RELEASE_LEVELS
+from sos.base.values import value
+from sos.catalog.schema.since import Since, StoredEnum
+from tests.support.release.schema import PINNED, describe, stored_classes
+
+RELEASED = json.loads(PINNED.read_text())
+CLASSES = {cls.__name__: cls for cls in stored_classes()}
+
+
+@pytest.mark.parametrize("name", RELEASED["classes"])
+def test_released_class_has_gained_nothing_without_a_level(name):
+    assert describe(CLASSES[name], RELEASED["level"]) == RELEASED["classes"][name], (
+        "declare what is new with Since and a level that is not released, and keep the rest"
+    )
+
+
+def test_classes_of_the_last_release_are_pinned():
+    assert RELEASED["level"] == max(RELEASE_LEVELS.values())
+
+
+def test_class_names_are_unique():
+    """The pins and ``released.appended`` identify a class by its name."""
+    assert len(CLASSES) == len(stored_classes())
+
+
+def test_every_enum_in_a_command_can_declare_levels():
+    enums = [cls for cls in CLASSES.values() if issubclass(cls, Enum)]
+
+    assert [cls for cls in enums if not issubclass(cls, StoredEnum)] == []
+
+
+def test_description_shows_only_what_lacks_a_later_level():
+    @value()
+    class Sample:
+        old: int
+        declared: Annotated[int, Since(LEVEL)] = 0
+        forgotten: int = 0
+
+    class Color(StoredEnum):
+        RED = 1
+        DECLARED = 2, Since(LEVEL)
+        FORGOTTEN = 3
+
+    assert describe(Sample, LEVEL - 1) == "old forgotten"
+    assert describe(Sample, LEVEL) == f"old forgotten declared@{LEVEL}"
+    assert describe(Color, LEVEL - 1) == "RED=1 FORGOTTEN=3"
