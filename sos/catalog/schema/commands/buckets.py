@@ -1,0 +1,83 @@
+"""The commands that create, delete and configure buckets. Pure."""
+
+from __future__ import annotations
+
+from sos.base.values import value
+from sos.catalog.schema.buckets.bucket_aspects import documents_level
+from sos.catalog.schema.fields import (
+    BucketName,
+)
+from sos.catalog.schema.model import (
+    AccessKeyId,
+    BucketSetting,
+    Quota,
+    Versioning,
+)
+
+
+@value()
+class CreateBucket:
+    """Create a bucket, owned by the key's account, with these initial configuration documents."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    created_ms: int
+    settings: tuple[tuple[BucketSetting, bytes], ...] = ()
+
+    def content_level(self) -> int:
+        return documents_level(self.settings)
+
+
+@value()
+class DeleteBucket:
+    """Delete an empty bucket and abort its uploads.
+
+    With ``abandons_uploads``, later log entries delete the uploads' rows a few at a time, so that
+    thousands of uploads do not stall apply.
+    """
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    access_epoch: int = 0
+    abandons_uploads: bool = False
+
+
+@value()
+class SetVersioning:
+    """Enable or suspend versioning. A bucket cannot return to the unversioned state."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    versioning: Versioning
+    access_epoch: int = 0
+
+
+@value()
+class PutBucketSetting:
+    """Set a configuration document of a bucket, or remove it if ``document`` is None."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    setting: BucketSetting
+    document: bytes | None
+    access_epoch: int = 0
+
+    def content_level(self) -> int:
+        return documents_level([(self.setting, self.document)])
+
+
+@value()
+class SetBucketQuota:
+    """Replace the limits of a bucket, except those that it keeps. None removes a limit."""
+
+    bucket: BucketName
+    quota: Quota
+    keeps_size_bytes: bool = False
+    keeps_object_count: bool = False
+
+
+@value()
+class SetDefaultEncryption:
+    """Turn the cluster-wide default of SSE-S3 on or off."""
+
+    is_enabled: bool

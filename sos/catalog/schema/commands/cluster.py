@@ -1,0 +1,92 @@
+"""The commands that report replicas, and that change settings of the whole cluster. Pure."""
+
+from __future__ import annotations
+
+from sos.base.features import (
+    LEVEL_PAGED_INLINE,
+)
+from sos.base.values import value
+from sos.catalog.schema.model import (
+    BlobId,
+    NodeId,
+)
+from sos.catalog.schema.security.master_keys import (
+    RewrappedRow,
+)
+from sos.catalog.schema.security.node_tls import NodeTlsRecord
+
+
+@value()
+class ReportHolders:
+    """Report the replicas that ``node`` gained and lost.
+
+    Apply ignores a report unless ``sequence`` exceeds the last one from this incarnation.
+    """
+
+    node: NodeId
+    sequence: int
+    gained: tuple[BlobId, ...]
+    lost: tuple[BlobId, ...]
+    # Record a lost blob as missing even if the node never held it. A new member reports in this
+    # way the blobs that it could not fetch.
+    lists_lost_as_missing: bool = False
+    # The index that the node had applied before it checked the gained files, or 0 in a cluster that
+    # never had a placement policy. A report with an index implies ``lists_lost_as_missing``.
+    checked_index: int = 0
+
+
+@value()
+class RaiseGcWatermark:
+    """Raise the GC watermark.
+
+    An uncommitted blob whose id starts below ``watermark_index`` may be deleted, and no later
+    command can reference it.
+    """
+
+    watermark_index: int
+
+
+@value()
+class RaiseLevel:
+    """Activate a feature level that all members support. This rules out a downgrade below it.
+
+    Levels 1, 2, 3 and 6 cannot be encoded. The first command that needs one of them activates it.
+    """
+
+    level: int = LEVEL_PAGED_INLINE
+
+    def content_level(self) -> int:
+        return self.level
+
+
+@value()
+class RequireTls:
+    """Make every node refuse plain connections. This cannot be undone."""
+
+
+@value()
+class AdvanceKeyRotation:
+    """Begin a rotation of the cluster key, or enter its next phase. The key is not in the log."""
+
+    to: NodeTlsRecord
+
+
+@value()
+class AdoptMasterKey:
+    """Make ``key_id`` the current master key, if ``replaces`` is. "" stands for no key."""
+
+    key_id: str
+    replaces: str
+
+
+@value()
+class RewrapKeys:
+    """One batch of a rewrapping pass, computed from the ``MasterKeyState`` with this ``step``.
+
+    The pass continues at ``position``, or ends if that is None.
+    """
+
+    step: int
+    rows: tuple[RewrappedRow, ...]
+    rows_scanned: int
+    position: bytes | None

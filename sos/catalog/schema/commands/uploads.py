@@ -1,0 +1,114 @@
+"""The commands of multipart uploads. Pure."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from sos.base.values import value
+from sos.catalog.schema.fields import (
+    BucketName,
+    Md5,
+    ObjectKey,
+    PartChecksum,
+    PartNumber,
+    Tags,
+    fixed_bytes,
+)
+from sos.catalog.schema.layout import base_codec
+from sos.catalog.schema.model import (
+    ALWAYS,
+    AccessKeyId,
+    Body,
+    Checksum,
+    ChecksumAlgorithm,
+    Encryption,
+    ObjectLock,
+    StoredHeaders,
+    UploadId,
+    WriteCondition,
+)
+
+
+@value()
+class CreateUpload:
+    """Begin a multipart upload. Its id consists of the log position and ``random``."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    random: Annotated[bytes, fixed_bytes(8)]
+    initiated_ms: int
+    headers: StoredHeaders
+    algorithm: ChecksumAlgorithm | None = None
+    composite: bool = False
+    tags: Tags = ()
+    acl: str = ""
+    access_epoch: int = 0
+    lock: ObjectLock | None = None
+    encryption: Encryption | None = None
+
+
+@value()
+class UploadPart:
+    """Store part ``number`` of an upload, replacing any earlier part with that number."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    upload: UploadId
+    number: PartNumber
+    body: Body | None
+    md5: Md5
+    modified_ms: int
+    sent: PartChecksum | None
+    whole: PartChecksum | None
+    access_epoch: int = 0
+    salt: bytes = b""  # Empty unless the upload is encrypted.
+
+
+@value()
+class ListedPart:
+    """One part in a CompleteMultipartUpload request. ``etag`` has no quotes."""
+
+    number: int
+    etag: str
+    checksum: Checksum | None = None
+
+
+_LISTED_PARTS: Final = base_codec(tuple[ListedPart, ...])
+
+
+def listed_fields(parts: tuple[ListedPart, ...]) -> object:
+    """Return the encoded form of a part list, from which its digest is computed."""
+    assert _LISTED_PARTS.encode is not None
+    return _LISTED_PARTS.encode(parts)
+
+
+@value()
+class CompleteUpload:
+    """Create an object from the listed parts. A field is None if the client did not send it."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    upload: UploadId
+    parts: tuple[ListedPart, ...]
+    modified_ms: int
+    condition: WriteCondition = ALWAYS
+    checksum: Checksum | None = None  # The checksum of the whole object.
+    composite: bool | None = None
+    size_bytes: int | None = None
+    access_epoch: int = 0
+    own_objects_only: bool = False
+
+
+@value()
+class AbortUpload:
+    """End a multipart upload and release its parts."""
+
+    access_key: AccessKeyId
+    bucket: BucketName
+    key: ObjectKey
+    upload: UploadId
+    aborted_ms: int
+    access_epoch: int = 0
