@@ -146,9 +146,12 @@ def classes_in(annotation: object) -> Iterator[type]:
 
 
 # --- documents ------------------------------------------------------------------------------------
-def document_codec(annotation: object) -> Codec:
-    """Return the codec of a value that has no tag, such as a setting's document or a message."""
-    base = base_codec(annotation)
+def document_codec(annotation: object, compact: Codec | None = None) -> Codec:
+    """Return the codec of a value that has no tag, such as a setting's document or a message.
+
+    ``compact`` is the codec of the base form, if that form is not derived from ``annotation``.
+    """
+    base = compact or base_codec(annotation)
     extension = extension_of(annotation)
     if extension is None:
         return base

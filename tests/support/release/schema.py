@@ -10,6 +10,7 @@ from typing import Annotated, get_args, get_origin
 
 from sos.base.features import LEVEL
 from sos.catalog.schema import all_tables, keys, model  # noqa: F401 - it declares every table
+from sos.catalog.schema.buckets.lifecycle import LifecycleRule
 from sos.catalog.schema.buckets.website import Website
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.feed.notifications import NotificationRule
@@ -24,13 +25,14 @@ _OTHER_ROWS = (model.ObjectRecord, model.BucketRecord, model.BlobRecord, model.F
 
 
 def stored_classes():
-    """Return the classes of commands, results, rows and documents, and the enums of commands.
+    """Return the classes of commands, results, rows and documents, and the enums in commands.
 
     Other enums need no level, because only a rule can choose their members.
     """
-    roots = [Result, Website, NotificationRule, *_OTHER_ROWS, *_row_types()]
+    roots = [Result, *_OTHER_ROWS, *_row_types()]
     records = {cls for root in roots for cls in classes_in(root) if is_record_type(cls)}
-    return sorted(records | set(classes_in(Command)), key=lambda cls: cls.__name__)
+    carried = classes_in(Command | LifecycleRule | NotificationRule | Website)
+    return sorted(records.union(carried), key=lambda cls: cls.__name__)
 
 
 def _row_types():

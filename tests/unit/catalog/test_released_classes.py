@@ -1,6 +1,8 @@
 """A field, enum member or class cannot join a released format without its feature level."""
 
+import importlib
 import json
+import pkgutil
 from enum import Enum
 from typing import Annotated
 
@@ -9,7 +11,8 @@ import pytest
 from sos.base.features import LEVEL
 from sos.base.reporting.level_notice import RELEASE_LEVELS
 from sos.base.values import value
-from sos.catalog.schema.since import Since, StoredEnum
+from sos.catalog import schema
+from sos.catalog.schema.since import Since, StoredEnum, field_levels, is_record_type
 from tests.support.release.schema import PINNED, describe, stored_classes
 
 RELEASED = json.loads(PINNED.read_text())
@@ -30,6 +33,20 @@ def test_classes_of_the_last_release_are_pinned():
 def test_class_names_are_unique():
     """The pins and ``released.appended`` identify a class by its name."""
     assert len(CLASSES) == len(stored_classes())
+
+
+def test_no_later_field_is_in_a_class_that_is_encoded_by_other_means():
+    """The encoder of such a class would drop the field."""
+    found = pkgutil.walk_packages(schema.__path__, f"{schema.__name__}.")
+    modules = [importlib.import_module(module.name) for module in found]
+    classes = {
+        cls
+        for module in modules
+        for cls in vars(module).values()
+        if isinstance(cls, type) and cls.__module__ == module.__name__ and is_record_type(cls)
+    }
+
+    assert {cls for cls in classes if field_levels(cls)} <= set(CLASSES.values())
 
 
 def test_every_enum_in_a_command_can_declare_levels():

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from enum import Enum
 from functools import cached_property
 from math import inf
 from typing import Final
@@ -19,8 +18,10 @@ from sos.base.limits import MIB
 from sos.base.packing import pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.buckets.rule_index import Needs, Ranking, RuleSet, Spans
-from sos.catalog.schema.fields import flag, items, number, tags_from, text
+from sos.catalog.schema.fields import Codec, flag, items, number, refuse, tags_from, text
+from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import Expiry, ObjectRecord
+from sos.catalog.schema.since import StoredEnum
 
 DAY_MS: Final = 24 * 3600 * 1000
 _LAST_MIDNIGHT_MS: Final = 253_402_214_400_000  # In the year 9999.
@@ -29,7 +30,7 @@ _VERSION: Final = 1
 _KEPT_BYTES_MAX: Final = 128 * MIB
 
 
-class FilterForm(Enum):
+class FilterForm(StoredEnum):
     """The XML form of a rule's filter, kept so that it reads back unchanged. The value is
     stored.
     """
@@ -178,7 +179,12 @@ def _first(found: Iterable[tuple[int | None, str]]) -> Expiry | None:
 # --- stored form ----------------------------------------------------------------------------------
 def pack_rules(rules: Sequence[LifecycleRule]) -> bytes:
     """Return the stored form of the rules."""
-    return pack((_VERSION, [_fields(rule) for rule in rules]))
+    assert _RULES.encode is not None
+    return pack(_RULES.encode(rules))
+
+
+def _base_form(rules: Sequence[LifecycleRule]) -> object:
+    return (_VERSION, [_fields(rule) for rule in rules])
 
 
 def _fields(rule: LifecycleRule) -> tuple[object, ...]:
@@ -239,12 +245,16 @@ def unpack_rules(data: bytes) -> Rules:
 
 def _read_rules(data: bytes) -> Rules:
     try:
-        version, rules = items(unpack(data))
-        if version != _VERSION:
-            return NO_RULES
-        return Rules(_rule(items(rule)) for rule in items(rules))
+        return Rules(_RULES.decode(unpack(data)))
     except ValueError:
         return NO_RULES
+
+
+def _from_base_form(item: object) -> tuple[LifecycleRule, ...]:
+    version, rules = items(item)
+    if version != _VERSION:
+        raise refuse("version of lifecycle rules")
+    return tuple(_rule(items(rule)) for rule in items(rules))
 
 
 def _rule(fields: list[object]) -> LifecycleRule:
@@ -269,3 +279,6 @@ def _rule(fields: list[object]) -> LifecycleRule:
 
 def _number_or_none(value: object) -> int | None:
     return None if value is None else number(value)
+
+
+_RULES: Final = document_codec(tuple[LifecycleRule, ...], Codec(_from_base_form, _base_form))

@@ -5,7 +5,7 @@ Source of the names: S3 User Guide, "Event notification types and destinations".
 
 from __future__ import annotations
 
-from enum import Enum, StrEnum
+from enum import StrEnum
 from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote_plus
@@ -16,6 +16,7 @@ from sos.catalog.schema.feed.changes import Cause, Event
 from sos.catalog.schema.feed.webhooks import WebhookName, webhook_arn
 from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import BucketRecord, FormationRecord
+from sos.catalog.schema.since import StoredEnum
 
 NOTIFICATION_RULES_MAX: Final = 100
 
@@ -42,7 +43,7 @@ def names_of_type(event_type: str) -> frozenset[EventName]:
     )
 
 
-class Destination(Enum):
+class Destination(StoredEnum):
     """The XML element that declared a rule. All behave alike. Values are stored."""
 
     QUEUE = 1

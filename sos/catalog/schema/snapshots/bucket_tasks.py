@@ -10,6 +10,7 @@ from typing import Annotated, Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
+from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import (
     BucketName,
     Codec,
@@ -182,6 +183,9 @@ class StartFork:
     settings: tuple[tuple[BucketSetting, bytes], ...] = ()  # As in ``CreateBucket``.
     access_epoch: int = 0
     options: TaskOptions | None = None
+
+    def content_level(self) -> int:
+        return documents_level(self.settings)
 
 
 @value()
