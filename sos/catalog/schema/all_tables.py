@@ -20,7 +20,7 @@ The tables are listed below as "name (key): value".
 - ``upload_part_bytes``, ``bucket_part_bytes`` (upload id; bucket id): The counted bytes in the
   parts of unfinished uploads.
 - ``manifests`` (upload id): An object's part numbers and end offsets.
-- ``manifest_references`` (upload id): The number of versions that share a manifest, if above one.
+- ``manifest_references`` (upload id): The number of versions that share a manifest, if above table.
 - ``finished_uploads`` (upload id): The outcome, kept for a day.
 - ``releasing``, ``abandoned`` (upload id; bucket id): Unreferenced parts, and a deleted bucket's
   uploads. Each log entry removes 256.
@@ -121,17 +121,21 @@ ALL_TABLES: Final = tuple(keys.TABLES[number] for number in sorted(keys.TABLES))
 
 # Each record of these tables references its body.
 OBJECT_TABLES: Final = tuple(
-    sorted(one.prefix for one in TABLES_BY_PREFIX.values() if one.decode is records.decode_object)
+    sorted(
+        table.prefix for table in TABLES_BY_PREFIX.values() if table.decode is records.decode_object
+    )
 )
-SECRETS: Final = {one.prefix: one.secret for one in ALL_TABLES if one.secret is not None}
+SECRETS: Final = {table.prefix: table.secret for table in ALL_TABLES if table.secret is not None}
 assert SECRETS.keys() <= TABLES_BY_PREFIX.keys(), "a rotation needs the codecs of a ``Table``"
 # The secrets of these tables are unencrypted if they predate the master key.
 CREDENTIAL_TABLES: Final = tuple(prefix for prefix in SECRETS if SECRETS[prefix] is not DATA_KEY)
 
-NOT_RESTORED: Final = tuple(one.prefix for one in ALL_TABLES if not one.life.restore.is_carried)
+NOT_RESTORED: Final = tuple(
+    table.prefix for table in ALL_TABLES if not table.life.restore.is_carried
+)
 # The order of the deletions enters the chain digest, so it must stay descending.
 REMOVED_WITH_BUCKET: Final = tuple(
-    TABLES_BY_PREFIX[one.prefix]
-    for one in reversed(ALL_TABLES)
-    if one.life.deletion is Deletion.REMOVED and not one.life.removed_by
+    TABLES_BY_PREFIX[table.prefix]
+    for table in reversed(ALL_TABLES)
+    if table.life.deletion is Deletion.REMOVED and not table.life.removed_by
 )

@@ -32,8 +32,9 @@ class GcHold:
     def keeps(self, first_index: int, released_index: int) -> bool:
         """Return whether the backup may need a file that was unlisted at ``released_index``.
 
-        ``first_index`` is where the upload of the blob began, or that of a fragment's parent.
-        Its commit came after that index.
+        ``first_index`` is the log index at which the upload of the blob began. For a fragment, it
+        is that of the parent blob. The blob was committed after that index, so a snapshot at or
+        below the index cannot reference the blob.
         """
         if self.snapshot_index is None:
             return self.index < released_index
@@ -58,7 +59,7 @@ class BackupState:
 
     def find(self, hold: bytes) -> GcHold | None:
         """Return the hold with this id, unless it has ended."""
-        return next((each for each in self.holds if each.hold == hold), None)
+        return next((held for held in self.holds if held.hold == hold), None)
 
 
 class PauseReason(StoredEnum):

@@ -205,8 +205,9 @@ def inline_key(blob: BlobId, rest: bytes = b"") -> bytes:
 
 
 def missing_replica_prefix(node: NodeId) -> bytes:
-    """Return the prefix of a node's missing replicas. It is unambiguous: node ids contain no
-    NUL.
+    """Return the prefix of a node's missing replicas.
+
+    No prefix begins with that of another node, because node ids contain no NUL.
     """
     return MISSING_REPLICA + node.encode() + b"\x00"
 

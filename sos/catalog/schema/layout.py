@@ -95,11 +95,12 @@ def _sequence(codec: Codec) -> Codec:
 
 def _fixed_tuple(codecs: Sequence[Codec]) -> Codec:
     def decode(item: object) -> tuple[object, ...]:
-        return tuple([c.decode(part) for c, part in zip(codecs, items(item), strict=True)])
+        pairs = zip(codecs, items(item), strict=True)
+        return tuple([codec.decode(part) for codec, part in pairs])
 
     def encode(field: Sequence[object]) -> list[object]:
         pairs = zip(codecs, field, strict=True)
-        return [part if c.encode is None else c.encode(part) for c, part in pairs]
+        return [part if codec.encode is None else codec.encode(part) for codec, part in pairs]
 
     return Codec(decode, encode if any(codec.encode for codec in codecs) else None)
 

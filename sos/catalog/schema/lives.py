@@ -1,6 +1,7 @@
-"""The life of a table: who owns its rows, and what each move does with them. Pure.
+"""Declares who owns the rows of each table, and what each move does with them. Pure.
 
-Each table names one of these lives, and ``all_tables`` derives the lists that follow from them.
+A *move* copies a bucket or a cluster: a restore, an import, a fork or a mirror. Each table names
+one ``Life`` from this module, and ``all_tables`` derives its lists of tables from that.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ class Life(NamedTuple):
     imports: Treatment
     fork: Treatment
     mirror: Treatment
-    # What removes a deleted bucket's rows, unless there is just one, under its name or id.
+    # The code that removes the rows of a deleted bucket. If this is empty, the bucket has a single
+    # row, under its name or id, and the deletion removes that row without special code.
     removed_by: str = ""
     if_missing: Consequence = Consequence.OTHER  # What it means that a restore omits the rows.
 
@@ -58,7 +60,8 @@ def _of_cluster(name: str, restore: Treatment) -> Life:
 BUCKET: Final = _everywhere("", Owner.BUCKET_NAME, Deletion.REMOVED, removed_by="RemoveBucket")
 SETTINGS: Final = _everywhere("", Owner.BUCKET_ID, Deletion.REMOVED, removed_by="PutSetting")
 OBJECTS: Final = _everywhere("objects", Owner.BUCKET_ID, Deletion.REFUSED)
-BODIES: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)  # They end with their last reference.
+# A body is deleted with its last reference.
+BODIES: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)
 VERSIONS: Final = _of_aspect("versions")
 UPLOADS: Final = _of_aspect("uploads", removed_by="AbandonUploads")
 PAUSE: Final = _of_aspect("lifecycle_pause", ASPECTS["lifecycle_pause"].bucket_restore)
@@ -79,7 +82,8 @@ MIRROR: Final = _of_cluster("mirroring", carried("Mirrors are paused."))._replac
 
 # --- the cluster ----------------------------------------------------------------------------------
 IDENTITIES: Final = _of_aspect("identities")
-ENCRYPTION: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)  # It moves as a bucket's default.
+# The move of a bucket carries the cluster's default as the bucket's own setting.
+ENCRYPTION: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)
 BOOKKEEPING: Final = _of_cluster("", CARRIED)
 LOCAL: Final = _of_cluster("", omitted("The new cluster has its own members, log and replicas."))
 SCAN: Final = BOOKKEEPING._replace(owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED)

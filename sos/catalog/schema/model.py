@@ -90,9 +90,7 @@ class StoredHeaders:
 
 @value()
 class InlineBody:
-    """A body of at most ``INLINE_BYTES_MAX`` bytes, sent in the command and stored in the
-    catalog.
-    """
+    """A body of at most ``INLINE_BYTES_MAX`` bytes, which the command and the catalog hold."""
 
     blob: BlobId
     data: bytes
@@ -419,10 +417,12 @@ class BlobRecord:
         """The sorted holders of the replicas or of the fragments. No node has two fragments."""
         if self.scheme is None:
             return self.holders
-        return tuple(sorted(one.holder for one in self.fragments if one.holder is not None))
+        return tuple(
+            sorted(fragment.holder for fragment in self.fragments if fragment.holder is not None)
+        )
 
     def fragment_records(self) -> list[BlobRecord]:
-        return [one.record(self.blob) for one in self.fragments]
+        return [fragment.record(self.blob) for fragment in self.fragments]
 
 
 @value()

@@ -373,8 +373,12 @@ def decode_state(row_key: bytes, value: bytes) -> CatalogState:
 def encode_removals(removals: Sequence[Removal]) -> bytes:
     """Only the row of a storage node has a role, so clusters of voters keep the released bytes."""
     rows = [
-        (one.node, one.leaving, *(() if one.role is Role.VOTER else (one.role.value,)))
-        for one in removals
+        (
+            removal.node,
+            removal.leaving,
+            *(() if removal.role is Role.VOTER else (removal.role.value,)),
+        )
+        for removal in removals
     ]
     return pack((49, 1, rows))
 

@@ -114,7 +114,7 @@ class Rejection(Enum):
     NO_SUCH_MIRROR = 202
     MIRROR_EXISTS = 203
     MIRRORS_TOO_MANY = 204
-    ROUND_OUTDATED = 205  # The mirror is paused, or has gone on since the command was made.
+    ROUND_OUTDATED = 205  # The mirror is paused, or has changed since the command was built.
     SOURCE_DIVERGED = 206  # The source's state does not descend from the mirror's base.
     SLASH_IN_KEY = 210  # The command's key begins with a slash, which the bucket drops.
     SLASH_IN_STORED_KEY = 211
@@ -181,7 +181,7 @@ class Transacted:
     """The result of a transaction that took effect.
 
     Every version and delete marker that it created has ``version``, which is None if the bucket was
-    never versioned. Results are kept for long, so this omits what the command already says.
+    never versioned. Results are stored for retries, so this omits what the command contains.
     """
 
     commit_index: int

@@ -34,7 +34,10 @@ class ClockJump(NamedTuple):
 
 
 class WrongDates(NamedTuple):
-    """Between two true times, writes got dates that were too early or too late by up to so much."""
+    """A period, in true time, in which writes got wrong dates.
+
+    The dates were too early by up to ``early_ms``, or too late by up to ``late_ms``.
+    """
 
     start_ms: int
     end_ms: int
@@ -50,7 +53,8 @@ class TrustedTime:
     revision: int = 0  # Rises whenever ``jumps`` changes.
     # The jumps that are not accepted yet, the oldest first. A backward jump is the only one.
     jumps: tuple[ClockJump, ...] = ()
-    accepted: ClockJump | None = None  # The last large accepted jump, which another may undo.
+    # The last large jump that was accepted. A later jump may undo it.
+    accepted: ClockJump | None = None
     # The kernel has not reported the clock as synchronized since this date. None while it does.
     unconfirmed_since_ms: int | None = None
     wrong_dates: tuple[WrongDates, ...] = ()  # The oldest first.
@@ -64,12 +68,12 @@ class TrustedTime:
 
     @property
     def earlier_ms(self) -> int:
-        """The earlier of the trusted time and the clock, by which things expire."""
+        """The earlier of the trusted time and the clock. Expiry uses this time."""
         return self.trusted_ms + min(self.offset_ms, 0)
 
     @property
     def later_ms(self) -> int:
-        """The later of the trusted time and the clock, by which writes are dated."""
+        """The later of the trusted time and the clock. Writes get this time as their date."""
         return self.trusted_ms + max(self.offset_ms, 0)
 
 

@@ -63,8 +63,9 @@ def decode_joined_uploads(row_key: bytes, value: bytes) -> bytes:
 
 
 def uploads_around(joined: bytes, upload: bytes) -> tuple[bytes, bytes]:
-    """Return the ids before and after ``upload``. This bisects, because a key can have
-    thousands.
+    """Return the ids before and after ``upload``.
+
+    This bisects, because a key can have thousands of uploads.
     """
     places = range(0, len(joined), _ID_BYTES)
     at = _ID_BYTES * bisect_left(places, upload, key=lambda at: joined[at : at + _ID_BYTES])

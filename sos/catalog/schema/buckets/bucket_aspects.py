@@ -445,18 +445,28 @@ _DECLARED: Final = (
     ),
 )
 
-ASPECTS: Final = {each.name: each for each in _DECLARED}
-SETTINGS: Final = {each.setting: each for each in _DECLARED if each.setting is not None}
+ASPECTS: Final = {aspect.name: aspect for aspect in _DECLARED}
+SETTINGS: Final = {aspect.setting: aspect for aspect in _DECLARED if aspect.setting is not None}
 assert SETTINGS.keys() == set(BucketSetting), "every bucket setting needs a declaration"
 
-ACCESS_SETTINGS: Final = frozenset(one for one in SETTINGS if SETTINGS[one].controls_access)
-RESTORED_SETTINGS: Final = tuple(one for one in SETTINGS if SETTINGS[one].bucket_restore.is_carried)
-IMPORTED_SETTINGS: Final = tuple(one for one in SETTINGS if SETTINGS[one].imports.is_carried)
-FORKED_SETTINGS: Final = tuple(one for one in SETTINGS if SETTINGS[one].fork.is_carried)
-MIRRORED_SETTINGS: Final = tuple(one for one in SETTINGS if SETTINGS[one].mirror.is_carried)
+ACCESS_SETTINGS: Final = frozenset(
+    setting for setting in SETTINGS if SETTINGS[setting].controls_access
+)
+RESTORED_SETTINGS: Final = tuple(
+    setting for setting in SETTINGS if SETTINGS[setting].bucket_restore.is_carried
+)
+IMPORTED_SETTINGS: Final = tuple(
+    setting for setting in SETTINGS if SETTINGS[setting].imports.is_carried
+)
+FORKED_SETTINGS: Final = tuple(setting for setting in SETTINGS if SETTINGS[setting].fork.is_carried)
+MIRRORED_SETTINGS: Final = tuple(
+    setting for setting in SETTINGS if SETTINGS[setting].mirror.is_carried
+)
 # An adopted bucket loses these at its promotion if the source has none. Object lock is permanent.
 DORMANT_SETTINGS: Final = tuple(
-    one for one in MIRRORED_SETTINGS if one not in (*ACCESS_SETTINGS, BucketSetting.OBJECT_LOCK)
+    setting
+    for setting in MIRRORED_SETTINGS
+    if setting not in (*ACCESS_SETTINGS, BucketSetting.OBJECT_LOCK)
 )
 
 

@@ -20,7 +20,8 @@ class Consequence(Enum):
 
 # The aspect of notes on the users and keys that cannot be compared with a mirror's source.
 RIGHTS_NOTE: Final = "uncompared_rights"
-# The source has had time to change the rights that were compared. This fails `--strict`.
+# The aspect of a difference which says that the compared rights are old, so that the source may
+# have changed them since. This difference fails `--strict`.
 OUTDATED_RIGHTS: Final = "outdated_rights"
 AspectDifference = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
 
@@ -37,7 +38,7 @@ class ProtectionDifference:
     @classmethod
     def from_json(cls, item: Mapping[str, str]) -> ProtectionDifference:
         """Decode ``as_json``. A consequence that a newer release added counts as OTHER."""
-        known = {each.value: each for each in Consequence}
+        known = {consequence.value: consequence for consequence in Consequence}
         return cls(
             bucket=item["bucket"],
             aspect=item["aspect"],

@@ -31,9 +31,7 @@ _KEPT_BYTES_MAX: Final = 128 * MIB
 
 
 class FilterForm(StoredEnum):
-    """The XML form of a rule's filter, kept so that it reads back unchanged. The value is
-    stored.
-    """
+    """The XML form of a rule's filter. It is stored, so that the rule reads back unchanged."""
 
     PREFIX = 1  # A legacy ``Prefix`` element instead of a ``Filter``.
     PLAIN = 2  # A ``Filter`` with one condition.
@@ -173,7 +171,7 @@ def first_abort(rules: Rules, key: str, initiated_ms: int) -> Expiry | None:
 
 def _first(found: Iterable[tuple[int | None, str]]) -> Expiry | None:
     due = [Expiry(when_ms, name) for when_ms, name in found if when_ms is not None]
-    return min(due, key=lambda one: one.when_ms, default=None)
+    return min(due, key=lambda expiry: expiry.when_ms, default=None)
 
 
 # --- stored form ----------------------------------------------------------------------------------
@@ -237,8 +235,9 @@ _kept: Final = _RuleCache()
 
 
 def unpack_rules(data: bytes) -> Rules:
-    """Decode the output of ``pack_rules``. Other bytes give no rules, because apply must not
-    fail.
+    """Decode the output of ``pack_rules``.
+
+    Other bytes give no rules, because apply must not fail.
     """
     return _kept.get(data)
 

@@ -7,8 +7,9 @@ from sos.base.values import value
 
 @value()
 class LifecycleProgress:
-    """How far one scan has come. It decides only when a key is examined, and never what expires."""
+    """The position of a scan. It decides when a key is examined, but never what expires."""
 
-    rules_digest: bytes  # Of the bucket's id and rules. The scan starts again if they change.
+    # A digest of the bucket's id and rules. The scan starts again if either changes.
+    rules_digest: bytes
     day: int  # When the scan began, in days since 1970.
     after_key: str | None  # All keys up to this one are done. None once the scan is complete.

@@ -60,8 +60,9 @@ def pack_retention(retention: DefaultRetention | None) -> bytes:
 
 @lru_cache(maxsize=64)
 def unpack_retention(data: bytes) -> DefaultRetention | None:
-    """Decode the output of ``pack_retention``. Other bytes give None, because apply must not
-    fail.
+    """Decode the output of ``pack_retention``.
+
+    Other bytes give None, because apply must not fail.
     """
     try:
         _, fields = items(unpack(data))

@@ -23,9 +23,11 @@ class BucketProtection:
 
     bucket: str
     root_id: str = ""  # The canonical id of the cluster's root account, or "" if it is unknown.
-    owner_id: str = ""  # Likewise, of the bucket's owner.
+    owner_id: str = ""  # The canonical id of the bucket's owner, or "" if it is unknown.
     versioning: Versioning = Versioning.NEVER
-    settings: tuple[tuple[int, bytes], ...] = ()  # By number, as a newer release has more.
+    # Each setting has its number instead of a ``BucketSetting``, because a newer release can send
+    # settings that this one does not know.
+    settings: tuple[tuple[int, bytes], ...] = ()
     has_cluster_encryption: bool = False
     is_lifecycle_paused: bool = False  # For the bucket or for its cluster.
     quota: Quota | None = None
@@ -43,7 +45,8 @@ class BucketProtection:
     unknown: tuple[str, ...] = ()  # The names of the aspects that could not be read.
     # Only for a mirror: the encoded ``FailoverFacts``. Older releases ignore this field.
     failover: bytes = b""
-    sessions: bytes = b""  # Likewise the ``SessionRights``, which 0.8.0 neither sends nor keeps.
+    # Only for a mirror: the encoded ``SessionRights``, which 0.8.0 neither sends nor keeps.
+    sessions: bytes = b""
 
     @classmethod
     def of_settings(
@@ -73,11 +76,13 @@ class BucketProtection:
         stored = dict(self.settings)
         if self.has_cluster_encryption:
             stored.setdefault(BucketSetting.ENCRYPTION.value, _SSE_S3)
-        return {each: stored[each.value] for each in BucketSetting if each.value in stored}
+        return {
+            setting: stored[setting.value] for setting in BucketSetting if setting.value in stored
+        }
 
     def with_documents(self, documents: Mapping[BucketSetting, bytes | None]) -> BucketProtection:
         """Return the description with these settings and no others."""
-        stored = [(each.value, data) for each, data in documents.items() if data is not None]
+        stored = [(setting.value, data) for setting, data in documents.items() if data is not None]
         return replace(self, settings=tuple(sorted(stored)))
 
     @property

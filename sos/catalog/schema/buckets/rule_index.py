@@ -50,8 +50,8 @@ class Needs:
         left = self._all
         for having in self._rounds:
             met = having.get(None, 0)
-            for one in given:
-                met |= having.get(one, 0)
+            for fact in given:
+                met |= having.get(fact, 0)
             left &= met
         return left
 
@@ -65,13 +65,14 @@ class Ranking:
         self._up_to = list(accumulate((1 << place for place in self._places), or_))
 
     def candidates(self, rules: RuleSet) -> list[int]:
-        """Return the indexes of the first ranked rule in ``rules`` and of the first shortest one.
+        """Return the indexes of the two rules in ``rules`` that can expire an object first.
 
-        The former wins when even the shortest duration reaches the maximum date, so that all rules
-        tie.
+        One is the first rule with the shortest duration. The other is the first rule that has any
+        duration. That rule wins if even the shortest duration reaches the maximum date, because all
+        rules then tie.
         """
         rules &= self._up_to[-1] if self._up_to else 0
         if not rules:
             return []
-        least = bisect_left(self._up_to, True, key=lambda some: bool(some & rules))
+        least = bisect_left(self._up_to, True, key=lambda shortest: bool(shortest & rules))
         return [(rules & -rules).bit_length() - 1, self._places[least]]

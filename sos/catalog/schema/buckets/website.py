@@ -35,7 +35,7 @@ class Pin(NamedTuple):
     """Identifies a snapshot, so that a copy of the bucket never serves another of that name."""
 
     name: str
-    number: int = 0  # 0 matches no snapshot. Every copy of the setting has it.
+    number: int = 0  # A copied setting has 0, which matches no snapshot.
 
 
 class Website(NamedTuple):

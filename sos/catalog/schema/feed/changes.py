@@ -100,7 +100,8 @@ class Event:
     current: CurrentVersion | None = None  # After the event. None if a GET finds no object.
     access_key: str = ""  # "" for anonymous requests, lifecycle rules and the operator.
     in_transaction: bool = False  # All events of the command then belong to one transaction.
-    # Those of the version, unless it is deleted. Only a bucket with an arn:minio: rule has them.
+    # The version's headers, unless the version is deleted. They are recorded only in a bucket with
+    # an arn:minio: rule.
     headers: StoredHeaders | None = None
 
 

@@ -75,7 +75,7 @@ class NotificationRule:
         requires plain ones.
         """
         return (
-            any(name in names_of_type(each) for each in self.event_types)
+            any(name in names_of_type(event_type) for event_type in self.event_types)
             and key.startswith((self.prefix, unquote_plus(self.prefix)))
             and key.endswith((self.suffix, unquote_plus(self.suffix)))
         )

@@ -89,7 +89,7 @@ class WebhookNames:
 
 @value()
 class PutWebhook:
-    """The command that registers a webhook. Only with ``replaces`` may its name be in use."""
+    """Register a webhook. Its name must be unused, unless ``replaces`` is set."""
 
     record: WebhookRecord
     replaces: bool = False
@@ -124,7 +124,7 @@ class BucketDeliveries:
     deliveries: tuple[Delivery, ...]
 
     def find(self, webhook: str) -> Delivery | None:
-        return next((each for each in self.deliveries if each.webhook == webhook), None)
+        return next((delivery for delivery in self.deliveries if delivery.webhook == webhook), None)
 
 
 @value()

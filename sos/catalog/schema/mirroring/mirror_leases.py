@@ -10,7 +10,7 @@ from sos.catalog.schema.model import AccessKeyId
 
 LEASES_MAX: Final = 16  # In one bucket.
 LEASE_S_MAX: Final = 86_400
-RENEWAL_S_MAX: Final = 300  # Lets the source tell an idle mirror from one that is gone.
+RENEWAL_S_MAX: Final = 300  # Renewals distinguish an idle mirror from one that no longer exists.
 SNAPSHOT_OWNER: Final = "lease"
 
 
@@ -33,18 +33,23 @@ class MirrorLeases(NamedTuple):
     """The leases of one bucket."""
 
     leases: tuple[MirrorLease, ...] = ()
-    forgotten: int = 0  # The highest ``newest`` of the ended leases that made room for others.
+    forgotten: int = 0  # The highest ``newest`` among the ended leases that were evicted.
     revoked: int = 0  # No mirror may continue from a snapshot up to this number.
 
     def find(self, mirror: str, holder: str) -> MirrorLease:
         """Return the caller's lease, or an empty one."""
-        own = (one for one in self.leases if (one.mirror, one.holder) == (mirror, holder))
+        own = (lease for lease in self.leases if (lease.mirror, lease.holder) == (mirror, holder))
         return next(own, MirrorLease(mirror, holder))
 
     def may_continue(self, mirror: str, base: int) -> bool:
-        """Return False if ``base`` was revoked, or was taken in a history that has been lost."""
-        taken = [one.newest for one in self.leases if one.mirror == mirror]
-        taken = taken or [one.newest for one in self.leases]  # A restored target has a new id.
+        """Return whether a mirror may continue from the snapshot with the number ``base``.
+
+        It may not if the snapshot was revoked. Nor may it if ``base`` is above every snapshot that
+        the leases record, which means that this cluster has lost the history in which the snapshot
+        was taken.
+        """
+        taken = [lease.newest for lease in self.leases if lease.mirror == mirror]
+        taken = taken or [lease.newest for lease in self.leases]  # A restored target has a new id.
         return not base or self.revoked < base <= max([self.forgotten, *taken])
 
 
@@ -66,7 +71,7 @@ class SetMirrorLease:
 
 @value()
 class EndMirrorLeases:
-    """End the leases that have expired. ``revokes`` ends all, and stops their mirrors for good."""
+    """End the expired leases. With ``revokes``, end all and stop their mirrors permanently."""
 
     bucket: BucketName
     now_ms: int

@@ -32,7 +32,8 @@ CA_CHARS_MAX: Final = 16_384
 STAGED_MAX: Final = 256  # The keys that one command stages or sweeps.
 HISTORY_DEFAULT_S: Final = 86_400
 HISTORY_STOPPED_S: Final = 30 * 86_400
-RIGHTS_LAG_MS_MAX: Final = 300_000  # How much older than the last contact current rights can be.
+# The source's rights count as current if they were read within this time of the last contact.
+RIGHTS_LAG_MS_MAX: Final = 300_000
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
 ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
 STAGING_PREFIX: Final = "~/"
@@ -131,7 +132,7 @@ class MirrorRecord:
     base: SourceState | None = None  # What readers see. None until the first round has ended.
     round: MirrorRound | None = None
     revision: int = 0  # Counts the ``ChangeMirror`` commands.
-    finding: str = ""  # The code of what keeps the mirror from advancing.
+    finding: str = ""  # The code of the problem that blocks the mirror, or "".
     detail: str = ""
     is_stopped: bool = False  # Whether the finding needs an operator.
     excluded: tuple[str, ...] = ()  # In ``ALL_BUCKETS``, the promoted and removed mirrors.
@@ -139,10 +140,11 @@ class MirrorRecord:
     access: MirrorAccess | None = None
     # The access settings that ``SOURCE`` has set aside. Only their Denies apply.
     former_access: tuple[tuple[BucketSetting, bytes], ...] = ()
-    # By the target's clock, a time at which the source answered. It moves with each new state, and
-    # otherwise only once, when the rights become outdated. 0 if it was not recorded.
+    # A time at which the source answered, by the target's clock, or 0 if none was recorded. It is
+    # updated with each new state, and once more when the rights become outdated.
     contact_ms: Annotated[int, Since(LEVEL_TRUSTED_TIME)] = 0
-    resumed_revision: Annotated[int, Since(LEVEL_TRUSTED_TIME)] = 0  # The last that ended a pause.
+    # The ``revision`` at which the last pause ended.
+    resumed_revision: Annotated[int, Since(LEVEL_TRUSTED_TIME)] = 0
 
     @property
     def was_paused(self) -> bool:
@@ -152,11 +154,14 @@ class MirrorRecord:
 
     @property
     def has_outdated_rights(self) -> bool:
-        """Whether the source went on answering, as in a long round, but sent no newer state."""
+        """Whether the source still answered, as in a long round, but sent no newer state."""
         return self.contact_ms > 0 and self.predates(self.contact_ms)
 
     def predates(self, time_ms: int) -> bool:
-        """Whether the newest state is too old for that time. So it is after a clock went back."""
+        """Return whether the newest state is too old to describe the source at ``time_ms``.
+
+        A state from well after ``time_ms`` also counts, because the clock has then gone back.
+        """
         return bool(self.states) and abs(time_ms - self.states[-1].seen_ms) > RIGHTS_LAG_MS_MAX
 
     def without_finding(self) -> MirrorRecord:
@@ -175,7 +180,7 @@ class MirrorRecord:
     @property
     def states(self) -> list[SourceState]:
         """The base and the open round's state, as far as they exist."""
-        return [one for one in (self.base, self.round.state if self.round else None) if one]
+        return [state for state in (self.base, self.round.state if self.round else None) if state]
 
     @property
     def has_source_policy(self) -> bool:

@@ -232,7 +232,7 @@ def _change_bodies(part: Any, change: Callable[[BlobBody], BlobBody]) -> Any:  #
 
 
 def _encodings(write: Command) -> list[_Encoding]:
-    return [(one.blob, one.scheme, one.fragments) for one in blob_bodies(write) if one.scheme]
+    return [(body.blob, body.scheme, body.fragments) for body in blob_bodies(write) if body.scheme]
 
 
 def _join_encodings(inner: Command, item: object) -> Command:

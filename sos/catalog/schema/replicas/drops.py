@@ -1,4 +1,4 @@
-"""The commands for dropping surplus replicas. ``commands`` gives the tags. Pure.
+"""The commands for dropping surplus replicas. Pure.
 
 See docs/internals/blob-lifecycle.md, "Dropping a replica".
 """

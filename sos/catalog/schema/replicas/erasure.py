@@ -1,4 +1,4 @@
-"""The commands of erasure coding. ``commands`` gives the tags. Pure.
+"""The commands of erasure coding. Pure.
 
 A command that changes the form of a blob returns ``Done(existed=False)`` if apply refuses it.
 """
@@ -58,14 +58,14 @@ class AgeMark:
 
 @value()
 class AgeMarks:
-    """The marks that tell the age of the blobs that await encoding, oldest first."""
+    """The marks that give the age of the blobs that await encoding, oldest first."""
 
     marks: tuple[AgeMark, ...] = ()
 
 
 @value()
 class RecordAgeMarks:
-    """Store the marks. Those of a deposed leader can only delay the encoding."""
+    """Store the marks. Stale marks from a deposed leader can only delay the encoding."""
 
     state: AgeMarks
 
@@ -129,7 +129,10 @@ class DecodeBlob:
 
 @value()
 class AbandonFragments:
-    """Rule out that any later command lists these ids. Those that are listed already stay so."""
+    """Prevent any later command from listing these fragment ids.
+
+    A fragment that the catalog already lists is not affected.
+    """
 
     blobs: tuple[BlobId, ...]
 

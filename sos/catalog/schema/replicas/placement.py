@@ -69,7 +69,8 @@ class PlacementPolicy:
     erasure: Scheme | None = None
     erasure_after_s: int = ERASURE_AFTER_DEFAULT_S
     may_have_fragments: bool = False  # A scheme was ever set.
-    # The operator chose an age that equals the default. Any other age shows the choice by itself.
+    # True if the operator chose an age that equals the default. Any other age needs no flag,
+    # because only the operator can have set it.
     is_age_explicit: bool = False
 
     @property
@@ -175,10 +176,10 @@ def write_quorum(members: Sequence[ListedMember], replicas: int | None) -> int:
 
 @value()
 class RebalancePass:
-    """How far the pass for one placement has come.
+    """The position of the rebalancing pass for one placement.
 
     The placement is identified by the policy's ``revision`` and by ``joined_index``, the log index
-    at which the newest member was added. The latter also covers a wiped member's return.
+    at which the newest member was added. ``joined_index`` also changes when a wiped member rejoins.
     """
 
     revision: int

@@ -70,9 +70,9 @@ class IdentityRecord:
     tags: tuple[tuple[str, str], ...] = ()
     inline_policies: tuple[tuple[str, str], ...] = ()  # Pairs of name and document.
     attached_policies: tuple[_Id, ...] = ()  # A built-in policy has an id, but no record.
-    groups: tuple[_Id, ...] = ()  # Of a user.
-    trust_policy: str = ""  # Of a role.
-    max_session_s: int = 3600  # Of a role.
+    groups: tuple[_Id, ...] = ()  # Only a user has groups.
+    trust_policy: str = ""  # Only a role uses this field and the next.
+    max_session_s: int = 3600
     revision: int = 0  # Apply counts the changes.
 
 
@@ -101,7 +101,9 @@ class PolicyRecord:
     @property
     def document(self) -> str:
         """The document that is in force."""
-        return next(v.document for v in self.versions if v.number == self.default_version)
+        return next(
+            version.document for version in self.versions if version.number == self.default_version
+        )
 
 
 @value()
@@ -135,8 +137,9 @@ class ProviderRecord:
     grants: tuple[tuple[str, tuple[str, ...]], ...] = ()
     # Whether a name in the claim also selects the policy of that name.
     matches_policy_names: bool = True
-    # Such an issuer chooses its default scopes, and reads a claim that is an object. Both reveal
-    # more groups, so an older issuer does neither: an upgrade must give nobody a right.
+    # If this is set, SOS chooses the issuer's default scopes, and reads a claim that is an object.
+    # Both reveal more groups. An issuer from before level 20 therefore does neither, because an
+    # upgrade must not grant a right.
     has_level_20_defaults: bool = False
 
     @property
@@ -163,7 +166,7 @@ class SessionEnding(NamedTuple):
 
     owner_id: str  # The unique id of a user or an issuer.
     subject: str  # At an issuer: a subject, an e-mail address or a user name.
-    ended_ms: int  # Above that of every earlier ending, whatever the clocks say.
+    ended_ms: int  # Always later than that of the previous ending, even if the clock went back.
 
 
 class FormerGrant(NamedTuple):

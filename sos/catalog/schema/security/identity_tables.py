@@ -72,7 +72,8 @@ class DeletedHolders(NamedTuple):
     digests: tuple[bytes, ...] = ()
 
 
-# The key is the account. A mirror learns from this row what must not work after a failover.
+# The key is the account. A mirror reads this row to learn which users, roles and keys were deleted
+# on its source, and therefore must not work after a failover.
 DELETED_HOLDERS: Final[Table[str, DeletedHolders]] = declare_table(
     0xC4,
     "deleted_holders",

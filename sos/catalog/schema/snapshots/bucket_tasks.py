@@ -25,7 +25,8 @@ from sos.catalog.schema.snapshots.history import SnapshotName
 
 TASKS_MAX: Final = 64  # The tasks that can run at once in a cluster.
 TASK_KEPT_MS: Final = 86_400_000  # The outcome of a task can be read for at least this long.
-LOST_NAMED_MAX: Final = 100  # Each step rewrites the task's row with these keys.
+# The lost keys that a task names. Each step rewrites them with its row.
+LOST_NAMED_MAX: Final = 100
 EVERY_MAX_S: Final = 366 * 86_400
 SCHEDULE_KEEP_MAX: Final = 1000
 # Starts the name of an unfinished fork. No command or request can hold a bucket name this long.
@@ -81,7 +82,9 @@ class LostObject:
     """A key whose object in the snapshot has lost its data."""
 
     key: str
-    is_kept: bool  # The rollback leaves the key's readable object. Otherwise it is unreadable.
+    # True if the rollback keeps the key's present, readable object. Otherwise the key is unreadable
+    # after the rollback.
+    is_kept: bool
 
 
 @value()
@@ -114,7 +117,7 @@ class BucketTask:
     refusal: Rejection | None = None
     refused_key: str = ""
     options: TaskOptions | None = None
-    effects: tuple[tuple[TaskEffect, int], ...] = ()  # In keys.
+    effects: tuple[tuple[TaskEffect, int], ...] = ()  # The number of keys with each effect.
     cancelled_at: int = 0  # A ``Position.number``.
     # From level 21 on, a rollback counts its lost objects, and names the first ``LOST_NAMED_MAX``.
     lost_count: Annotated[int, Since(LEVEL_TRUSTED_TIME)] = 0

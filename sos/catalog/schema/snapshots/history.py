@@ -73,7 +73,8 @@ class TimeMark:
     number: int
     # During the rollback of a prefix, ``number`` lacks the writes to other keys since this time.
     frozen_ms: int | None = None
-    # A wrong clock has hidden the times of the changes between this second and ``time_s``.
+    # The clock was wrong, so the times of the changes between this second and ``time_s`` are
+    # unknown.
     unknown_since_s: Annotated[int | None, Since(LEVEL_TRUSTED_TIME)] = None
 
 

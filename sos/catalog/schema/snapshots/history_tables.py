@@ -33,7 +33,7 @@ def packed(*numbers: int) -> bytes:
 
 
 def key_digest(key: bytes) -> bytes:
-    """Return what stands for an object's key in an ``ImageId``."""
+    """Return the digest that represents an object's key in an ``ImageId``."""
     return hashlib.blake2b(key, digest_size=keys.NODE_BYTES).digest()
 
 
