@@ -12,7 +12,13 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar, get_args
 from sos.base.packing import pack
 from sos.catalog.schema.commands import Command, RaiseLevel
 from sos.catalog.schema.fields import refuse
-from sos.catalog.schema.later_fields import EXTENDED_TAG, Extension, extended_levels, extension_of
+from sos.catalog.schema.later_fields import (
+    EXTENDED_TAG,
+    Extension,
+    extended_levels,
+    extension_of,
+    forbid_later_fields,
+)
 from sos.catalog.schema.layout import decode_versioned
 from sos.catalog.schema.mirroring.mirrors import RecordMirrorContact
 from sos.catalog.schema.released import wrappers  # noqa: F401 - it completes COMMAND_FORMS
@@ -104,3 +110,4 @@ COMMAND_REGISTRY: Final[CommandRegistry[Command]] = CommandRegistry(
     Tagged(29, RecordMirrorContact, fenced=False),
 )
 assert COMMAND_REGISTRY.encoders.keys() == set(get_args(Command)), "a command lacks its tag"
+forbid_later_fields(RaiseLevel)  # Such a field would change the level that the command raises.

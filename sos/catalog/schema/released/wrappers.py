@@ -235,6 +235,12 @@ def _encodings(write: Command) -> list[_Encoding]:
     return [(body.blob, body.scheme, body.fragments) for body in blob_bodies(write) if body.scheme]
 
 
+def _has_encodings(write: Command) -> bool:
+    if type(write) is PutObject:  # Every PUT runs this, and the general search is slower.
+        return type(write.body) is BlobBody and write.body.scheme is not None
+    return bool(_encodings(write))
+
+
 def _join_encodings(inner: Command, item: object) -> Command:
     encodings = list(_ENCODINGS.decode(item))
     by_blob = {blob: (scheme, fragments) for blob, scheme, fragments in encodings}
@@ -253,7 +259,7 @@ def _join_encodings(inner: Command, item: object) -> Command:
 
 COMMAND_FORMS.declare_wrapper(
     ENCODED_TAG,
-    Version(1, LEVEL_ENCODED_BODIES, when=lambda c: bool(_encodings(c))),
+    Version(1, LEVEL_ENCODED_BODIES, when=_has_encodings),
     (PutObject, UploadPart, CopyObject, ImportVersion, Transact),
     split=lambda c: (c, _encodings(c)),  # The inner encoders omit the schemes and fragments.
     join=_join_encodings,
