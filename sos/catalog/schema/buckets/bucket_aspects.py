@@ -70,6 +70,7 @@ class Aspect:
     if_added: Consequence = Consequence.OTHER
     remedy: str = ""
     # The remaining fields describe a setting.
+    level: int = 0  # It defaults to the level of the member of ``BucketSetting``.
     selector: str = ""  # The query parameter of its S3 operations.
     in_use: bytes = b""  # A pattern that another store's document lacks if the setting is unset.
     default: bytes | None = None  # The stored document that its absence stands for.
@@ -79,13 +80,9 @@ class Aspect:
     def setting(self) -> BucketSetting | None:
         return BucketSetting.__members__.get(self.name.upper())
 
-    @property
-    def level(self) -> int:
-        """The feature level of the setting, or 0 for another aspect."""
-        return 0 if self.setting is None else self.setting.level
-
     def __post_init__(self) -> None:
         if self.setting is not None:
+            object.__setattr__(self, "level", self.level or self.setting.level)
             assert self.level, f"{self.setting} needs Since with its feature level"
             assert self.selector or not self.imports.is_carried, "an import reads through S3"
             assert self.secret is None, "a setting is copied in clear: keep secrets in a table"
