@@ -1641,7 +1641,7 @@ MUTANTS: Final = (
         name="M138",
         bug="The leader sends a retried write with fragments to members that cannot apply it.",
         promises=("P39",),
-        edits=[Edit("Idempotent", "LEVEL_ENCODED_BODIES", "LEVEL_PROTECTION")],
+        edits=[Edit("_IDEMPOTENT_VERSIONS", "LEVEL_ENCODED_BODIES", "LEVEL_PROTECTION")],
         tests={"unit": ["test_only_a_write_with_fragments_needs_level_16"]},
     ),
     Mutant(

@@ -327,8 +327,7 @@ def _has_task_options(once: Idempotent) -> bool:
 
 
 # All versions have the same fields. Only the outermost tag and version give a command's level.
-COMMAND_FORMS.declare(
-    IDEMPOTENT_TAG,
+_IDEMPOTENT_VERSIONS: Final = (
     Version(1, LEVEL_IDEMPOTENT_WRITES),
     Version(2, LEVEL_QUOTAS, when=_has_encryption),
     Version(3, LEVEL_TRANSACTIONS, when=lambda c: isinstance(c.write, Transact)),
@@ -336,6 +335,10 @@ COMMAND_FORMS.declare(
     Version(5, LEVEL_PROTECTION, when=_has_task_options),
     Version(6, LEVEL_ENCODED_BODIES, when=lambda c: bool(_encodings(c)) or _restores_or_purges(c)),
     Version(7, LEVEL_TEAMS, when=lambda c: _has_redirect(c.write)),
+)
+COMMAND_FORMS.declare(
+    IDEMPOTENT_TAG,
+    *_IDEMPOTENT_VERSIONS,
     fenced=False,
     computed={"write": Computed(_retried_write, lambda _, c: COMMAND_FORMS.encode(c.write))},
 )(Idempotent)
