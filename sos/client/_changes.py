@@ -110,7 +110,8 @@ class Changes:
     def _read_page(self) -> None:
         after = self._page.cursor
         request = self._request(after, self._wait_s if self._follows else 0)
-        # An immediate response ends an outage, so the next one has a new deadline.
+        # A retry does not wait for events, so it succeeds as soon as the node is back. A later
+        # outage then gets a new deadline.
         retry = self._request(after, wait_s=0)
         page = self._transport.send_with_retries(request, _parse_page, self._reconnect_s, retry)
         self._cursor = after

@@ -63,7 +63,10 @@ class UnexpectedResponse(_Error):
 def error_from(
     response: dict[str, Any], operation_name: str, default: type[Exception]
 ) -> Exception:
-    """Return the exception for an S3 error that botocore has parsed."""
+    """Return the exception for an S3 error that botocore has parsed.
+
+    A transaction's errors are recognized by their extra fields, and the others by their codes.
+    """
     error = response.get("Error", {})
     kind = default
     if error.get("FailedConditions"):

@@ -114,7 +114,10 @@ class Snapshots:
         self._bucket = bucket
 
     def create(self, name: str, *, at: datetime | timedelta | None = None) -> Snapshot:
-        """Keep the present state, or that of the time or age ``at`` within the bucket's history."""
+        """Keep the present state, or that of the time or age ``at`` within the bucket's history.
+
+        Raises: TypeError for a datetime without a time zone.
+        """
         arguments: dict[str, object] = {"name": name}
         if isinstance(at, timedelta):
             arguments["ago-s"] = math.ceil(at.total_seconds())
@@ -122,7 +125,7 @@ class Snapshots:
             arguments["at-ms"] = (at - _EPOCH) // _MILLISECOND
         elif at is not None:
             raise TypeError(f"at must be a timedelta or a datetime with a time zone, not {at!r}")
-        return _parse_snapshot(self._change("CreateSnapshot", arguments))
+        return _parse_snapshot(self._send_write("CreateSnapshot", arguments))
 
     def list(self, *, key: str | None = None) -> list[Snapshot]:
         """Return all snapshots, or those that hold ``key``, oldest first."""
@@ -130,7 +133,7 @@ class Snapshots:
 
     def delete(self, name: str) -> None:
         """Delete a snapshot. Objects that only this snapshot holds are lost."""
-        self._change("DeleteSnapshot", {"name": name})
+        self._send_write("DeleteSnapshot", {"name": name})
 
     def diff(self, old: str, new: str | None = None, *, prefix: str = "") -> Iterator[Difference]:
         """Yield the differences from the snapshot ``old`` to ``new`` or the present, unsorted."""
@@ -152,7 +155,7 @@ class Snapshots:
         keep_encryption: bool = False,
         progress: _Progress = None,
     ) -> Task:
-        """Return the keys under ``prefix`` to a snapshot, and wait.
+        """Restore the keys under ``prefix`` from a snapshot, and wait until that is done.
 
         ``keep_encryption`` accepts objects that are older than the default encryption.
 
@@ -165,9 +168,10 @@ class Snapshots:
             return task
         found = {lost.key: lost for lost in task.lost_objects}
         if len(found) < task.lost_count:  # A task names only its first lost objects.
-            for entry in self.diff(name, task.undo_snapshot, prefix=prefix):
-                if entry.is_lost:
-                    found.setdefault(entry.key, LostObject(key=entry.key, is_kept=entry.is_kept))
+            for difference in self.diff(name, task.undo_snapshot, prefix=prefix):
+                if difference.is_lost:
+                    lost = LostObject(key=difference.key, is_kept=difference.is_kept)
+                    found.setdefault(lost.key, lost)
         task = replace(task, lost_objects=tuple(found[key] for key in sorted(found)))
         message = f"The data of {task.lost_count:,} object(s) in the snapshot is lost."
         error = {"Code": "RollbackIncomplete", "Message": message}
@@ -193,11 +197,11 @@ class Snapshots:
 
     def set_history(self, *, keep_s: int) -> None:
         """Keep every state for ``keep_s``. 0 discards the states that no snapshot holds."""
-        self._change("PutBucketHistory", {"keep-s": keep_s})
+        self._send_write("PutBucketHistory", {"keep-s": keep_s})
 
     def set_schedule(self, *, every_s: int, keep: int | None = None) -> None:
         """Take regular snapshots, and keep the newest ``keep``. An interval of 0 ends that."""
-        self._change("PutSnapshotSchedule", {"every-s": every_s, "keep": keep})
+        self._send_write("PutSnapshotSchedule", {"every-s": every_s, "keep": keep})
 
     def status(self) -> HistoryStatus:
         """Return the settings, the retained bytes and the running tasks."""
@@ -211,8 +215,12 @@ class Snapshots:
                 return
             arguments = {**arguments, "after": page["next"]}
 
-    def _change(self, operation: str, arguments: _Json) -> _Json:
-        """Send a write, unless the store would mistake it for CreateBucket or DeleteBucket."""
+    def _send_write(self, operation: str, arguments: _Json) -> _Json:
+        """Check with a read that the endpoint has snapshots, and then send a write.
+
+        A store that ignores the query would run a PUT as CreateBucket and a DELETE as DeleteBucket.
+        With such a store, the read raises UnexpectedResponse first.
+        """
         try:
             self.status()
         except ClientError as error:
@@ -222,7 +230,7 @@ class Snapshots:
         return self._transport.send(self._request(operation, arguments), dict)
 
     def _run_task(self, operation: str, arguments: _Json, progress: _Progress) -> Task:
-        row = self._change(operation, arguments)
+        row = self._send_write(operation, arguments)
         poll = self._request("GetBucketTask", {"id": row["id"]})
         while not row["error"]:
             task = _parse_task(row)

@@ -99,6 +99,7 @@ class Transport:
 
 
 def _is_transient(error: Exception) -> bool:
+    """Whether a retry may succeed: after a network error, a timeout, throttling or an outage."""
     if isinstance(error, exceptions.ClientError):
         return error.response["ResponseMetadata"]["HTTPStatusCode"] in _TRANSIENT_STATUSES
     return True
