@@ -50,7 +50,7 @@ _OWN_SETTINGS: Final = frozenset(
     | {"listen", "blob-listen", "s3", "admin", "dial", "blob-dial", "s3-tls-cert", "s3-tls-key"}
     | {"root-access-key", "root-secret-key", "cluster-key", "cluster-key-file"}
 )
-# Settings with these prefixes count on separate processes, so their node keeps the supervisor.
+# Settings with these prefixes need separate processes, so their node keeps the supervisor.
 _PROCESS_VARIABLES: Final = ("SOS_GATEWAYS", "SOS_FAILPOINTS", "SOS_TEST_")
 
 
@@ -186,6 +186,7 @@ class Cluster:
         Raises: ClusterError at the timeout, or at once if the current faults leave no majority.
         """
         candidates = self._require_majority()
+        # The number is wrapped in a list, because ``_wait`` would take node 0 for a false value.
         return self._wait(
             lambda: next(([n] for n in candidates if self._nodes[n].is_leader()), None),
             "there is a leader",
@@ -224,7 +225,7 @@ class Cluster:
         self._post("disable the change feed", DISABLE_FEED, ExistingBucket(name=bucket))
 
     def _post(self, what: str, operation: Operation[Body, Any], body: Body) -> dict[str, Any]:
-        """Send an admin request to a node of the majority, and outlast an election."""
+        """Send an admin request to a node of the majority, and retry during an election."""
         from sos.testing._admin import post  # It imports aiohttp, which is slow.
 
         node = self._nodes[self._require_majority()[0]]
@@ -258,19 +259,27 @@ class Cluster:
         self._wait(condition, f"{target.name} is ready", _READY_S)
 
     def pause(self, node: int) -> None:
-        """Suspend the node with SIGSTOP. Its connections stay open, and requests to it hang."""
-        self._fault_target(node, "pause").signal_children(signal.Signals["SIGSTOP"])
+        """Suspend the node with SIGSTOP. Its connections stay open, and requests to it hang.
+
+        Raises: ClusterError if the node is down.
+        """
+        self._running_node_for_fault(node, "pause").signal_children(signal.Signals["SIGSTOP"])
         self._paused.add(node)
 
     def resume(self, node: int) -> None:
-        """Let a paused node continue. This does not wait for it to catch up."""
-        self._fault_target(node, "resume").signal_children(signal.Signals["SIGCONT"])
+        """Let a paused node continue. This does not wait for it to catch up.
+
+        Raises: ClusterError if the node is down.
+        """
+        self._running_node_for_fault(node, "resume").signal_children(signal.Signals["SIGCONT"])
         self._paused.discard(node)
 
     def partition(self, *groups: Iterable[int]) -> None:
         """Block all traffic between nodes of different groups, replacing any earlier partition.
 
         The nodes that no group names form one more group. Clients still reach every node.
+
+        Raises: ValueError if a node is unknown or named twice, or if all nodes are on one side.
         """
         _require_linux("fault injection")
         if not all(isinstance(group, Iterable) for group in groups):
@@ -294,8 +303,11 @@ class Cluster:
         """Close the client's connection in place of the node's next S3 response.
 
         The node carries out the request. Each call drops one more response.
+
+        Raises: ClusterError if the node is down.
         """
-        self._request("drop_next_response", self._fault_target(node, "drop a response of").name)
+        target = self._running_node_for_fault(node, "drop a response of")
+        self._request("drop_next_response", target.name)
 
     # --- starting and waiting; the harness in tests/support builds on these -----------------------
     def _create_nodes(self) -> None:
@@ -363,7 +375,7 @@ class Cluster:
             imported = replace(limits, access_key=key.access_key, sealed_secret_key=sealed)
             self._post("restore a key", CREATE_KEY, imported)
 
-    def _end_faults_of_single_node(self) -> None:
+    def _resume_or_start_single_node(self) -> None:
         if self._paused:
             self.resume(0)
         if not self._nodes[0].is_running():
@@ -444,7 +456,7 @@ class Cluster:
             raise ValueError(f"no node {index!r}: the nodes are numbered 0 to {self._count - 1}")
         return self._nodes[index]
 
-    def _fault_target(self, index: int, action: str) -> Node:
+    def _running_node_for_fault(self, index: int, action: str) -> Node:
         _require_linux("fault injection")
         node = self._node(index)
         if not node.is_running():
@@ -477,7 +489,10 @@ def poll_intervals_s() -> Iterator[float]:
 
 
 def _as_variables(settings: Mapping[str, object]) -> dict[str, str]:
-    """Turn settings into SOS_* variables. The node checks their names and values."""
+    """Turn settings into SOS_* variables. The node checks their names and values.
+
+    Raises: ValueError for a setting that ``Cluster`` chooses, or a value that is no scalar.
+    """
     variables = {}
     for key, value in settings.items():
         name = str(key).removeprefix("--").lower().replace("_", "-")

@@ -56,7 +56,7 @@ def borrow_keeper() -> Iterator[Keeper]:
         yield keeper
     finally:
         if os.getpid() == owner:
-            _save_spare(keeper)
+            _end_cluster_and_save(keeper)
 
 
 def _take_spare() -> Keeper | None:
@@ -67,7 +67,11 @@ def _take_spare() -> Keeper | None:
     return None
 
 
-def _save_spare(keeper: Keeper) -> None:
+def _end_cluster_and_save(keeper: Keeper) -> None:
+    """End the keeper's cluster, and save the keeper as the spare.
+
+    The keeper is closed instead if the request fails, or if there is a spare already.
+    """
     with ExitStack() as unless_saved, suppress(ClusterError):
         unless_saved.callback(keeper.close)
         keeper.request("end_cluster")
@@ -82,6 +86,7 @@ def _close_spare() -> None:
 
 
 def inherited_variables() -> dict[str, str]:
+    """Return the few environment variables that keepers and nodes inherit from the tests."""
     return {name: os.environ[name] for name in _INHERITED if name in os.environ}
 
 

@@ -1,8 +1,9 @@
 """The keeper: the process that owns a test cluster's directory, nodes and proxies.
 
 The keeper outlives the tests. When they close the cluster or die, even by SIGKILL, it kills the
-nodes and removes the directory. As their parent, it also frees the nodes from the thread that
-created the cluster, and the proxies from the tests' interpreter lock and mocks.
+nodes and removes the directory. The nodes are its children, so they do not depend on the thread
+that created the cluster. It also runs the proxies, so the tests' interpreter lock and mocks do not
+affect them.
 
 It imports the server once and forks each node, so it must stay single-threaded. It serves one
 cluster after another, and applies their settings only in the forks.
@@ -116,9 +117,12 @@ class Operations:
     def reap(self) -> None:
         """Reap exited supervisors, and the orphans that they left."""
         with suppress(ChildProcessError):
-            while (child := os.waitpid(-1, os.WNOHANG))[0]:
-                if child[0] in self._exit_codes:
-                    self._exit_codes[child[0]] = os.waitstatus_to_exitcode(child[1])
+            while True:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+                if not pid:
+                    return
+                if pid in self._exit_codes:
+                    self._exit_codes[pid] = os.waitstatus_to_exitcode(status)
 
     def end_cluster(self) -> None:
         """Release the cluster's processes, files, ports and connections."""

@@ -56,6 +56,7 @@ class LocalKeeper:
         self._working_directory = path
 
     def create_directory(self, parent: str) -> str:
+        """Create the cluster's directory, and start the process that removes it in the end."""
         directory = tempfile.mkdtemp(prefix="sos-testing-", dir=parent)
         command = [sys.executable, "-S", "-c", _CLEANER, directory]
         self._cleaner = start_detached(command, inherited_variables(), stdin=subprocess.PIPE)

@@ -90,7 +90,10 @@ class Node:
         signal_tree(self.process.pid, number)
 
     def kill(self) -> None:
-        """SIGKILL the supervisor, and wait until its children have exited with it."""
+        """SIGKILL the supervisor, and wait until its children have exited with it.
+
+        This sets ``process`` to None. Raises: ClusterError if a child does not exit in time.
+        """
         assert self.process is not None
         children = child_pids(self.process.pid) if can_supervise() else []
         self.process.kill()

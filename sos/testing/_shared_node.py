@@ -48,6 +48,8 @@ class SharedNode:
 
         Imports and fixtures of a wider scope then use the node between tests. So a test's buckets
         are removed when it ends, and no longer before the next test.
+
+        The first call deletes the buckets that earlier tests have left, unless a test is running.
         """
         if not (self._keeps_outside_buckets or self._is_in_test):
             self._empty()
@@ -71,7 +73,7 @@ class SharedNode:
 
     def _bucket_names(self) -> set[str]:
         """List the buckets, despite any fault that a test has left behind."""
-        self.cluster._end_faults_of_single_node()  # noqa: SLF001 - private to this package
+        self.cluster._resume_or_start_single_node()  # noqa: SLF001 - private to this package
         try:
             listing = self._s3.list_buckets()
         except BotoCoreError:
@@ -81,7 +83,11 @@ class SharedNode:
         return {bucket["Name"] for bucket in listing["Buckets"]}
 
     def _remove_all_but(self, kept: set[str]) -> None:
-        """Remove the other buckets. Only a node without ``kept`` buckets may be replaced."""
+        """Delete all buckets except ``kept``.
+
+        If a deletion fails, the node is replaced by an empty one. That would lose the ``kept``
+        buckets, so the test fails instead if there are any.
+        """
         problems = []
         for name in self._bucket_names() - kept:
             try:
@@ -110,13 +116,15 @@ class SharedNode:
             self.cluster._replace_single_node()  # noqa: SLF001 - private to this package
 
     def _remove_bucket(self, name: str) -> None:
-        """Remove one page of uploads and versions, and then the bucket.
+        """Remove the bucket's policy and one page of uploads and versions, and then the bucket.
 
-        The last step fails if versions are locked, or if there are more than a page of them, when
-        replacing the node is faster anyway.
+        If S3 refuses to delete the bucket, the admin API forces the deletion.
+
+        Raises: ClusterError if a version is locked, and ClientError if there is more than a page
+        of versions. The caller then replaces the node, which is faster than deleting many pages.
         """
         s3 = self._s3
-        with suppress(ClientError):  # A policy that stays may still allow the rest.
+        with suppress(ClientError):  # The next steps may succeed even if the policy stays.
             s3.delete_bucket_policy(Bucket=name)
         for upload in s3.list_multipart_uploads(Bucket=name).get("Uploads", []):
             s3.abort_multipart_upload(Bucket=name, Key=upload["Key"], UploadId=upload["UploadId"])

@@ -62,6 +62,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    """Refuse a run that requests the redirection but has loaded this plugin too late for it."""
     if _is_redirect_requested(config, config.option) and not _redirection(config):
         raise pytest.UsageError(
             "sos_redirect cannot precede conftest.py, which loads the plugin: "
@@ -74,6 +75,7 @@ def _redirection(config: pytest.Config) -> _Redirection | None:
 
 
 def _is_redirect_requested(config: pytest.Config, options: object) -> bool:
+    """Whether the flag or the ini setting is on. Raises: UsageError for an invalid setting."""
     try:
         return bool(getattr(options, "sos_redirect", False) or config.getini("sos_redirect"))
     except (TypeError, ValueError) as error:
@@ -81,6 +83,7 @@ def _is_redirect_requested(config: pytest.Config, options: object) -> bool:
 
 
 def _new_cluster(config: pytest.Config, nodes: int) -> Cluster:
+    """Return a cluster with ``sos_settings``, not yet started. Raises: UsageError."""
     from sos.testing._cluster import Cluster
 
     settings = {}
@@ -96,6 +99,7 @@ def _new_cluster(config: pytest.Config, nodes: int) -> Cluster:
 
 
 def _start_shared_node(config: pytest.Config, resources: ExitStack) -> SharedNode:
+    """Start a node that runs until ``resources`` is closed. Raises: UsageError, ClusterError."""
     from sos.testing._clients import BOTO3_ADVICE, has_boto3
 
     if not has_boto3():
