@@ -19,7 +19,7 @@ from sos.s3.auth.signer import Credentials
 
 
 class AdminClient:
-    """The core authenticates and audits a user's requests like those of the command line."""
+    """A client of the core, which authenticates and audits a user's requests like the CLI's."""
 
     def __init__(self, send: RequestHandler) -> None:
         self._send = send
@@ -86,6 +86,11 @@ class AdminClient:
         return replace(response, body=plaintext, content_type="application/json")
 
     async def _exchange(self, request: Request) -> Response:
+        """Send a request to the core, and return its response of any status.
+
+        Raises: NodeUnavailable if the connection fails during a GET. For other methods, it raises
+        ConsoleError 502, because the request may have been applied.
+        """
         try:
             return await self._send(request)
         except ConnectionError as error:

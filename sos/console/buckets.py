@@ -174,8 +174,8 @@ class BucketRoutes:
         """Return the part of the core's ``row`` that the login could find out through S3."""
         may_count = await self._may_read(call, row["name"], _LISTING)
         has_history = any(row[field] for field in _HISTORY_FIELDS)
-        hides_history = not (has_history and await self._may_read(call, row["name"], _SNAPSHOTS))
-        if hides_history:
+        shows_history = has_history and await self._may_read(call, row["name"], _SNAPSHOTS)
+        if not shows_history:
             row = {field: row[field] for field in row if field not in _HISTORY_FIELDS}
         if call.session.is_plain_key:
             return row if may_count else {}
@@ -187,12 +187,12 @@ class BucketRoutes:
         fields = [field for field, needed in settings.items() if readable.issuperset(needed)]
         if may_count:
             fields += _USAGE_FIELDS
-        if not hides_history:
+        if shows_history:
             fields += _HISTORY_FIELDS
         return {field: row[field] for field in fields}
 
     async def _may_read(self, call: Call, bucket: str, query: Query) -> bool:
-        """Whether S3 lets the login read a setting. A 404 means that it is readable but not set."""
+        """Whether S3 lets the login read a setting of an existing bucket, even an unset one."""
         request = S3Request(bucket=bucket, query=query, headers={UNCOUNTED_HEADER: "1"})
         reply = await self._s3.fetch(call.caller, request)
         return reply.status in (200, 404) and reply.text("Code") != "NoSuchBucket"
@@ -208,6 +208,7 @@ class _S3Access:
         self.slowdown = Slowdown()  # The console's process measures no waits.
 
     async def read(self) -> publishing.Access:
+        """Read the policy and the public access block, and record their digest for ``write``."""
         policy = await self._document(_POLICY)
         document = await self._document(_BLOCK)
         block = OPEN if document is None else block_of(parse_block(document))
@@ -216,6 +217,7 @@ class _S3Access:
         return publishing.Access(stored, block)
 
     async def write(self, setting: BucketSetting, document: bytes | None) -> bool:
+        """Store or delete a setting. Return False if the access has changed since ``read``."""
         is_policy = setting is BucketSetting.POLICY
         stored = document or b""
         request = S3Request(

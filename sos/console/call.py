@@ -19,7 +19,7 @@ from sos.s3.auth.signer import Credentials
 
 Body = TypeVar("Body")
 
-SILENCE_S_MAX: Final = 30.0  # for which a browser may neither send nor receive during a transfer
+SILENCE_S_MAX: Final = 30.0  # How long a transfer to or from a browser may stall.
 _JSON_BYTES_MAX: Final = 64 * KIB
 _DOCUMENT_S_MAX: Final = 10.0
 
@@ -80,7 +80,7 @@ async def read_body(raw: web.BaseRequest, bytes_max: int) -> bytes:
 
 
 def body_length(raw: web.BaseRequest) -> int:
-    """Raises: ConsoleError, for a chunked body."""
+    """Return the Content-Length, or 0 without one. Raises: ConsoleError for a chunked body."""
     if "Transfer-Encoding" in raw.headers:
         raise ConsoleError(411, "The request needs a Content-Length header.")
     return raw.content_length or 0

@@ -107,7 +107,10 @@ class Logins:
         return session
 
     async def check_key(self, call: Call) -> None:
-        """End the login if its key is no longer valid. Raises: NotSignedIn, NodeUnavailable."""
+        """End the login if its key is invalid, or an administrator has ended the user's sessions.
+
+        Raises: NotSignedIn in both cases, and NodeUnavailable.
+        """
         await self._check_key(call, RESPONSE_S_MAX)
 
     async def check_key_if_available(self, call: Call) -> None:
@@ -121,9 +124,13 @@ class Logins:
             self._is_available = False
 
     async def profile(self, call: Call) -> Profile:
-        """Describe the login. Check its key first, which updates the node's catalog.
+        """Fetch the login's profile from the core, and update the session from it.
 
-        Raises: ConsoleError.
+        The core reads this node's catalog, which may be stale. The caller should therefore check
+        the key first, because that check waits until the catalog is current.
+
+        Raises: ConsoleError. If an administrator has ended the user's sessions, this ends the
+        login and raises NotSignedIn.
         """
         answer = await self._admin.ask_core("GET", console_calls.PROFILE, call.login)
         profile = msgspec.convert(answer, Profile)
@@ -136,15 +143,16 @@ class Logins:
         return profile
 
     async def has(self, call: Call, action: Admin) -> bool:
-        """Whether the login has an administrative action. Raises: ConsoleError."""
+        """Whether the login may perform ``action``. This calls ``profile``, with its errors."""
         return action in (await self.profile(call)).admin_actions
 
     async def _check_key(self, call: Call, timeout_s: float) -> None:
         if not await self._is_valid(call.caller, timeout_s):
             self._sessions.end(call.session)
             raise NotSignedIn("The login's credentials were revoked or replaced, or have expired.")
-        if call.session.sessions_ended_ms is not None:
-            await self.profile(call)
+        is_user_key = call.session.sessions_ended_ms is not None
+        if is_user_key:
+            await self.profile(call)  # This ends a login that an administrator has ended.
 
     async def _may_sign_in(self, caller: Caller) -> bool:
         credentials = caller.credentials
@@ -159,7 +167,7 @@ class Logins:
             return True  # The operator needs the cluster page most when there is no majority.
 
     async def _is_valid(self, caller: Caller, timeout_s: float) -> bool:
-        """Raises: NodeUnavailable."""
+        """Whether the cluster accepts the caller's key. Raises: NodeUnavailable."""
         reply = await self._s3.fetch(caller, _KEY_CHECK, timeout_s=timeout_s)
         if reply.status >= 500:
             raise NodeUnavailable(f"This node cannot check the key now. {reply.text('Message')}")
@@ -177,7 +185,8 @@ def require_privacy(browser: Browser) -> None:
 
 
 def cookie_of(raw: web.BaseRequest, browser: Browser, *, name: str = _COOKIE) -> str:
-    """Return a cookie's value. aiohttp's parser would also find a name inside another cookie."""
+    """Return a cookie's value, or an empty string."""
+    # aiohttp's parser would also find the name inside another cookie.
     pairs = ";".join(raw.headers.getall("Cookie", ())).split(";")
     cookies = dict(pair.strip(" ").split("=", 1) for pair in pairs if "=" in pair)
     return cookies.get(_cookie_name(name, browser), "")
@@ -199,10 +208,12 @@ def set_cookie(
 
 
 def _cookie_name(name: str, browser: Browser) -> str:
-    """The ports of a host share their cookies, and each port may be another node.
+    """Return ``name`` with the port as a suffix and, over HTTPS, the prefix ``__Http-``.
 
-    With the prefix, which needs HTTPS, a browser refuses the cookie from a script. A website or a
-    stored page on the same host therefore cannot put a visitor into its owner's session.
+    The ports of a host share their cookies, and each port may be another node.
+
+    With the prefix, a browser refuses the cookie from a script. A website or a stored page on the
+    same host therefore cannot put a visitor into its owner's session.
     """
     prefix = "__Http-" if browser.scheme == "https" else ""
     return f"{prefix}{name}_{browser.port}"

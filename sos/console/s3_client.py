@@ -83,7 +83,7 @@ class _PrivateConnector(aiohttp.BaseConnector):
 
 
 class S3Client:
-    """Bucket policies see the browser's address and scheme in the requests of this client."""
+    """An S3 client that forwards the browser's address and scheme, for bucket policies."""
 
     def __init__(self, address: PrivateAddress, signer: Signer, clock: Clock) -> None:
         self._signer = signer

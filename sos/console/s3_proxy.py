@@ -108,7 +108,7 @@ class S3Proxy:
         query = dict(request.query)
         starts_upload = request.method == "POST" and "uploads" in query
         if starts_upload:
-            self._uploads.check_room(call.session)
+            self._uploads.check_upload_limit(call.session)
         async with self._s3.open(call.caller, request) as upstream:
             reply = S3Reply(status=upstream.status, body=await upstream.read())
         if starts_upload and (upload_id := reply.text("UploadId")):
@@ -126,7 +126,7 @@ class S3Proxy:
 
 
 async def _parse_request(raw: web.BaseRequest) -> S3Request:
-    """Raises: ConsoleError."""
+    """Return the S3 request that the browser's request describes. Raises: ConsoleError."""
     bucket = raw.query.get("bucket", "")
     key = raw.query.get("key", "")
     if key and not bucket:
@@ -172,7 +172,10 @@ def _response_headers(upstream: aiohttp.ClientResponse, key: str) -> dict[str, s
 
 
 def _preview_headers(start: bytes, key: str, stored_type: str) -> dict[str, str]:
-    """Raises: ConsoleError, if the object is neither an image nor a PDF."""
+    """Return the headers for previewing an object whose first bytes are ``start``.
+
+    Raises: ConsoleError, if the object is neither an image nor a PDF.
+    """
     for content_type, signature in _SIGNATURES.items():
         if re.match(signature, start, re.DOTALL):
             headers = {"Content-Type": content_type}

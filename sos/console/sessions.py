@@ -35,7 +35,9 @@ class Session:
     started_s: float
     used_s: float
     is_plain_key: bool = False  # known to be a key that no identity policy can ever restrict
-    sessions_ended_ms: int | None = None  # of the user whose key this is, as of the sign-in
+    # When an administrator had last ended the user's sessions, as of the sign-in. It is 0 for
+    # never, and None for a key that belongs to no user.
+    sessions_ended_ms: int | None = None
     id: str = field(default_factory=_new_token, repr=False)
     csrf_token: str = field(default_factory=_new_token, repr=False)
 
@@ -89,13 +91,15 @@ class SignInLimit:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._full_at_s: dict[str, float] = {}  # least recently seen first
+        # When each client's bucket is full again. The least recently seen client comes first.
+        self._full_at_s: dict[str, float] = {}
 
     def take(self, address: str) -> None:
         """Count an attempt. Raises: ConsoleError, if the client has no token left."""
         client = _client_of(address)
         now_s = self._clock.monotonic()
-        full_at_s = self._full_at_s[client] = max(self._full_at_s.pop(client, now_s), now_s)
+        full_at_s = max(self._full_at_s.pop(client, now_s), now_s)
+        self._full_at_s[client] = full_at_s  # Inserting it again moves the client to the end.
         wait_s = math.ceil(full_at_s - now_s - (SIGN_IN_BURST - 1) * SIGN_IN_INTERVAL_S)
         if wait_s > 0:
             raise ConsoleError(
@@ -114,7 +118,7 @@ class SignInLimit:
 
 
 def _client_of(address: str) -> str:
-    """An IPv6 host can choose any address in its /64 network, so the network is the client."""
+    """Return an IPv4 address itself, or an IPv6 address's /64, within which a host can choose."""
     if ":" not in address or "." in address:
         return address
     return str(ip_network((address.partition("%")[0], 64), strict=False))

@@ -45,7 +45,10 @@ class Sharing:
         self._clock = clock
 
     async def presign(self, call: Call) -> web.StreamResponse:
-        """Return a link to an object that the session's key can read. It ends with the key."""
+        """Return a presigned link to an object that the session's key can read.
+
+        The link's lifetime is shortened if the key expires earlier.
+        """
         link = await read_json(call.raw, _Link)
         query = [("versionId", link.version_id)] if link.version_id else []
         request = S3Request(method="HEAD", bucket=link.bucket, key=link.key, query=query)

@@ -82,8 +82,8 @@ class UploadTracker:
             uploader.running_requests -= 1
             uploader.active_s = self._clock.monotonic()
 
-    def check_room(self, session: Session) -> None:
-        """Raises: ConsoleError, if the session may not start another upload."""
+    def check_upload_limit(self, session: Session) -> None:
+        """Raise ConsoleError if the session may not start another upload."""
         if len(self._uploaders[session].uploads) >= SESSION_UPLOADS_MAX:
             raise ConsoleError(429, f"A login may have {SESSION_UPLOADS_MAX} unfinished uploads.")
 

@@ -49,7 +49,8 @@ class _Selection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     prefixes: _Names = []
 
     @property
-    def file_name(self) -> str:
+    def archive_path(self) -> str:
+        """A path such as ``bucket/folder.zip``, whose last segment names the downloaded file."""
         only_prefix = self.prefixes[0] if len(self.prefixes) == 1 and not self.keys else ""
         return f"{self.bucket}/{self.folder}{only_prefix}".rstrip("/") + ".zip"
 
@@ -118,7 +119,7 @@ class ZipDownloads:
         return respond_json({})
 
     async def send(self, call: Call) -> web.StreamResponse:
-        """Stream the archive. After a failure, neither the archive nor the response has an end."""
+        """Stream the archive. A failure leaves the archive invalid, and aborts the connection."""
         download = self._find(call)
         selection = download.selection
         download.selection = None
@@ -127,7 +128,7 @@ class ZipDownloads:
         download.progress.state = "sending"
         response = web.StreamResponse(headers=SECURITY_HEADERS)
         response.content_type = "application/zip"
-        response.headers["Content-Disposition"] = disposition("attachment", selection.file_name)
+        response.headers["Content-Disposition"] = disposition("attachment", selection.archive_path)
 
         async def write(data: bytes) -> None:
             async with asyncio.timeout(SILENCE_S_MAX):
@@ -142,7 +143,7 @@ class ZipDownloads:
         except (OSError, sqlite3.Error) as error:
             download.fail(f"The node cannot write to its data directory: {error}")
         finally:
-            download.fail("The download was interrupted.")
+            download.fail("The download was interrupted.")  # No effect if it has ended already.
             if download.progress.error and call.raw.transport is not None:
                 call.raw.transport.abort()
         return response
@@ -168,6 +169,10 @@ class ZipDownloads:
     async def _write_archive(
         self, call: Call, selection: _Selection, download: _Download, archive: ZipWriter
     ) -> None:
+        """Write the selected objects, and mark the download as done.
+
+        After a ConsoleError, this marks the download as failed and invalidates the archive.
+        """
         progress = download.progress
         try:
             async for key in self._keys(call, selection):
@@ -205,14 +210,18 @@ class ZipDownloads:
 
     @asynccontextmanager
     async def _read(self, call: Call, request: S3Request) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Provide a successful response, and wait out an election. Raises: ConsoleError."""
+        """Provide a successful response. A 503 is retried, so that an election can finish.
+
+        Raises: ConsoleError, or ConnectionResetError if the browser has disconnected.
+        """
         try:
             for delay_s in (*_RETRY_DELAYS_S, 0.0):
                 async with self._s3.open(call.caller, request) as response:
                     if response.status == 200:
                         yield response
                         return
-                    if response.status != 503 or not delay_s:
+                    is_last_attempt = not delay_s
+                    if response.status != 503 or is_last_attempt:
                         S3Reply(status=response.status, body=await response.read()).checked()
                 await asyncio.sleep(delay_s)
         except ConsoleError as error:
