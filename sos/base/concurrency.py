@@ -59,7 +59,8 @@ def batches(
 class SerialTask:
     """Runs work in the background, one run at a time. A new request replaces one that still waits.
 
-    An error of the work goes to the event loop's exception handler.
+    An error of the work goes to the event loop's exception handler. A request that was waiting
+    behind the failed run is dropped.
     """
 
     def __init__(self) -> None:
@@ -74,10 +75,14 @@ class SerialTask:
         self._waiting = work
         if not self.is_running:
             self._task = asyncio.create_task(self._run())
+            # ``result`` raises the work's error, which the loop passes to its exception handler.
             self._task.add_done_callback(lambda task: task.cancelled() or task.result())
 
     async def wait(self) -> None:
-        """Wait until no work is left. Cancelling the caller does not cancel the work."""
+        """Wait until no work is left, or raise the error of the last run if it has failed.
+
+        Cancelling the caller does not cancel the work.
+        """
         if self._task is not None:
             await asyncio.shield(self._task)
 
@@ -108,6 +113,10 @@ class Batcher(Generic[_Item, _Result]):
                 worker.cancel()
 
     def submit(self, item: _Item) -> asyncio.Future[_Result]:
+        """Queue an item, and return the future of its result.
+
+        The future completes only while ``serving`` is active, and never if its batch fails.
+        """
         result: asyncio.Future[_Result] = asyncio.get_running_loop().create_future()
         self._queue.put_nowait((item, result))
         return result

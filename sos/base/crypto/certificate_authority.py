@@ -40,7 +40,7 @@ class CertifiedKey(NamedTuple):
 
     @classmethod
     def parse(cls, pem: bytes, path: str) -> CertifiedKey:
-        """Raises: ValueError that names ``path``."""
+        """Parse a certificate and its matching EC key. Raises: ValueError that names ``path``."""
         with suppress(ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion):
             certificate = x509.load_pem_x509_certificate(pem)
             key = serialization.load_pem_private_key(pem, None)

@@ -62,7 +62,7 @@ class MasterKey:
         return WrappedKey(self.key_id, self._siv.encrypt(plaintext, None))
 
     def unwrap(self, ciphertext: bytes) -> bytes:
-        """Raises: MasterKeyUnavailable."""
+        """Decrypt a key that ``wrap`` has encrypted. Raises: MasterKeyUnavailable."""
         try:
             return self._siv.decrypt(ciphertext, None)
         except InvalidTag as error:

@@ -37,7 +37,7 @@ def has_header(data: bytes) -> bool:
 
 
 def decrypt(payload: bytes, secret: str) -> bytes:
-    """Raises: ValueError."""
+    """Decrypt a whole payload, including its header. Raises: ValueError."""
     if not has_header(payload):
         raise ValueError("the body is not encrypted as MinIO's clients do it")
     header = payload[:_HEADER_BYTES]

@@ -214,16 +214,19 @@ class RateLimitedLog:
         self._muted_at = -_REPEAT_INTERVAL_S
 
     def warning(self, event: str, kind: str, /, **fields: object) -> None:
+        """Log a warning, unless one of this event and kind was logged in the last minute.
+
+        After ``_KINDS_MAX`` warnings in a minute, further kinds are dropped too, and one
+        ``log.muted`` per minute reports that.
+        """
         now = self._clock.monotonic()
         if now - self._written.get((event, kind), -_REPEAT_INTERVAL_S) < _REPEAT_INTERVAL_S:
             return
         self._written.pop((event, kind), None)
         if len(self._written) >= _KINDS_MAX:
-            oldest, at = next(iter(self._written.items()))
-            if now - at < _REPEAT_INTERVAL_S:
-                if (
-                    now - self._muted_at >= _REPEAT_INTERVAL_S
-                ):  # A remote party is generating new kinds.
+            oldest, oldest_at = next(iter(self._written.items()))
+            if now - oldest_at < _REPEAT_INTERVAL_S:  # A remote party is generating new kinds.
+                if now - self._muted_at >= _REPEAT_INTERVAL_S:
                     self._muted_at = now
                     log.warning("log.muted", like=event, why="too many kinds within a minute")
                 return
@@ -254,6 +257,7 @@ def make_lossy() -> None:
 
 
 def _lossy(stream: TextIO) -> TextIO:
+    """Return a stream on the same descriptor that ignores write errors, where possible."""
     if not isinstance(getattr(stream.buffer, "raw", stream.buffer), io.FileIO):
         return stream  # A Windows console takes text, and would garble UTF-8 bytes.
     file = _LossyFile(stream.fileno(), "w", closefd=False)

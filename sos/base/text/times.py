@@ -21,13 +21,14 @@ _ISO: Final = re.compile(
 )
 
 
-def is_iso_time(text: str) -> bool:
+def has_iso_time_form(text: str) -> bool:
+    """Whether ``text`` has an accepted form. Ranges are not checked, so "2027-13-45" passes."""
     return _ISO.fullmatch(text) is not None
 
 
 def parse_iso_time(text: str) -> datetime:
     """Parse an ISO 8601 date, with an optional time and offset. Raises: ValueError."""
-    if not is_iso_time(text):
+    if not has_iso_time_form(text):
         raise ValueError("expected a time such as 2027-01-05T14:30:00Z")
     return datetime.fromisoformat(text)
 

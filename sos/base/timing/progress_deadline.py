@@ -21,7 +21,8 @@ _UNSEEN: Final = object()
 class ProgressDeadline:
     """Expires ``stall_s`` after its creation or the last change of the position.
 
-    ``total_s`` is only for work of a fixed size for which others wait.
+    ``total_s`` limits the whole duration, even with progress. Use it only for work of a fixed size
+    that blocks other work.
     """
 
     def __init__(self, now_s: float, stall_s: float = STALL_S_MAX, *, total_s: float = inf) -> None:
@@ -31,7 +32,7 @@ class ProgressDeadline:
         self._position = _UNSEEN
 
     def left_s(self, now_s: float, position: object) -> float:
-        """Record the position, and return the time left. The first position is no progress."""
+        """Record the position, and return the time left. The first call only sets a baseline."""
         if self._position is not _UNSEEN and position != self._position:
             self._progressed_s = now_s
         self._position = position

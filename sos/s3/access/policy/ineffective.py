@@ -13,7 +13,7 @@ from functools import cache
 from typing import Any, Final
 
 from sos.base.names.snapshot_names import is_alias
-from sos.base.text.times import is_iso_time
+from sos.base.text.times import has_iso_time_form
 from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX, KEYS, Kind
 from sos.s3.access.actions import BUCKET, OBJECT, Permission
 from sos.s3.access.policy.conditions import Condition
@@ -120,7 +120,7 @@ def _ambiguous_time(policy: Policy) -> str | None:
         if "Date" in condition.operator
         for text in condition.values
     ):
-        if not _EPOCH_SECONDS.fullmatch(text) and (text.isdigit() or not is_iso_time(text)):
+        if not _EPOCH_SECONDS.fullmatch(text) and (text.isdigit() or not has_iso_time_form(text)):
             return f"The time {text!r} is ambiguous. Use the form 2027-01-05T14:30:00Z."
     return None
 
