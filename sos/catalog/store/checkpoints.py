@@ -155,7 +155,10 @@ class Checkpoints:
             self._written_bytes += _COMMIT_BYTES + size_bytes
 
     def take(self) -> None:
-        """Make all commits so far durable. After a failure, every later call fails too."""
+        """Make all commits so far durable. After a failure, every later call fails too.
+
+        Once the file is closed, this makes nothing durable.
+        """
         with self._taking:
             if self._failure is not None:
                 raise self._failure  # A second sync would succeed without the lost pages.
@@ -188,14 +191,17 @@ class Checkpoints:
         self._synced_bytes = written_bytes
 
     def finish(self) -> None:
-        """Leave a durable file without a record. Only the writer may call this."""
+        """Make the file durable, erase its record, and close it. Only the writer may call this."""
         self.take()
         assert not self.unsynced_bytes, "the record is erased while commits are unsynced"
         _erase(self._file.fileno())
         self.abandon()
 
     def abandon(self) -> None:
-        """Release the pins. If a record remains, ``roll_back`` must precede the next commit."""
+        """Release the pins and close the file, without a sync.
+
+        If a record remains, ``roll_back`` must precede the next commit.
+        """
         with self._taking:
             while self._pins:
                 self._pins.pop().abort()

@@ -147,7 +147,10 @@ class FileJournal:
         self._stop = idx + 1
 
     def clear(self) -> None:
-        """Drop every entry. The old log stays on disk until the first new entry is written."""
+        """Wait for the queued jobs, and drop every entry.
+
+        The old log stays on disk until the first new entry is written.
+        """
         self._finish_jobs()
         self._fetched.clear()
         self._store.restart(self._store.first)
@@ -172,7 +175,7 @@ class FileJournal:
         if not self._runner.is_busy:
             self._apply_cut()
         for index in range(max(stop, self._recent_from), self._stop):
-            self._forget_recent(index)
+            self._evict_entry(index)
         self._recent_from = min(self._recent_from, stop)
         self._stop = stop
         self._last_entry = self[entryFrom - 1]
@@ -299,7 +302,9 @@ class FileJournal:
     def start_sync(self) -> None:
         """Continue the queue, and add the unsynced changes to it. Raises as ``sync`` does."""
         self._run_jobs()
-        if self.synced_index < self._stop - 1 or self._cut_at or self._store.must_truncate:
+        has_unsynced_entries = self.synced_index < self._stop - 1
+        has_unsynced_truncation = self._cut_at or self._store.must_truncate
+        if has_unsynced_entries or has_unsynced_truncation:
             self._enqueue("write", self._write)
 
     def sync(self) -> None:
@@ -366,7 +371,10 @@ class FileJournal:
         return self._store.removed_path()
 
     def close(self) -> None:
-        """Close the files. Unsynced entries are lost."""
+        """Finish the queued jobs, write the progress hint, and close the files.
+
+        Entries whose sync was never started are lost.
+        """
         self.onOneSecondTimer()
         self._finish_jobs()
         self._progress_file.close()
@@ -374,6 +382,7 @@ class FileJournal:
 
     # --- the queue --------------------------------------------------------------------------------
     def _enqueue(self, kind: object, job: Callable[[], Steps[None]]) -> None:
+        """Queue a job in place of a waiting job of the same kind. An idle queue starts at once."""
         self._jobs[kind] = job
         if not self._runner.is_busy:
             self._run_jobs()
@@ -409,7 +418,7 @@ class FileJournal:
         finally:
             self._count_unsynced()
         while self._recent_bytes > self._cache_bytes_max and self._recent_from <= self.synced_index:
-            self._forget_recent(self._recent_from)
+            self._evict_entry(self._recent_from)
             self._recent_from += 1
 
     def _drop_before(self, stop: int) -> Steps[None]:
@@ -424,7 +433,7 @@ class FileJournal:
         if dropped:
             self._first_entry = None
             for index in range(self._recent_from, store.first):
-                self._forget_recent(index)
+                self._evict_entry(index)
             self._recent_from = max(self._recent_from, store.first)
         yield from store.unlink(dropped)
 
@@ -500,7 +509,7 @@ class FileJournal:
                 return max(index, first + 1)
         return stop
 
-    def _forget_recent(self, index: int) -> None:
+    def _evict_entry(self, index: int) -> None:
         self._recent_bytes -= len(self._recent.pop(index)[0]) + _CACHED_OVERHEAD_BYTES
 
 

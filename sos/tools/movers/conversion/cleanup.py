@@ -116,7 +116,8 @@ class Cleanup:
     def _check_drives(self) -> None:
         """Record MinIO's absent drives, and refuse to start if a present drive is not writable.
 
-        This runs before the first deletion, while MinIO can still start on the volume.
+        This runs before the first deletion, while MinIO can still start on the volume. A dry run
+        only warns.
         """
         sources = self._request.sources
         minio_drives = [path for path in sources if os.path.lexists(Path(path, SYSTEM_BUCKET))]
@@ -135,6 +136,10 @@ class Cleanup:
             raise SosError(f"nothing was deleted: {'; '.join(problems)}. {_CONTINUE}")
 
     def _clean(self) -> None:
+        """Lock the store's drives, wait until MinIO has certainly stopped, verify, and delete.
+
+        ``.minio.sys`` is deleted only if the store has all settings, and no kept key needs it.
+        """
         drives = [Path(path) for path in self._request.sources]
         with state.exclusive(self._store.volumes), temporary_files(), closing(self._manifest):
             self._watch.wait_for_silence()
@@ -176,6 +181,9 @@ class Cleanup:
         """Load or build the manifest, and check that the store can read its copies.
 
         Return whether the store also has all of MinIO's settings and identities.
+
+        Without a manifest from the conversion, this first records the conversion in the running
+        store, which may raise its feature level.
         """
         store = self._store
         has_manifest = self._load_manifest(state.MANIFEST_PREFIX + store.cluster_id)
@@ -208,7 +216,8 @@ class Cleanup:
         """Build a manifest by comparing every byte. Return whether all settings were carried.
 
         The manifest is saved before the first deletion. An interrupted cleanup can leave a key
-        without some of its files, and the next cleanup could not compare that key again.
+        without some of its files, and the next cleanup could not compare that key again. If
+        MinIO's volume can no longer be opened, only the saved manifest is used.
         """
         name = _COMPARED_PREFIX + self._store.cluster_id
         was_compared = self._load_manifest(name)
@@ -239,6 +248,10 @@ class Cleanup:
 
     # --- the buckets ------------------------------------------------------------------------------
     def _clean_buckets(self, drive: Path, meter: Meter) -> None:
+        """Delete the manifest's keys and folders on one drive, and report the other files.
+
+        Raises: StartRefused as soon as MinIO is seen to write to a drive.
+        """
         meter.begin(f"cleaning {drive}", unit="entries")
         for item in walk_data(drive):
             meter.advance(count=1)
@@ -254,7 +267,11 @@ class Cleanup:
                     self._remove_folder(drive, path)
 
     def _clean_key(self, drive: Path, key: KeyFiles) -> None:
-        """Delete a key's files on one drive if the manifest lists every version in them."""
+        """Delete a key's files on one drive if the manifest lists every version in them.
+
+        Otherwise the files are reported as kept. If MinIO could still serve a version that the
+        manifest lacks, ``.minio.sys`` is kept too.
+        """
         # The list of versions is empty if the key's metadata is unreadable. Such a key is kept.
         is_carried = bool(key.versions) and self._has_all_versions(key.bucket, key.versions)
         if is_carried:
@@ -282,6 +299,7 @@ class Cleanup:
 
         MinIO serves what the drives of an erasure set agree on. If all of that was carried, this
         drive's differing files are left over from a missed write or deletion, or are damaged.
+        The answer is False if the volume or the key cannot be read.
         """
         if self._source is None:
             return False
@@ -319,6 +337,7 @@ class Cleanup:
                 self._remove_folder(drive, bucket)
 
     def _keep_system(self, drives: list[Path]) -> None:
+        """Report ``.minio.sys`` as kept, and save the digests of what remains of the volume."""
         reason = "MinIO needs it to read the objects, uploads or settings that were not carried"
         for drive in drives:
             if os.path.lexists(drive / SYSTEM_BUCKET):
@@ -337,6 +356,7 @@ class Cleanup:
         self._on_kept(path, reason)
 
     def _remove_file(self, drive: Path, path: str) -> None:
+        """Delete and count a regular file, and skip anything else. A dry run only counts."""
         with _removing(drive / path), parent_below(drive, path) as (folder, name):
             status = os.stat(name, dir_fd=folder, follow_symlinks=False)
             if not stat.S_ISREG(status.st_mode):

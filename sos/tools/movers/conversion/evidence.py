@@ -49,7 +49,7 @@ def check_running_store(store: RunningStore, cluster_id: str) -> None:
     """Raise SosError if the store knows of an object that it cannot read.
 
     A node that has just started has not counted its unreadable blobs yet. This waits for the counts
-    as long as the node makes progress.
+    as long as the node makes progress. A stall, or a node of another cluster, raises SosError too.
     """
     deadline = ProgressDeadline(time.monotonic(), _STALL_S_MAX)
     position: object = None
@@ -93,6 +93,7 @@ async def _read_copy(
     slots: asyncio.Semaphore,
     meter: Meter,
 ) -> None:
+    """Read one version, and release a slot. Raises: SosError if it is unreadable but listed."""
     try:
         await ingest.sha256(bucket, version)
     except UnreadableVersion as error:

@@ -44,6 +44,7 @@ def _fingerprint(*fields: object) -> bytes:
 
 
 def _version_fingerprint(bucket: str, version: LocalVersion) -> bytes:
+    """Hash a version's identity, headers and tags. A cleanup keeps a key if they have changed."""
     listed = version.listed
     return _fingerprint(bucket, listed.key, listed.origin.hex(), version.headers, version.tags)
 
@@ -73,7 +74,7 @@ class Checklist:
         self._database.execute("INSERT OR IGNORE INTO versions VALUES (?, ?, ?, ?, FALSE)", row)
 
     def knows(self, bucket: str, key: str, versions: Iterable[LocalVersion]) -> bool:
-        """Whether the survey has reported the key as lost, or has seen all of these versions."""
+        """Whether the key is excluded, or ``versions`` is not empty and each one was added."""
         query = "SELECT fingerprint FROM versions WHERE bucket = ? AND key = ?"
         seen = {row[0] for row in self._database.execute(query, (bucket, os.fsencode(key)))}
         given = {_version_fingerprint(bucket, version) for version in versions}
