@@ -290,10 +290,10 @@ def estimate_room(
     free_bytes = {node: room for node, room in room_bytes.items() if node in remaining.usable}
     needed_bytes = lacking_bytes = 0
 
-    def choice_bytes(holder_set: HolderSet) -> int:
+    def target_room_bytes(holder_set: HolderSet) -> int:
         return sum(room for node, room in free_bytes.items() if node not in holder_set.holders)
 
-    for holder_set in sorted(sets, key=choice_bytes):
+    for holder_set in sorted(sets, key=target_room_bytes):
         targets = sorted(
             (node for node in free_bytes if node not in holder_set.holders),
             key=free_bytes.__getitem__,

@@ -61,7 +61,11 @@ class IdentityDraft(IdentityReader):
         self._stage(TABLE_OF[type(record)], id_of(record), None)
 
     def wrap(self, secret: bytes, wrapper: KeyWrapper) -> WrappedKey:
-        """Return a new secret in the form that apply accepts. Raises: MasterKeyUnavailable."""
+        """Encrypt a new secret with the current master key. Raises: MasterKeyUnavailable.
+
+        If the cluster has no master key, the result has an empty key id and the secret in the
+        clear.
+        """
         state = self.view.get(MASTER_KEYS, None)
         return WrappedKey("", secret) if state is None else wrapper.wrap(state.current, secret)
 
@@ -98,6 +102,7 @@ class IdentityDraft(IdentityReader):
         return tuple(record for record in self._staged.values() if type(record) is record_type)
 
     def _stage(self, table: Table[str, Any], key: str, record: AnyRecord | None) -> None:
+        """Stage a record, or its deletion for None, together with its index entries."""
         old = self._get(table, key)
         if old == record:
             return
@@ -116,6 +121,10 @@ class IdentityDraft(IdentityReader):
         return self.view.get(table, key)
 
     def _targets(self, prefix: bytes, start: bytes, limit: int | None) -> list[str]:
+        """Return the ids that the index lists under ``prefix`` from ``start`` on, as staged.
+
+        The range that was read is recorded, so that apply can detect a change in it.
+        """
         first = IDENTITY_INDEX.row_key(start)
         end = IDENTITY_INDEX.row_key(prefix) + b"\xff"  # UTF-8 does not use this byte.
         unchanged = (row for row in self._entries(prefix, start) if row[0] not in self._staged)

@@ -115,7 +115,10 @@ class Batch:
 
     # --- entries ----------------------------------------------------------------------------------
     def apply(self, entry: Entry) -> list[bytes] | None:
-        """Apply one entry. If it holds operations, return their encoded results in order."""
+        """Apply one entry. If it holds operations, return their encoded results in order.
+
+        Every entry, even a no-op, also expires old results and does a step of the deferred work.
+        """
         state = self.state
         index = entry.index
         assert index == state.index + 1, f"entry {index} does not follow {state.index}"
@@ -145,6 +148,10 @@ class Batch:
     def _apply_operations(
         self, index: int, operations: Sequence[tuple[bytes, int, bytes]]
     ) -> list[bytes]:
+        """Apply each operation at most once, and return the encoded results.
+
+        A resent request gets its saved result. A request that is too old to have one is rejected.
+        """
         results: list[bytes] = []
         remembered: list[bytes] = []
         oldest = index - self._dedupe_entries
@@ -158,7 +165,7 @@ class Batch:
                     encoded = _TOO_OLD
                     self._rows.trail.append(encoded)
                 else:
-                    encoded = encode_result(self._decide(command, index, ordinal))
+                    encoded = encode_result(self._apply_command(command, index, ordinal))
                     row = records.encode_number_and_bytes(index, encoded)
                     self._rows.add(keys.request_key(request_id), row)
                     remembered.append(request_id)
@@ -167,7 +174,8 @@ class Batch:
             self._rows.add(keys.requests_of_key(index), b"".join(remembered))
         return results
 
-    def _decide(self, data: bytes, index: int, ordinal: int) -> Result:
+    def _apply_command(self, data: bytes, index: int, ordinal: int) -> Result:
+        """Raise the feature level to the command's, decide the command, and perform its writes."""
         level = command_level(data)
         if level > self._rows.feature_level:
             self._raise_level(level, index)
@@ -175,7 +183,7 @@ class Batch:
             command = decode_command(data)
         except PackingError:
             return Rejection.UNKNOWN_COMMAND
-        epoch = self._recovered_epoch() if self._rows.feature_level >= LEVEL_RECOVERY_EPOCH else 0
+        epoch = self._recovery_epoch() if self._rows.feature_level >= LEVEL_RECOVERY_EPOCH else 0
         decision = decide(self._rows, command, Position(index=index, ordinal=ordinal, epoch=epoch))
         handlers = self._handlers
         for write in decision.writes:
@@ -186,13 +194,14 @@ class Batch:
             self.loss_index = index
         return decision.result
 
-    def _recovered_epoch(self) -> int:
+    def _recovery_epoch(self) -> int:
+        """Return the epoch of the stored member list, which `sos recover` changes."""
         if self._epoch is None:
             self._epoch = self._rows.member_list().epoch
         return self._epoch
 
     def _raise_level(self, level: int, index: int) -> None:
-        """Record the level of a command that is above the catalog's level.
+        """Raise the catalog's feature level, and start the backfills that the new level needs.
 
         Raises NewerFormat if this build cannot apply that level. Rejecting the command instead
         would make this replica diverge from the nodes that apply it.
@@ -207,7 +216,7 @@ class Batch:
             self._blobs.advance_index()
 
     def _forget_requests(self, index: int) -> None:
-        """Delete the saved results of an old entry. Expiry goes by index, so all nodes agree."""
+        """Delete the saved results of the entry at ``index``. Expiry by index is deterministic."""
         if index < 0:
             return
         value = self._rows.take(keys.requests_of_key(index))
@@ -219,6 +228,7 @@ class Batch:
             assert removed is not None, "a listed request id has no stored result"
 
     def _advance_chain(self, index: int, term: int) -> None:
+        """Add the entry's writes to the running digest, and store that every ``DIGEST_EVERY``."""
         state = self.state
         trail = b"".join(self._rows.trail)
         content = state.chain + _ENTRY.pack(index, term) + trail
@@ -257,6 +267,8 @@ class Batch:
 
     def _set_members(self, index: int, members: tuple[Member, ...], *, epoch: int = 0) -> None:
         """Store a member list, and create or delete the replica counters of changed members.
+
+        Removed members are recorded, and a role other than voter raises the feature level.
 
         Without the holder index, a new member starts with no missing replicas on record. Only an
         inventory comparison finds the older blobs that it lacks (``MemberReplicas.since_index``).

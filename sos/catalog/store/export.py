@@ -77,7 +77,8 @@ class SnapshotFile:
                 return RowBatch([], after, record_sum % records.SUM_MODULUS)
             for row_key, stored in cursor.iternext(keys=True, values=True):
                 value = readable = originals.get(row_key) or stored
-                if value is stored and row_key in originals:
+                is_lost_body = value is stored and row_key in originals
+                if is_lost_body:  # A new checksum lets the decoder read the count and the size.
                     readable = records.seal(row_key, stored[records.CHECKSUM_BYTES :])
                 try:
                     if row := _export_row(row_key, readable):
@@ -97,7 +98,7 @@ class SnapshotFile:
     def bodies(
         self, blobs: Sequence[BlobId], size_bytes: int
     ) -> list[bytes | BlobRecord | CorruptRow | None]:
-        """Look up the first of ``blobs``, until about ``size_bytes`` of inline bodies are found.
+        """Look up ``blobs`` in order, until about ``size_bytes`` of inline bodies are found.
 
         Each result is an inline body, the record of a blob file, the error for a corrupt inline
         body, or None for an unknown id. Raises: Corruption.

@@ -41,7 +41,8 @@ class HistoryWriter:
         if not span.since and len(key) > PIECE:
             rows.count_pointers(write.bucket_id, key, 1, IMAGE_KEYS)
 
-    def _pass_on_last_tags(self, image: ImageId) -> None:
+    def _move_tags_to_older_image(self, image: ImageId) -> None:
+        """Move the image's ``LAST_TAGS`` row to an older image of the same object, or delete it."""
         rows = self._rows
         record = rows.get(IMAGES, image)
         assert record is not None, "the rule has read the before-image"
@@ -52,6 +53,10 @@ class HistoryWriter:
             rows.replace(LAST_TAGS.row_key((older, record.etag)), LAST_TAGS.encode(tags))
 
     def _remove(self, write: RemoveImage) -> None:
+        """Delete a before-image, and keep its key's row pointed at the newest remaining image.
+
+        The key's row and its ``LAST_TAGS`` rows are deleted with the key's last image.
+        """
         rows = self._rows
         span = write.span
         key = write.span.key.encode()
@@ -60,7 +65,7 @@ class HistoryWriter:
         image = (bucket_id, digest, span.until)
         tags_prefix = LAST_TAGS.prefix + packed(bucket_id) + digest
         if rows.has_rows(tags_prefix):
-            self._pass_on_last_tags(image)
+            self._move_tags_to_older_image(image)
         rows.take(IMAGES.row_key(image))
         rows.take(IMAGE_LOG.row_key(image))
         if rows.newest_image(bucket_id, span.key) != span.until:

@@ -32,10 +32,10 @@ def check_absent(transaction: Transaction, row_key: bytes) -> None:
     cursor = transaction.cursor()
     is_found = cursor.set_range(row_key)
     if is_found:
-        behind = cursor.key()
-        _check_neighbour(behind, cursor.value(), row_key)
-        if behind <= row_key:
-            raise _misplaced(behind)
+        next_key = cursor.key()
+        _check_neighbour(next_key, cursor.value(), row_key)
+        if next_key <= row_key:
+            raise _misplaced(next_key)
     _check_before(cursor, row_key, is_found=is_found)
 
 
@@ -49,7 +49,10 @@ def key_before(transaction: Transaction, row_key: bytes) -> bytes:
 
 
 def _check_before(cursor: Cursor, row_key: bytes, *, is_found: bool) -> bool:
-    """Check the row before the end of the search, and return whether there is one."""
+    """Move ``cursor`` back to the row before ``row_key``, and verify it. Return False if none.
+
+    ``is_found`` is the result of the cursor's ``set_range(row_key)``.
+    """
     if not (cursor.prev() if is_found else cursor.last()):
         return False
     before = cursor.key()

@@ -21,7 +21,10 @@ def is_applying(view: Rows, mirror: MirrorRecord) -> bool:
 
 
 def staging_mirror(view: Rows, bucket: str, round_id: int) -> MirrorRecord | None:
-    """Return the mirror of ``bucket`` if this round is open, and may change or be committed."""
+    """Return the mirror of ``bucket`` if this round is open, and may change or be committed.
+
+    The result is None while the mirror is paused, or a task is applying the round.
+    """
     mirror = view.get(MIRRORS, bucket)
     if mirror is None or mirror.round is None or mirror.round.round_id != round_id:
         return None
