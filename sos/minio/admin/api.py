@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _PATH: Final = re.compile(r"/minio/(?:admin|kms)/v\d/")
 _EMPTY_REGION: Final = "//s3/aws4_request"
-_PARAMETERS: Final = frozenset(  # No S3 operation has these.
+_ADMIN_PARAMETERS: Final = frozenset(  # No S3 operation has these query parameters.
     {
         "accessKey",
         "action",
@@ -49,7 +49,7 @@ _PARAMETERS: Final = frozenset(  # No S3 operation has these.
 _PUTS_WITHOUT_PARAMETERS: Final = re.compile(
     r"add-service-account|update-group-members|set-config-kv|config|import-iam|site-replication/\w+"
 )
-# The first pattern that occurs in a call's path selects the command.
+# The SOS command that an error suggests instead of a call. The first pattern in the path counts.
 _COMMANDS: Final = (
     ("idp-config|ldap|openid", "sos issuer"),
     ("polic", "sos policy"),
@@ -101,7 +101,7 @@ class MinioAdminApi:
         if host_bucket(head.headers.get("host", ""), self._settings.domains):
             return False
         has_no_region = _EMPTY_REGION in head.headers.get("authorization", "")
-        if has_no_region or not _PARAMETERS.isdisjoint(head.params):
+        if has_no_region or not _ADMIN_PARAMETERS.isdisjoint(head.params):
             return True
         # MinIO's SDKs can be given a region, and some of their calls then look like S3 requests.
         if not head.headers.get("user-agent", "").startswith("MinIO"):
@@ -111,6 +111,10 @@ class MinioAdminApi:
         return self._catalog.peek(lambda view: view.bucket("minio") is None)
 
     async def answer(self, head: RequestHead, body: RawBody, record: RequestRecord) -> Response:
+        """Authenticate and run a call. An unknown or disabled call is rejected before that.
+
+        Raises: S3Error, Unavailable, OutcomeUnknown.
+        """
         record.operation = f"minio:{UNSUPPORTED}"
         name = _PATH.sub("", head.path, 1)
         command = next(text for pattern, text in _COMMANDS if re.search(pattern, head.path))

@@ -20,7 +20,8 @@ from sos.s3.access.decisions import decide
 from sos.s3.errors import AccessDenied
 
 Function = TypeVar("Function", bound=Callable[..., object])
-# Gets the arguments and the caller's own scope, after the permission. Raises: AccessDenied.
+# A further check of access, which runs after the permission is granted. It receives the caller's
+# own scope and the arguments. Raises: AccessDenied.
 Check = Callable[[Scope, dict[str, Any]], None]
 
 
@@ -48,6 +49,10 @@ class Route(Action):
         return ("secretKey", "newSecretKey")
 
     def run(self, scope: Scope, given: Struct) -> Struct | None:
+        """Authorize the caller, and run the call's function. Raises: S3Error.
+
+        A write also requires credentials that neither expire nor are narrowed by a policy.
+        """
         if self.is_write:
             _require_unlimited(signed(scope))
         permitted = require(scope, self.permission) if self.permission else scope
@@ -102,6 +107,7 @@ def route(
 
 
 def signed(scope: Scope) -> SignedCaller:
+    """Return the caller. The scope must be the caller's own, not one from ``require``."""
     assert isinstance(scope.actor, SignedCaller)
     return scope.actor
 

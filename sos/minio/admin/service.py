@@ -54,7 +54,10 @@ class AdminService:
         return ROUTES.get((method, path))
 
     async def run(self, route: Route, call: Call, query: _Query, body: bytes) -> Response:
-        """Raises: S3Error, Unavailable, OutcomeUnknown."""
+        """Decode the arguments, run the call, and encode its reply.
+
+        Raises: S3Error, Unavailable, OutcomeUnknown.
+        """
         try:
             if route.is_encrypted and route.is_write:
                 body = await self._with_secret(decrypt, body, call)
@@ -84,6 +87,7 @@ class AdminService:
         return await loop.run_in_executor(self._derivations, function, data, call.caller.secret_key)
 
     async def _commit_quota(self, reply: object) -> None:
+        """Commit the reply's ``SetBucketQuota``, if any. Raises: NoSuchBucket, Unavailable."""
         if isinstance(reply, Reply) and isinstance(command := reply.content, SetBucketQuota):
             result = await self._catalog.propose(command)
             if result is Rejection.NO_SUCH_BUCKET:

@@ -29,7 +29,10 @@ class ServerInfo(NamedTuple):
     region: str
 
     def document(self, state: NodeState, uptime_s: int) -> object:
-        """A gateway knows which other members are reachable, but not their disks or uptimes."""
+        """Return the JSON of ``mc admin info``.
+
+        A gateway knows which other members are reachable, but not their disks or uptimes.
+        """
         network = {
             member.name: "online" if member.is_reachable else "offline" for member in state.members
         }
@@ -56,12 +59,14 @@ class ServerInfo(NamedTuple):
 
 @route("GET info", "ServerInfo", identities=False)
 def server_info(scope: Scope) -> ServerInfo:
+    """Return the usage and the region. Only the root account may make this call."""
     _require_root_account(scope)
     return ServerInfo(data_usage(scope), scope.view.formation().region)
 
 
 @route("GET datausageinfo", "DataUsageInfo", identities=False)
 def data_usage(scope: Scope) -> dict[str, Any]:
+    """Return the usage of the buckets that the caller's account owns."""
     view = scope.view
     usages = {
         bucket.name: view.usage(bucket)
@@ -87,7 +92,7 @@ def data_usage(scope: Scope) -> dict[str, Any]:
 
 @route("GET get-bucket-quota", "GetBucketQuota", identities=False)
 def get_quota(scope: Scope, *, bucket: _BucketName) -> object:
-    limit = (_bucket(scope, bucket).quota or Quota()).size_bytes
+    limit = (_own_bucket(scope, bucket).quota or Quota()).size_bytes
     if limit is None:
         return {"quota": 0, "size": 0}
     return {"quota": limit, "size": limit, "quotatype": "hard"}
@@ -120,12 +125,12 @@ def set_quota(
     if rate or requests:
         raise XMinioAdminInvalidArgument(message=f"A {quotatype} quota limits only the size.")
     limit = size or quota or None
-    if limit == (_bucket(scope, bucket).quota or Quota()).size_bytes:
+    if limit == (_own_bucket(scope, bucket).quota or Quota()).size_bytes:
         return None
     return SetBucketQuota(bucket=bucket, quota=Quota(size_bytes=limit), keeps_object_count=True)
 
 
-def _bucket(scope: Scope, name: str) -> BucketRecord:
+def _own_bucket(scope: Scope, name: str) -> BucketRecord:
     record = scope.view.bucket(name)
     if record is None:
         raise NoSuchBucket(name)

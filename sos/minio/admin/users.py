@@ -39,7 +39,10 @@ def _shown_user(scope: Scope, user: IdentityRecord) -> dict[str, object]:
 def add_user(
     scope: Scope, *, access_key: Name, secret_key: Secret, status: _Status = "enabled"
 ) -> None:
-    """A user can change its own secret, but its service accounts cannot."""
+    """Create a user, or change its secret and status.
+
+    A user can change its own secret without a permission, but its service accounts cannot.
+    """
     is_own = access_key == signed(scope).caller.access_key == own_name(scope)
     scope = require(scope, "CreateUser", is_own=is_own)
     minio.put_user(
@@ -70,6 +73,7 @@ def set_group_status(scope: Scope, *, group: str, status: _Status) -> None:
 
 
 def _set_status(scope: Scope, kind: IdentityKind, name: str, enabled: bool) -> None:
+    """Require the matching permission, such as ``admin:DisableGroup``, and set the status."""
     scope = require(scope, ("Enable" if enabled else "Disable") + kind.name.title())
     identities.set_status(scope, kind, name=identity(scope, kind, name).name, enabled=enabled)
 

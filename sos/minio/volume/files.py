@@ -41,7 +41,7 @@ def open_file(drive: Path, path: str) -> BinaryIO | None:
 
 
 def has_file(drive: Path, path: str) -> bool:
-    """Raises: Fault, OSError."""
+    """Whether the path is a regular file. Raises: Fault, OSError."""
     if file := open_file(drive, path):
         file.close()
     return file is not None
@@ -59,7 +59,7 @@ def subfolders(drive: Path, path: str) -> Iterator[str]:
                 elif entry.is_dir() and not _is_closed_to_minio(drive, path, entry.name):
                     yield entry.name
     except OSError as error:
-        # Reading the metadata of the same folder reports a link.
+        # A link is skipped here, because the read of this folder's metadata reports it.
         if error.errno != errno.ELOOP and not _is_absent(drive, error):
             raise cannot_read(drive / path, error) from error
 
@@ -71,7 +71,8 @@ def _is_closed_to_minio(drive: Path, folder: str, name: str) -> bool:
     counts as closed: the caller must report it as unreadable instead of skipping it.
     """
     path = os.path.join(drive, folder, name)
-    if os.access(path, os.R_OK | os.X_OK) or not os.path.isdir(path):  # The disk may have failed.
+    # ``access`` also fails on a failed disk, but then so does ``isdir``.
+    if os.access(path, os.R_OK | os.X_OK) or not os.path.isdir(path):
         return False
     if folder.startswith(SYSTEM_BUCKET) or _is_bucket(drive, folder, name):
         return False

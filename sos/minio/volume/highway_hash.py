@@ -1,6 +1,7 @@
 """HighwayHash-256 (arXiv:1612.06257), which precedes each block of a shard.
 
-A vector of four 64-bit lanes is one integer, with a spare byte after each lane for the carry.
+A vector of four 64-bit lanes is one integer, with a spare byte after each lane for the carry. Each
+lane has two 32-bit halves, of which the low half comes first.
 """
 
 from __future__ import annotations
@@ -45,14 +46,14 @@ class _State:
         self.mul0 = _MUL0
         self.mul1 = _MUL1
         self.v0 = _MUL0 ^ key
-        self.v1 = _MUL1 ^ _permute(key, (1, 0, 3, 2, 5, 4, 7, 6))
+        self.v1 = _MUL1 ^ _permute_halves(key, (1, 0, 3, 2, 5, 4, 7, 6))
 
     def update(self, packet: int) -> None:
         v1 = self.v1 + self.mul0 + packet & _MASK
         v0 = self.v0 + self.mul1 & _MASK
-        old = _split(self.v0)
-        new0 = _split(v0)
-        new1 = _split(v1)
+        old = _split_halves(self.v0)
+        new0 = _split_halves(v0)
+        new1 = _split_halves(v1)
         self.mul0 ^= _multiply(new1, old)
         self.mul1 ^= _multiply(new0, new1)
         self.v0 = v0 + _zipper_merge(v1) & _MASK
@@ -60,8 +61,10 @@ class _State:
 
     def update_rest(self, rest: bytes) -> None:
         size = len(rest)
-        self.v0 = self.v0 + _join([size] * 8) & _MASK
-        self.v1 = _join([(half << size | half >> 32 - size) % 2**32 for half in _split(self.v1)])
+        self.v0 = self.v0 + _join_halves([size] * 8) & _MASK
+        self.v1 = _join_halves(
+            [(half << size | half >> 32 - size) % 2**32 for half in _split_halves(self.v1)]
+        )
         words = rest[: size & ~3]
         odd = rest[size & ~3 :]
         packet = bytearray(words.ljust(_PACKET.size, b"\0"))
@@ -73,7 +76,7 @@ class _State:
 
     def finish(self) -> bytes:
         for _ in range(10):
-            self.update(_permute(self.v0, (5, 4, 7, 6, 1, 0, 3, 2)))
+            self.update(_permute_halves(self.v0, (5, 4, 7, 6, 1, 0, 3, 2)))
         lows = _LANES.unpack((self.v0 + self.mul0).to_bytes(_LANES.size, "little"))
         highs = _LANES.unpack((self.v1 + self.mul1).to_bytes(_LANES.size, "little"))
         digest = b""
@@ -84,17 +87,17 @@ class _State:
         return digest
 
 
-def _split(vector: int) -> tuple[int, ...]:
+def _split_halves(vector: int) -> tuple[int, ...]:
     return _HALVES.unpack(vector.to_bytes(_HALVES.size, "little"))
 
 
-def _join(halves: list[int]) -> int:
+def _join_halves(halves: list[int]) -> int:
     return int.from_bytes(_HALVES.pack(*halves), "little")
 
 
-def _permute(vector: int, order: tuple[int, ...]) -> int:
-    halves = _split(vector)
-    return _join([halves[source] for source in order])
+def _permute_halves(vector: int, order: tuple[int, ...]) -> int:
+    halves = _split_halves(vector)
+    return _join_halves([halves[source] for source in order])
 
 
 def _multiply(low: tuple[int, ...], high: tuple[int, ...]) -> int:

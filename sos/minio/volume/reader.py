@@ -125,7 +125,8 @@ class Volume:
             listings = [siblings]
             below = f"{key}/" if key else ""
             fits_prefix = key.startswith(prefix) or prefix.startswith(below)
-            if fits_prefix and below >= after[: len(below)]:
+            reaches_past_after = below >= after[: len(below)]
+            if fits_prefix and reaches_past_after:
                 yield key
                 if not key.endswith("/"):
                     listings.append(self._children(folder_of(bucket, key), below))
@@ -133,9 +134,10 @@ class Volume:
                 if following := next(listing, None):
                     heapq.heappush(heap, (following, listing))
 
-    def _children(self, folder: str, prefix: str) -> Iterator[str]:
+    def _children(self, folder: str, folder_key: str) -> Iterator[str]:
+        """Yield ``folder_key`` plus each name in ``folder`` on any drive, in order."""
         names = sorted_union(_key_names(drive, folder) for drive in self.drives)
-        return (prefix + name for name in names)
+        return (folder_key + name for name in names)
 
 
 def versions_on_drive(drive: Path, bucket: str, key: str) -> list[Version]:
@@ -145,6 +147,7 @@ def versions_on_drive(drive: Path, bucket: str, key: str) -> list[Version]:
 
 
 def _key_names(drive: Path, folder: str) -> Iterator[str]:
+    """Yield each subfolder's name. One that stands for ``name/`` is also yielded as that key."""
     for name in subfolders(drive, folder):
         yield name
         if name.endswith(FOLDER_SUFFIX):
@@ -171,6 +174,10 @@ def _read_set(erasure_set: ErasureSet, bucket: str, key: str) -> list[Version]:
 
 
 def _read_drive(drive: Drive, folder: str) -> list[Replica]:
+    """Return the entries of a folder's metadata file, if it has one. Raises: VolumeError.
+
+    The older format ``xl.json`` raises Fault.
+    """
     path = f"{folder}/{METADATA_FILE}"
     try:
         if file := open_file(drive.path, path):

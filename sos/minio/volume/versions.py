@@ -57,7 +57,7 @@ def key_of(folder: str) -> str:
 
 
 def listed_versions(bucket: str, key: str, replicas: Sequence[Replica]) -> list[Version]:
-    """Describe the entries of one drive, whatever the other drives hold. Raises: Fault."""
+    """Return the undeleted versions of one drive, whatever the other drives hold. Raises: Fault."""
     live = (replica for replica in replicas if not _is_deleted(replica.entry))
     return [_describe(bucket, key, replica.entry, [replica]) for replica in live]
 
@@ -80,7 +80,11 @@ def agreed_versions(
 
 
 def _elect(bucket: str, key: str, holders: list[Replica], set_size: int) -> Version:
-    """Return the state of a version that most drives hold, and the newer write in a tie."""
+    """Return the state of a version that most drives hold, and the newer write in a tie.
+
+    The result is marked unreadable if too few drives agree on it or hold its shards, or if only
+    MinIO can read its body.
+    """
     states = [_state(replica.entry) for replica in holders]
     state = max(states, key=lambda candidate: (states.count(candidate), candidate[0]))
     entry = holders[states.index(state)].entry
@@ -172,7 +176,10 @@ def _describe(bucket: str, key: str, entry: Entry, holders: list[Replica]) -> Ve
 
 
 def _checksums(entry: Entry, etag: str) -> dict[str, str]:
-    """Decode the S3 checksum: flags as a varint of one or two bytes, and then the digest."""
+    """Return the S3 checksum by its header name, if the entry has one.
+
+    MinIO stores flags as a varint of one or two bytes, and then the digest.
+    """
     stored = (entry.internal or {}).get(f"{_INTERNAL}crc") or b""
     if len(stored) < 2:
         return {}
