@@ -17,8 +17,8 @@ from sos.tools.checkers.prove.properties import PROPERTY_TEXTS, Property
 from sos.tools.checkers.prove.run import Report, Run
 from sos.tools.checkers.prove.text_report import (
     basis,
-    broken_meanwhile,
     extension_cells,
+    faults_line,
     headline,
     is_breach,
     limits,
@@ -118,7 +118,7 @@ def print_report(console: Console, report: Report) -> None:
     console.print(Text(f"\n{headline(report)}", colour), soft_wrap=True)
     console.print(Text(basis(report), "dim"), soft_wrap=True)
     if report.faults:
-        console.print(Text(broken_meanwhile(report), "dim"), soft_wrap=True)
+        console.print(Text(faults_line(report), "dim"), soft_wrap=True)
     for text in not_served(report):
         console.print(Text(text, "dim" if report.faults else "yellow"), soft_wrap=True)
     reasons = {ruling.reason for ruling in report.rulings}

@@ -113,12 +113,13 @@ class Client:
         self._check_etag("PUT", key, response, body)
 
     async def get(self, key: str, body: Body) -> None:
+        """Download an object, and compare its bytes with ``body``."""
         comparison = _Comparison(body.data)
         response = await self.request("GET", key, sink=comparison.feed)
         comparison.feed(response.body)
         if not comparison.matches():
             raise WrongResponse(
-                f"{self._describe('GET', key)}: the {response.body_bytes} bytes of the response "
+                f"{self._failure('GET', key)}: the {response.body_bytes} bytes of the response "
                 f"differ from the {len(body.data)} bytes that were written"
             )
 
@@ -127,7 +128,7 @@ class Client:
         length = response.headers.get("content-length", "")
         if length != str(len(body.data)):
             raise WrongResponse(
-                f"{self._describe('HEAD', key)}: the length is {length[:40]!r}, but "
+                f"{self._failure('HEAD', key)}: the length is {length[:40]!r}, but "
                 f"{len(body.data)} bytes were written"
             )
         self._check_etag("HEAD", key, response, body)
@@ -156,29 +157,30 @@ class Client:
                 timeout_s=self._timeout_s,
             )
         except ConnectionLost as error:
-            message = f"{self._describe(method, key)}: {error}"
+            message = f"{self._failure(method, key)}: {error}"
             raise RequestFailed(message, was_sent=error.sent) from error
         except TimeoutError as error:
-            message = f"{self._describe(method, key)}: no response in {self._timeout_s:.0f} s"
+            message = f"{self._failure(method, key)}: no response in {self._timeout_s:.0f} s"
             raise RequestFailed(message) from error
         if response.status not in (200, 204):
             document = response.body[:4096].decode(errors="replace")
             cause = f"{response.status} {xml_text(document, 'Code')}".strip()
             if explanation := xml_text(document, "Message"):
                 cause += f" ({explanation})"
-            raise RequestFailed(f"{self._describe(method, key)}: {cause}", response.status)
+            raise RequestFailed(f"{self._failure(method, key)}: {cause}", response.status)
         return response
 
     def _check_etag(self, method: str, key: str, response: HttpResponse, body: Body) -> None:
+        """Raise WrongResponse unless the ETag is the body's MD5, or the object is encrypted."""
         etag = response.headers.get("etag", "").removeprefix("W/").strip('"')
         # The ETag of an encrypted object need not be its MD5 (S3 API reference, "Object").
         if etag.lower() != body.md5 and "x-amz-server-side-encryption" not in response.headers:
             raise WrongResponse(
-                f"{self._describe(method, key)}: the ETag is {etag[:80]!r}, but the MD5 of the "
+                f"{self._failure(method, key)}: the ETag is {etag[:80]!r}, but the MD5 of the "
                 f"object is {body.md5}"
             )
 
-    def _describe(self, method: str, key: str) -> str:
-        return f"the store failed a {method} of {self._endpoint}/{self._bucket}/{key}".removesuffix(
-            "/"
-        )
+    def _failure(self, method: str, key: str) -> str:
+        """Return the start of the message about a failed request."""
+        target = f"{self._endpoint}/{self._bucket}/{key}".removesuffix("/")
+        return f"the store failed a {method} of {target}"

@@ -87,8 +87,10 @@ class Run:
         try:
             yield
         except RequestFailed as error:
-            hint = "; check the keys and the region, and that the keys may create a bucket"
-            self.report.excluded[bucket.store.name] = f"{error}{hint * (error.status == 403)}"
+            reason = str(error)
+            if error.status == 403:
+                reason += "; check the keys and the region, and that the keys may create a bucket"
+            self.report.excluded[bucket.store.name] = reason
         except WrongResponse as error:
             self.report.excluded[bucket.store.name] = f"wrong response to {error}"
 

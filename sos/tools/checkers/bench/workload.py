@@ -53,7 +53,7 @@ class Workload:
         self._latencies_s: list[float] = []
         self._failures = 0
         self._first_failure = ""
-        self._end_s = 0.0
+        self._end_s = 0.0  # When the loops stop. Setting it back to 0 stops them early.
 
     async def connect(self) -> None:
         """Open the connections, so that the measurement covers only requests."""

@@ -10,8 +10,8 @@ from sos.tools.checkers.prove.properties import PROPERTY_TEXTS
 from sos.tools.checkers.prove.run import Report
 from sos.tools.checkers.prove.text_report import (
     basis,
-    broken_meanwhile,
     extension_cells,
+    faults_line,
     headline,
     is_breach,
     limits,
@@ -101,7 +101,7 @@ def render(report: Report) -> str:
         f"<title>sos prove: {escape(title)}</title><style>{_STYLE}</style></head><body><main>"
         f'<header class="{report.verdict.value}"><h1>{escape(title)}</h1>'
         f"<p>{escape(basis(report))}</p>"
-        f"<p>{escape(broken_meanwhile(report))}</p></header>"
+        f"<p>{escape(faults_line(report))}</p></header>"
         f"{evidence}<h2>All properties</h2>"
         f"<table>{''.join(_row(report, ruling) for ruling in report.rulings)}"
         f"{''.join(_extension_row(result) for result in report.extensions)}</table>"

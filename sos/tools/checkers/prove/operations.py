@@ -17,8 +17,8 @@ _PART_BYTES_MIN = 5 * 1024 * 1024  # S3's minimum for every part but the last
 class Workload:
     """A workload. ``step`` performs one client's next action.
 
-    A cell is retired after ``ops_max`` operations, because the checker's cost grows with the number
-    of pending operations.
+    The clients share a cell, which is a group of ``keys`` keys. A cell is retired after ``ops_max``
+    operations, because the checker's cost grows with the number of pending operations.
     """
 
     name: str

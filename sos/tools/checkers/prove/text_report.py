@@ -68,7 +68,7 @@ def basis(report: Report) -> str:
     )
 
 
-def broken_meanwhile(report: Report) -> str:
+def faults_line(report: Report) -> str:
     """List the faults that took effect during the run, or return "" if there were none."""
     counts = ", ".join(f"{name} {count}" for name, count in sorted(report.faults.items()))
     return f"Faults injected: {counts}" if counts else ""

@@ -125,6 +125,10 @@ class _Cutter:
         self._held_bytes = 0
 
     def cut(self, chunk: BodyPiece, size_bytes: int) -> list[Piece]:
+        """Add a chunk of a body of ``size_bytes``, and return the pieces that it completes.
+
+        Raises: BackupError if the chunk contradicts that size.
+        """
         end = chunk.offset + len(chunk.data)
         if end > size_bytes or chunk.is_last != (end == size_bytes):
             raise BackupError(f"the node sent blob {chunk.blob.hex()} with the wrong size")

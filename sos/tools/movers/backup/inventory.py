@@ -14,11 +14,12 @@ from sos.tools.movers.backup.runs import Row, merge_runs
 
 Manifests = dict[str, Manifest | DamagedFile]  # By backup id, oldest first.
 
-_BODY_TABLES: Final = (keys.BLOB, keys.behind(keys.INLINE))  # The two tables are adjacent.
+# The start and the end of the row keys of blobs and inline bodies, whose tables are adjacent.
+_BODY_KEY_RANGE: Final = (keys.BLOB, keys.behind(keys.INLINE))
 
 
 async def read_manifests(repository: Repository, backup_ids: Iterable[str]) -> Manifests:
-    """Read manifests. A damaged one yields its error. Raises: NewerBackupFormat."""
+    """Map each id to its manifest, or to its error if it is damaged. Raises: NewerBackupFormat."""
     manifests: Manifests = {}
     for backup_id in backup_ids:
         try:
@@ -38,7 +39,7 @@ async def body_rows(
     previous: tuple[Run, ...] = ()
     for manifest in manifests:
         shared = len(previous) if manifest.runs[: len(previous)] == previous else 0
-        async for rows in merge_runs(repository, manifest.runs[shared:], *_BODY_TABLES):
+        async for rows in merge_runs(repository, manifest.runs[shared:], *_BODY_KEY_RANGE):
             yield rows
         previous = manifest.runs
 

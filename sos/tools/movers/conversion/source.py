@@ -115,7 +115,7 @@ class _Selection:
 
 
 class _SurveyedStore(LocalStore):
-    def conclude(self, report: Report, *, are_named: bool) -> None:
+    def report_uncovered(self, report: Report, *, are_named: bool) -> None:
         """Add nothing, because the survey reports what lies outside the buckets."""
 
 

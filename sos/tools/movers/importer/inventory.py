@@ -160,6 +160,7 @@ class Inventory:
         return self._version("SELECT * FROM source WHERE key = ? ORDER BY position LIMIT 1", key)
 
     def make_newest(self, version: SourceVersion) -> None:
+        """Move a version that was already added in front of the other versions of its key."""
         self._database.execute(_MAKE_NEWEST, (version.key, version.version_id))
 
     def find(self, version: SourceVersion) -> SourceVersion | None:
@@ -181,7 +182,10 @@ class Inventory:
 
     # --- the comparison ---------------------------------------------------------------------------
     def pairs(self) -> Pairs:
-        """Pair the versions of both sides. Call this once, when both are complete."""
+        """Return an iterable of each source version with its copy in the cluster, if any.
+
+        Call this once, when both listings are complete.
+        """
         return Pairs(self._database)
 
     def mark_reported(self, key: str, version_id: str) -> bool:
@@ -209,12 +213,14 @@ class Inventory:
     def current_origin(self, key: str) -> bytes | None:
         """Return the origin of the key's current version in the cluster, if it has one."""
         row = self._database.execute(_CURRENT, (key,)).fetchone()
-        return None if row is None else bytes(row[0] or b"") or None
+        origin, _ = row or (None, False)
+        return bytes(origin) if origin else None
 
     def history(self, key: str) -> Iterator[Step]:
         """Yield the source's versions of a key, oldest first."""
         current = self._database.execute(_CURRENT, (key,)).fetchone()
-        is_written_by_client = current is not None and current[0] is None
+        current_origin, is_current_marker = current or (None, False)
+        is_written_by_client = current is not None and current_origin is None
         newest = newest_present = None
         if current is not None:
             newest, newest_present = self._database.execute(_NEWEST, (key,)).fetchone()
@@ -226,7 +232,7 @@ class Inventory:
                 state = State.TOO_OLD
             elif not is_written_by_client:
                 state = State.MISSING
-            elif version.is_marker and current[1] and position == newest:
+            elif version.is_marker and is_current_marker and position == newest:
                 # Both stores have deleted the key, as they do when they share a lifecycle rule.
                 state = State.PRESENT
             else:

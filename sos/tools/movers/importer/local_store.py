@@ -238,7 +238,7 @@ class LocalStore:
     async def _documents(self, name: str) -> BucketDocuments:
         return await asyncio.to_thread(effective_documents, self._files, name)
 
-    def conclude(self, report: Report, *, are_named: bool) -> None:
+    def report_uncovered(self, report: Report, *, are_named: bool) -> None:
         report.notes += server_settings(self._files, self._variables)
         report.notes += unfinished_uploads(self._paths)
         if converted := self.converted_drive:

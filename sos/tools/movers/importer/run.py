@@ -139,7 +139,7 @@ def _conclude(job: Job, report: Report) -> None:
         if job.version_map is not None:
             job.version_map.save()
             report.has_saved_map = True
-        job.source.conclude(report, are_named=bool(job.options.buckets))
+        job.source.report_uncovered(report, are_named=bool(job.options.buckets))
     except SosError as error:
         report.add(Problem(Kind.LISTING, "", None, None, str(error)))
 

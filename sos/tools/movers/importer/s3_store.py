@@ -44,6 +44,7 @@ class S3Store:
     async def configuration(
         self, name: str, report: BucketReport
     ) -> tuple[SourceSettings, BucketProtection | None]:
+        """Read a bucket's settings and, if the source is SOS, its description of the protection."""
         settings = await read_settings(self._client, name, report)
         return settings, await ask_sos(self._client, name, report) if settings.is_sos else None
 
@@ -53,13 +54,14 @@ class S3Store:
         return S3Bucket(self._client, name, settings, report, keeps_encryption=keeps_encryption)
 
     async def identities(self) -> tuple[Export, str]:
+        """Return MinIO's identities, and the client's access key, which is taken for the root's."""
         access_key = await self._client.access_key()
         return await read_export(self._client, access_key), access_key
 
     async def quota(self, name: str) -> int:
         return await read_quota(self._client, name)
 
-    def conclude(self, report: Report, *, are_named: bool) -> None:
+    def report_uncovered(self, report: Report, *, are_named: bool) -> None:
         if report.comparisons:
             report.notes.append(
                 "Objects that the source hides from all listings cannot be found. For example,"

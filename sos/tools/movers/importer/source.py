@@ -63,7 +63,7 @@ class SourceStore(Protocol):
     async def quota(self, name: str) -> int:
         """Return MinIO's limit for a bucket in bytes, or 0."""
 
-    def conclude(self, report: Report, *, are_named: bool) -> None:
+    def report_uncovered(self, report: Report, *, are_named: bool) -> None:
         """Report what lies outside the buckets that were read."""
 
 
