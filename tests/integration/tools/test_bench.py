@@ -176,6 +176,12 @@ def test_store_with_wrong_responses_gets_no_figures(fault, size, message):
     assert store.buckets == {}
 
 
+def test_wrong_response_is_reported_in_a_readable_sentence():
+    with fake_store("bytes") as store:
+        done = bench(store.url, *KEYS, *BRIEF, "--operation", "get", "--size", "4KiB")
+    assert "wrong response: the store failed a GET of" in done.stderr
+
+
 def test_failed_requests_are_reported_and_not_counted_as_throughput():
     with fake_store("busy") as store:
         done = bench(store.url, *KEYS, *BRIEF, "--operation", "put", "--connections", 2, "--json")

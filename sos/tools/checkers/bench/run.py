@@ -92,7 +92,7 @@ class Run:
                 reason += "; check the keys and the region, and that the keys may create a bucket"
             self.report.excluded[bucket.store.name] = reason
         except WrongResponse as error:
-            self.report.excluded[bucket.store.name] = f"wrong response to {error}"
+            self.report.excluded[bucket.store.name] = f"wrong response: {error}"
 
     async def _remove(self, bucket: Bucket) -> None:
         cause = "the cleanup was interrupted"
