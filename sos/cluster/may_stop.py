@@ -59,10 +59,10 @@ class StopChecks:
         checks = self._member.write_checks
         may_sleep = any(row.may_sleep for row in status.members)
         deadline = loop.time() + write_check_s_max(may_sleep=may_sleep)
-        entry = asyncio.create_task(self._commit())
+        entry = asyncio.create_task(self._commit_with_retries())
         writes = {
             row.node: asyncio.create_task(checks.ask(NodeId(row.node)))
-            for row in _remaining(status.members, name)
+            for row in _other_reachable_members(status.members, name)
             if _takes_write_checks(row)
         }
         try:
@@ -75,7 +75,7 @@ class StopChecks:
                 results = {node: write.result() for node, write in writes.items() if write.done()}
                 unproven = [
                     row.name
-                    for row in _remaining(status.members, name)
+                    for row in _other_reachable_members(status.members, name)
                     if not _has_evidence(row, index, results)
                 ]
                 # A node exits on an I/O error, so only the supervisor of its drive can report it.
@@ -97,7 +97,7 @@ class StopChecks:
             for task in (entry, *writes.values()):
                 task.cancel()
 
-    async def _commit(self) -> int:
+    async def _commit_with_retries(self) -> int:
         """Commit a new entry, and return an index at or after it."""
         while (index := await self._entries.next_result()) is None:
             pass  # A disk that spins up can outlast a commit's deadline, or cause an election.
@@ -111,11 +111,12 @@ class StopChecks:
         return self._member.raft.applied_index if await self._member.passes_barrier() else None
 
 
-def _remaining(rows: list[MemberStatus], name: str) -> list[MemberStatus]:
+def _other_reachable_members(rows: list[MemberStatus], name: str) -> list[MemberStatus]:
     return [row for row in rows if row.is_listed and row.reachable and row.name != name]
 
 
 def _takes_write_checks(row: MemberStatus) -> bool:
+    """Return whether the member's release supports write checks. An unknown one is assumed to."""
     return row.level is None or row.level >= LEVEL_TRUSTED_TIME
 
 

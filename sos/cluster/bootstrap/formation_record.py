@@ -251,9 +251,10 @@ def find_obstacle(
     if report.seeds != founder.seed_texts:
         theirs = ",".join(report.seeds)
         return f"{where}: it has another seed list, {theirs}"
-    if founder.names[0] in (name, founder.name) and founder.root_keys != report.root_keys:
-        # If any node has root keys configured, the proposer must have the same keys.
-        proposer_keys = founder.root_keys if founder.name == founder.names[0] else report.root_keys
-        if None not in (founder.root_keys, report.root_keys) or proposer_keys is None:
+    proposer = founder.names[0]
+    if proposer in (name, founder.name) and founder.root_keys != report.root_keys:
+        # The cluster gets the proposer's root keys. The other node must have the same, or none.
+        non_proposer_keys = report.root_keys if founder.name == proposer else founder.root_keys
+        if non_proposer_keys is not None:
             return f"{where}: it has other root keys: give all nodes the same SOS_ROOT_* or none"
     return None

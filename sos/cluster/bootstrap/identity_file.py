@@ -13,7 +13,7 @@ from sos.host.storage.disk_interface import FileIdentity
 
 _VERSION: Final = 1
 # Written with ``recovered`` or ``returned``, which an older release must not ignore.
-_VERSION_LATER: Final = 2
+_VERSION_RECOVERED: Final = 2
 # Written with ``left_behind`` or ``knows_more``, for the same reason.
 _VERSION_LEFT_BEHIND: Final = 3
 # Written with ``allows_checkpoints``. An older release would open a crashed catalog without rolling
@@ -110,12 +110,12 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
         document["location"] = own.location
     formation = identity.formation
     if identity.recovered:
-        document["version"] = _VERSION_LATER
+        document["version"] = _VERSION_RECOVERED
         document["recovered"] = base64.b64encode(identity.recovered).decode()
     if isinstance(formation, Empty):
         returned = formation.returned
         if returned is not None:
-            document["version"] = _VERSION_LATER
+            document["version"] = _VERSION_RECOVERED
             document["returned"] = returned.incarnation
             document["returned_formed"] = int(returned.was_formed)
             document["quarantine"] = returned.quarantine

@@ -4,7 +4,8 @@
     DIR/quarantine/<time>-<incarnation>/
         ...             the parts of the data directory that the old incarnation left
         why             the damage that was found
-        only-copy       empty; exists if ``why`` starts with ``ONLY_COPY``
+        only-copy       empty; written if ``why`` starts with ``ONLY_COPY``, or by
+                        ``mark_only_copies``
         earlier         the names of the quarantine directories that already existed
 
 ``only-copy`` duplicates ``why`` because either file may become corrupt. ``earlier`` orders the
@@ -205,9 +206,10 @@ def made_by(quarantined: QuarantineEntry) -> str:
 
 
 def drop_oldest(disk: Disk, path: str) -> None:
-    """Delete all but the newest two deletable directories. Raises: OSError.
+    """Delete the deletable directories that are superseded or not among the newest two.
 
     Call this only when the node is a member again, which means that it was rebuilt.
+    Raises: OSError.
     """
     deletable = [
         quarantined for quarantined in list_entries(disk, path) if _is_deletable(disk, quarantined)

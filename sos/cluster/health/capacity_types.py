@@ -42,7 +42,10 @@ class BlobDisk(Struct, frozen=True, kw_only=True):
 
     @property
     def is_in_service(self) -> bool:
-        """Whether the node reads the disk. Only such a disk has a measured free space."""
+        """Whether the node reads the disk, even if it writes no new blobs there.
+
+        Only such a disk has a measured free space.
+        """
         return self.state in ("active", "standby", "draining")
 
     @property
@@ -116,6 +119,7 @@ class MoveProgress(Struct, frozen=True, kw_only=True):
 
     @property
     def activity(self) -> str:
+        """The ``phase`` in the words that the status shows."""
         names = {
             "trim": "dropping surplus replicas",
             "rebalance": "rebalancing",

@@ -53,14 +53,17 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
 
     @property
     def has_failed(self) -> bool:
+        """Whether the drive is unusable for any reason. An unknown state counts as a failure."""
         return self.state not in _WORKING
 
     @property
     def is_settled(self) -> bool:
+        """Whether the drive is in normal service, or has finished retiring."""
         return self.state in (DriveState.OK, DriveState.RETIRED)
 
     @property
     def needs_only_time(self) -> bool:
+        """Whether waiting is the whole remedy. Release 0.7.0 reports that only in ``remedy``."""
         return self.remedy == _RELEASED_WAIT if self.should_wait is None else self.should_wait
 
     def describe(self) -> str:

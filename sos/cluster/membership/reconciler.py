@@ -57,7 +57,7 @@ class MembershipReconciler:
         changes: PendingChange,
         views: Callable[[], list[MemberView]],
         under_replication: UnderReplicationMonitor,
-        reach: BlobProbes,
+        blob_probes: BlobProbes,
         removal_check: RemovalCheck,
         progress: Callable[[], MoveProgress | None],
         awaits_fragments: Callable[[NodeId], bool],
@@ -80,7 +80,7 @@ class MembershipReconciler:
         self._changes = changes
         self._views = views
         self._under_replication = under_replication
-        self._blob_probes = reach
+        self._blob_probes = blob_probes
         self._removal_check = removal_check
         self._progress = progress
         self._awaits_fragments = awaits_fragments
@@ -88,7 +88,7 @@ class MembershipReconciler:
         self._away_s_min = away_s_min
         self._level = level
         self._supported_level = supported_level
-        self._is_near = False
+        self._is_step_imminent = False
         self._logged_reason = ""
         self._clock = clock
         self._disk_broken: set[NodeId] = set()
@@ -98,8 +98,8 @@ class MembershipReconciler:
         self.warnings: list[str] = []
 
     def reset(self) -> None:
-        """Discard all state, because this node has gained or lost leadership."""
-        self._is_near = False
+        """Drop the learners and the pending change, after this node gained or lost leadership."""
+        self._is_step_imminent = False
         self._logged_reason = ""
         self.learners = {}
         self.warnings = []
@@ -110,7 +110,10 @@ class MembershipReconciler:
         self._removal_check.reset()
 
     def situation(self, views: Sequence[MemberView] | None = None) -> LeaderView:
-        """Collect the leader's current view of the cluster."""
+        """Return the leader's current view of the cluster.
+
+        This also refreshes the replica census and the set of members with a broken disk.
+        """
         raft = self._raft
         views = self._views() if views is None else views
         reports = {view.node: self._peers.report(view.node) for view in views}
@@ -223,19 +226,20 @@ class MembershipReconciler:
         On a busy cluster, a learner is close to the end of the log only for moments.
         """
         raft = self._raft
-        if not (self._is_near and raft.is_leader and raft.may_change_members):
+        if not (self._is_step_imminent and raft.is_leader and raft.may_change_members):
             return
         index_min = raft.commit_index - promotion.PROMOTION_LAG_ENTRIES_MAX
         if not self.learners or any(raft.match_index(node) >= index_min for node in self.learners):
             self._advance(self.situation())
 
     def _advance(self, situation: LeaderView) -> None:
+        """Update the learners, the expected peers and the warnings, then execute the next step."""
         step = promotion.next_step(situation)
-        wanted = self._changes.next_step(situation)
-        is_near = any(
-            isinstance(next_step, Wait) and next_step.is_near for next_step in (step, wanted)
+        requested = self._changes.next_step(situation)
+        is_imminent = any(
+            isinstance(next_step, Wait) and next_step.is_near for next_step in (step, requested)
         )
-        step = promotion.first_of(step, wanted)
+        step = promotion.first_of(step, requested)
         # Correct the only member's address first, because a candidate must be able to dial it.
         if len(situation.members.members) == 1:
             step = follow(situation) or step
@@ -244,7 +248,7 @@ class MembershipReconciler:
             situation, promotion.learners(situation) | self._changes.learners(situation)
         )
         self.warnings = promotion.warnings(situation) + misplaced(situation)
-        self._is_near = is_near
+        self._is_step_imminent = is_imminent
         if isinstance(step, ProposeList):
             self._propose(step, situation)
         elif isinstance(step, TransferLeadership):
@@ -298,6 +302,7 @@ class MembershipReconciler:
         self.learners = learners
 
     def _propose(self, step: ProposeList, situation: LeaderView) -> None:
+        """Propose the step's member list, unless the list may not change now."""
         if not situation.may_change:
             return
         self._is_proposing = True

@@ -115,6 +115,7 @@ class _Unapplied:
         self.forms.setdefault(body.blob, [_Form(body.scheme, fragments or [body.blob])])
 
     def _next_form(self, form: _Form, command: EncodeBlob | ReplaceFragments | DecodeBlob) -> _Form:
+        """Return the blob's form after ``command``, and record the holders of its new files."""
         blob = command.blob
         if isinstance(command, DecodeBlob):
             self._holders[blob] = set(command.holders)

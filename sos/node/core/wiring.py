@@ -414,7 +414,7 @@ def _build_membership(
         changes=changes,
         views=events.member_views,
         under_replication=replication.under_replication,
-        reach=blob_probes,
+        blob_probes=blob_probes,
         removal_check=RemovalCheck(replication.resync_scheduler, replication.scrubs),
         progress=replication.balance.progress,
         awaits_fragments=lambda member: replication.balance.rebuild(member).has_fragments,
