@@ -93,7 +93,10 @@ class DiskMover:
         return step
 
     async def _move(self, source: OpenDisk, blob_id: BlobId, step: MoveStep) -> None:
-        """Unlink the blob from ``source`` once another disk has it, copying it during a drain."""
+        """Unlink the blob from ``source`` once another disk has it, copying it during a drain.
+
+        A file that proves corrupt while it is copied is quarantined and reported as lost.
+        """
         async with self._files.lock_blobs((blob_id,)):
             try:
                 size_bytes = await self._verify_on_other_disk(source, blob_id)
@@ -123,7 +126,7 @@ class DiskMover:
             with suppress(FileNotFoundError, Corruption):
                 async with await disk.directory.open(blob_id, from_disk=True) as file:
                     await self._read(file)
-                if await disk.directory.exists(blob_id):
+                if await disk.directory.exists(blob_id):  # This also makes the file durable.
                     return file.size_bytes
         return None
 

@@ -78,6 +78,7 @@ class InventoryWalk:
 
     @asynccontextmanager
     async def _step(self) -> AsyncGenerator[None, None]:
+        """Run the block within ``step``, then count it as progress and pause for clients."""
         async with self.step():
             yield
         self.counts.examined += 1  # A long listing must not look like a stalled job.
@@ -114,7 +115,10 @@ class InventoryWalk:
         return after
 
     def _read_rows(self, after: bytes, through: bytes, view: View) -> tuple[set[BlobId], bytes]:
-        """Return the blobs that one page of rows lists on the node, and the page's end."""
+        """Return the blobs that one page of rows lists on the node, and the page's end.
+
+        The page is also added to ``counts``.
+        """
         page = read_holdings(view, self.node, after, through, _ROWS)
         self.counts.examined += page.row_count
         if placement_policy(view).replicas is None:
@@ -123,7 +127,10 @@ class InventoryWalk:
         return page.held, page.through
 
     async def _recheck(self, suspects: list[BlobId]) -> None:
-        """Queue each suspect that the member is listed for but lacks, or has unlisted."""
+        """Queue each suspect for verification if its row and the disk still disagree.
+
+        The suspects that have no row go to ``on_unreferenced`` instead.
+        """
         rows = self.access.peek(lambda view: {blob: view.blob_file(blob) for blob in suspects})
         unreferenced = [blob for blob, record in rows.items() if record is None]
         if unreferenced and self.on_unreferenced:

@@ -112,6 +112,7 @@ class Orders:
                 yield reply
 
     async def _receive(self, exchange: PeerExchange) -> None:
+        # The body is an order, and ``receive_ids`` serves only to limit its size.
         if (body := await receive_ids(exchange, INVENTORY_LIMIT_MAX)) is None:
             return
         try:
@@ -131,7 +132,7 @@ class Orders:
                 if order.task is Task.COMPARE:
                     await member.compare(counts)
                 else:
-                    await self.access.read(lambda _: None)
+                    await self.access.read(lambda _: None)  # A read barrier.
                     await RangeWalk(order, member, self.access, counts).run()
             except (Unavailable, OutcomeUnknown, Corruption, DiskFull, OSError) as error:
                 return str(error)

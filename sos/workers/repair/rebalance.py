@@ -133,7 +133,7 @@ class Rebalancer:
     ) -> bool:
         """Move the blobs of the next range. Return False if that has to be tried again."""
         after = state.after or b""
-        await self._count_fragments()
+        await self._refresh_fragment_count()
         through, count, is_last = self._access.peek(partial(_next_range, after))
         if planner.awaited and count:
             # Without that member's replicas, the pass would move blobs to the wrong members.
@@ -214,7 +214,7 @@ class Rebalancer:
     async def _restart(self, state: RebalancePass, *, after: bytes) -> None:
         """Begin the pass again above ``after``. The blobs up to there count as done."""
         position = after
-        await self._count_fragments()
+        await self._refresh_fragment_count()
         done = self._access.peek(View.counters).blob_count + self._fragment_count if after else 0
         while done > 0:
             page = self._access.peek(partial(View.blob_ids, after=position, limit=ROWS))
@@ -227,7 +227,8 @@ class Rebalancer:
             replace(state, after=after, blobs_done=max(done, 0), bytes_moved=0, has_skipped=False)
         )
 
-    async def _count_fragments(self) -> None:
+    async def _refresh_fragment_count(self) -> None:
+        """Count the fragments of all encoded blobs, for the total that the progress shows."""
         if self._access.peek(placement_policy).may_have_fragments:
             sets = await unindexed.holder_sets(self._access)
             self._fragment_count = sum(
@@ -238,7 +239,8 @@ class Rebalancer:
 
     async def _record(self, state: RebalancePass) -> None:
         await self._access.propose(RecordRebalance(state=state))
-        await self._access.read(lambda _: None)  # The next range must see this position.
+        # Pass a read barrier, because the next range must see this position.
+        await self._access.read(lambda _: None)
 
 
 async def yield_to(repair: Callable[[], Tally | None], phase: str) -> None:

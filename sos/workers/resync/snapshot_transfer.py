@@ -102,7 +102,7 @@ class SnapshotServer:
         ``repair_inline_bodies`` repairs corrupt inline bodies in the local catalog. ``on_fatal``
         stops the process after an I/O error.
         """
-        self._restore_bodies = repair_inline_bodies
+        self._repair_inline_bodies = repair_inline_bodies
         self._checked_batches = 0  # Batches of inline bodies checked so far, as a sign of progress.
         self._served: set[NodeId] = set()
         self._on_fatal = on_fatal
@@ -126,6 +126,10 @@ class SnapshotServer:
         await asyncio.to_thread(self._remove_old, SNAPSHOT_KEPT_S)
 
     async def _get(self, exchange: PeerExchange) -> None:
+        """Send a snapshot from the requested offset, and delete it once it has been sent.
+
+        A request for offset 0 first writes the snapshot, unless it exists.
+        """
         token = exchange.path.removeprefix(ROUTE)
         offset = exchange.query.get("offset", "0")
         if len(token) != _TOKEN_HEX or not _is_hex(token) or not _is_offset(offset):
@@ -178,12 +182,15 @@ class SnapshotServer:
             offset += len(piece)
 
     async def _write_snapshot(self, path: Path, member: NodeId) -> None:
-        """Write a snapshot for ``member`` to ``path``. Raises: Unavailable."""
+        """Write a snapshot for ``member`` to ``path``. Raises: Unavailable.
+
+        If the member has had a snapshot before, corrupt inline bodies are repaired first.
+        """
         self._remove_abandoned(member)
         # A member that asks again may have found the last snapshot corrupt.
         if member in self._served:
             self._served.remove(member)
-            await self._restore_bodies(self._count_batch)
+            await self._repair_inline_bodies(self._count_batch)
         self._reader.refresh()
         log.info("snapshot.copy.started", member=member)
         part = path.with_name(path.name + _PART)

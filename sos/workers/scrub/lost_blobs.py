@@ -57,7 +57,8 @@ class LostBlobs:
     def note(self, blob: BlobId, record: BlobRecord | None) -> None:
         """Update the list from the blob's current record. None means that it is unreferenced.
 
-        A fragment is never listed, because its loss alone damages no object.
+        A newly lost blob is listed and logged only while the list is below its size limit. A
+        fragment is never listed, because its loss alone damages no object.
         """
         if record is None or record.parent is not None or not self._members.is_lost(record):
             self._blobs.pop(blob, None)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from sos.service.catalog_access.client import CatalogClient
     from sos.workers.scrub.state import ScrubStateFile
 
-_SAVE_S: Final = 10.0  # A restart repeats at most this much of the paced pass.
+_SAVE_S: Final = 10.0  # A restart repeats at most this much of the rate-limited pass.
 _RECOUNT_S: Final = 10.0
 
 
@@ -26,15 +26,15 @@ class ScrubProgress:
     """The state that the scrub jobs, the scanner and the repairer share."""
 
     def __init__(
-        self, access: CatalogClient, self_id: NodeId, clock: Clock, memory: ScrubStateFile
+        self, access: CatalogClient, self_id: NodeId, clock: Clock, state_file: ScrubStateFile
     ) -> None:
         self._access = access
         self._self_id = self_id
         self._clock = clock
         self._cached_sum: tuple[float, int] | None = None  # The time and result of the last sum.
-        self._state_file = memory
-        # ``position`` belongs to the paced pass, ``manual`` to a running manual pass.
-        self.position, self.last_pass_ms, unreadable, self.paced_s = memory.load()
+        self._state_file = state_file
+        # ``position`` belongs to the rate-limited pass, ``manual`` to a running manual pass.
+        self.position, self.last_pass_ms, unreadable, self.paced_s = state_file.load()
         self.manual: Position | None = None
         self.mode = "resting"  # Or "paced" or "now". The status JSON shows these values.
         self.no_manual_pass = asyncio.Event()
@@ -56,13 +56,13 @@ class ScrubProgress:
         damaged, objects = lost.shown
         return {
             "running": self.mode,
-            "reads": self._phase(position),
+            "reads": self._what_is_read(position),
             "last_pass_ms": self.last_pass_ms,
             "last_blobs": self._last.blobs_done,
             "last_bytes": self._last.bytes_done,
             "last_bytes_s": self._last_bytes_s,
             "last_found": self._last.found,
-            # Include the running paced pass, which may take days.
+            # Include the running rate-limited pass, which may take days.
             "last_unreadable": max(self._last.unreadable, self.position.unreadable),
             "blobs_done": position.blobs_done,
             "bytes_done": position.bytes_done,
@@ -78,13 +78,13 @@ class ScrubProgress:
         }
 
     def start(self, mode: str) -> None:
-        """Begin measuring the rate of a pass in ``mode``."""
+        """Switch to ``mode``, and begin measuring the rate of the pass."""
         self.mode = mode
         position = self.manual or self.position
         self._rate_baseline = (self._clock.monotonic(), position.bytes_done)
 
     async def finish_pass(self, position: Position) -> None:
-        """Record a completed pass. The paced pass starts from the beginning next time."""
+        """Record a completed pass. The rate-limited pass starts from the beginning next time."""
         self._last_bytes_s = self._rate(position)
         self.last_pass_ms = self._clock.wall_ms()
         if position.began_ms is not None:
@@ -101,7 +101,7 @@ class ScrubProgress:
         )
 
     async def save_if_due(self) -> None:
-        """Save the position of the paced pass, unless it was saved recently."""
+        """Save the position of the rate-limited pass, unless it was saved recently."""
         if self._clock.monotonic() - self._saved_at >= _SAVE_S:
             await self._save()
 
@@ -129,7 +129,7 @@ class ScrubProgress:
             self._cached_sum = now, sum(holder_set.node_bytes for holder_set in held)
         return self._cached_sum[1]
 
-    def _phase(self, position: Position) -> str:
+    def _what_is_read(self, position: Position) -> str:
         if self.mode == "now" and self.manual is None:  # The manual pass is waiting for repairs.
             return "nothing"
         return "catalog" if position.is_in_catalog else "blobs"

@@ -51,7 +51,8 @@ from sos.workers.scrub.scan import ScrubScanner
 # Attempts of 3 s each. They cover an election, or replaying the log after a restart.
 _BARRIER_ATTEMPTS: Final = 6
 _BARRIER_RETRY_S: Final = 0.25
-WATCH_INTERVAL_S: Final = 5.0  # How often the paced job checks on repairs and reports its figures.
+# How often the rate-limited job checks on repairs and reports its figures.
+WATCH_INTERVAL_S: Final = 5.0
 _REPORT_S: Final = 0.5
 _NAMES_S: Final = 60.0
 # A restore can leave more lost blobs than this. Each check then covers only this many, and the
@@ -193,7 +194,7 @@ class Scrub:
         return await self._access.read(lambda _: None)
 
     async def _wait_until_due(self) -> None:
-        """Wait until the next paced pass is due."""
+        """Wait until the next rate-limited pass is due."""
         while True:
             await self._progress.no_manual_pass.wait()
             if self._progress.last_pass_ms is None or self._progress.position != Position():
