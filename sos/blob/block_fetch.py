@@ -126,7 +126,10 @@ class BlockFetcher:
         return any(holder.node == self._self_id for holder in holders)
 
     def is_up(self, holders: Sequence[PeerAddress]) -> bool:
-        """Return whether any of the holders is expected to answer promptly."""
+        """Return whether any of the holders is expected to answer promptly.
+
+        This node counts only while its own disk has not stalled.
+        """
         return any(
             not self._files.is_behind(self._peers.slowdown.disk_stretched(READ_ELSEWHERE_S))
             if holder.node == self._self_id
@@ -144,7 +147,8 @@ class BlockFetcher:
         """Return whether a local replica exists and every byte of it is correct.
 
         The catalog may not list the replica yet. A node that was rebuilt after catalog damage keeps
-        its blobs, but its disk has already corrupted something, so the whole file is read.
+        its blobs, but its disk has already corrupted something, so the whole file is read. A
+        corrupt file stays in place.
         """
         try:
             file = await self._files.open(
@@ -171,6 +175,8 @@ class BlockFetcher:
         If no source can supply a block, the blob may have moved to other holders. The block may
         also be intact in a replica that was quarantined because of another block. If the blob has
         been encoded, the fetch fails and sets ``wanted.stripe``.
+
+        Raises: ReplicasUnreachable if a later attempt may succeed, and otherwise BlobLost.
         """
         while start < stop:
             before = start
@@ -274,6 +280,7 @@ class BlockFetcher:
         *,
         allow_quarantined: bool = False,
     ) -> Blocks:
+        """Yield blocks from one source. Raises: Corruption if a block has the wrong length."""
         if source is not None:
             if wanted.is_resync:
                 read_peer = self._from_peer_with_read_ahead
@@ -362,6 +369,10 @@ class BlockFetcher:
     async def _from_peer(
         self, peer: PeerAddress, wanted: BlobRead, start: int, stop: int, *, allow_quarantined: bool
     ) -> Blocks:
+        """Yield blocks from a peer. Raises: NotHere if its replica differs from the catalog's.
+
+        If the peer is another drive of this store, its cached blocks are read without a request.
+        """
         # Resync needs the holder's rate limit, and only the holder opens quarantined files.
         while not (wanted.is_resync or allow_quarantined):
             end = piece_stop(start, stop)

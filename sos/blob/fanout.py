@@ -63,7 +63,8 @@ class FanOut:
         self.streams: list[ReplicaStream] = []
         self._has_moved = False
         self._waiter: asyncio.Future[None] | None = None
-        self._quorum = self._full_quorum = quorum
+        self._full_quorum = quorum
+        self._quorum = quorum  # Falls as members fail, but never below ``_quorum_min``.
         self._has_substitutes = substitutes > 0
         self._quorum_min = max(quorum - substitutes, 1)
         self._clock = clock
@@ -98,7 +99,7 @@ class FanOut:
                 stream.push(piece)
         while True:
             self._has_moved = False
-            self._check_quorum_possible()
+            self._lower_quorum_or_fail()
             alive = [stream for stream in self.streams if stream.is_alive]
             behind = [stream for stream in alive if stream.queued_bytes > window_bytes]
             if not behind:
@@ -138,12 +139,16 @@ class FanOut:
                 stream.push(None)
 
     async def wait_for_quorum(self) -> None:
-        """Wait until the blob is durable on a write quorum. Raises: Unavailable, FatalStop."""
+        """Wait until the blob is durable on a write quorum. Raises: Unavailable, FatalStop.
+
+        A write with ``substitutes`` may end with that many replicas too few, if members fail. The
+        caller must then store the missing replicas on the substitutes.
+        """
         has_first_ack = False
         began_s = self._clock.monotonic()
         while True:
             self._has_moved = False
-            self._check_quorum_possible()
+            self._lower_quorum_or_fail()
             stored = sum(self.holds(stream) for stream in self.streams)
             if self._quorum < self._full_quorum and self._is_overloaded(began_s):
                 raise self._unavailable()
@@ -172,7 +177,7 @@ class FanOut:
         deadline = self._clock.monotonic() + seconds
         while True:
             self._has_moved = False
-            self._check_quorum_possible()
+            self._lower_quorum_or_fail()
             left_s = deadline - self._clock.monotonic()
             awaited = (
                 stream for stream in self.streams if stream.is_alive and not is_suspect(stream.node)
@@ -234,7 +239,11 @@ class FanOut:
                 timer.cancel()
         return self._has_moved
 
-    def _check_quorum_possible(self) -> None:
+    def _lower_quorum_or_fail(self) -> None:
+        """Lower the quorum to the number of streams that can still store the blob.
+
+        Raises: Unavailable if the substitutes cannot make up the difference, and FatalStop.
+        """
         possible = 0
         for stream in self.streams:
             if isinstance(stream.error, FatalStop):

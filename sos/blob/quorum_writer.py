@@ -86,9 +86,9 @@ class BlobWriter:
         )
         self._on_late_holder = on_late_holder
         self._clock = clock or SystemClock()
-        self._room = room or UploadMemory()
+        self._memory = room or UploadMemory()
         self._slow_peers = SlowPeers(
-            self._clock, buffer_bytes_max=self._room.held_bytes_max, slowdown=peers.slowdown
+            self._clock, buffer_bytes_max=self._memory.held_bytes_max, slowdown=peers.slowdown
         )
         self._background: set[asyncio.Task[None]] = set()
         # The replicas that are still being written after their write has returned.
@@ -123,7 +123,7 @@ class BlobWriter:
             blob_id=blob_id,
             substitutes=substitutes,
         )
-        with self._room.upload(), self._slow_peers.watching(upload):
+        with self._memory.upload(), self._slow_peers.watching(upload):
             return await self._write(upload, chunks, members, quorum, size_bytes)
 
     async def _write(
@@ -173,30 +173,30 @@ class BlobWriter:
     ) -> None:
         for member in self._choose_members(members, quorum):
             upload.streams.append(
-                self._open_stream(member, upload.blob_id, upload.moved, self._room.ledger)
+                self._open_stream(member, upload.blob_id, upload.moved, self._memory.ledger)
             )
         async with aclosing(to_pieces(chunks, self._clock)) as pieces:
             async for piece in pieces:
                 await upload.push(piece, self._window_bytes())
                 del piece  # The wait for memory or for the client may be long.
-                await self._room.wait(self._slow_peers.shed_load)
+                await self._memory.wait(self._slow_peers.shed_load)
 
     async def _has_room_for_whole(self, size_bytes: int) -> bool:
         if size_bytes > SMALL_BLOB_BYTES_MAX:
             return False
-        await self._room.wait(self._slow_peers.shed_load)
-        return size_bytes <= self._room.small_bodies.free_bytes
+        await self._memory.wait(self._slow_peers.shed_load)
+        return size_bytes <= self._memory.small_bodies.free_bytes
 
     async def _receive(self, chunks: AsyncIterator[Buffer], size_bytes: int) -> Piece:
-        with self._room.small_bodies.admit(size_bytes, "upload"):
-            return await _one_piece(chunks, size_bytes, self._room.ledger)
+        with self._memory.small_bodies.admit(size_bytes, "upload"):
+            return await _one_piece(chunks, size_bytes, self._memory.ledger)
 
     async def _send_whole(
         self, upload: FanOut, piece: Piece, members: Sequence[PeerAddress], quorum: int
     ) -> None:
         for member in self._choose_members(members, quorum):
             upload.streams.append(
-                self._open_small(member, upload.blob_id, upload.moved, self._room.ledger)
+                self._open_small(member, upload.blob_id, upload.moved, self._memory.ledger)
             )
         await upload.push(piece, SMALL_BLOB_BYTES_MAX)
 

@@ -106,7 +106,10 @@ class DiskBudget:
 
     @asynccontextmanager
     async def step(self) -> AsyncGenerator[None, None]:
-        """Wait until the disk time of earlier steps is paid off. Later steps do not add to it."""
+        """Wait until the earlier steps are within the budget, then charge the block's time.
+
+        Steps that run during the wait do not prolong it.
+        """
         wait_s = self._repaid_at - self._clock.monotonic()
         if wait_s > _BURST_S:
             await asyncio.sleep(wait_s)

@@ -5,8 +5,9 @@ a few fast clients in front of a slow disk cost a lot. Replicas arriving from ot
 counted but not rejected here, so a node that is short of memory keeps replicating. A block
 that has not reached a hash thread or a stream yet is covered by the slot of its upload or copy.
 
-The gateways of a machine pool their shares for encoding on arrival, because a single share can be
-smaller than one part of an upload.
+A body that is erasure-coded on arrival is *retained*: it stays in memory with its parity. The
+gateways of a machine pool their shares of that memory, because a single share can be smaller than
+one part of an upload.
 """
 
 from __future__ import annotations

@@ -63,7 +63,10 @@ class _Attachment:
         self.checker = ReplicaChecker(known.path, scrub_threads, disk=owner.disk)
 
     async def follow(self, known: KnownDisk) -> None:
-        """Adopt a new entry of the record."""
+        """Adopt the disk's new entry in the record.
+
+        After a cancelled drain, this makes the disk writable again, or marks it as failed.
+        """
         if (
             self.directory
             and self.known.use is DiskState.DRAINING
@@ -117,6 +120,7 @@ class AttachedDisks:
                     await self._apply(record)
 
     def _read(self) -> DiskRecord | None:
+        """Return the core's record, or the last applied one if it is gone. Raises: Unavailable."""
         try:
             record = None if self._data is None else read_record(self._data)
         except (OSError, Corruption) as error:
@@ -308,6 +312,10 @@ class DiskGuard:
 
 
 def _is_disk_error(error: BaseException | None) -> bool:
+    """Return whether ``error`` takes the disk out of service.
+
+    A FatalStop does, and so does every failed system call except for a missing file or a full disk.
+    """
     if isinstance(error, OSError):
         return (
             not isinstance(error, FileNotFoundError)
@@ -320,6 +328,7 @@ def _is_disk_error(error: BaseException | None) -> bool:
 class _GuardedThreads(DiskThreads):
     def __init__(self, guard: DiskGuard, count: int, name: str) -> None:
         def on_fatal(stop: FatalStop) -> None:
+            # This runs on a disk thread. The event loop fails the disk when the job finishes.
             guard.reason = guard.reason or str(stop)
 
         super().__init__(count=count, name=name, on_fatal=on_fatal, cpu=guard.cpu)

@@ -59,6 +59,7 @@ class IncomingBody:
     async def discard(self, bytes_max: int) -> None:
         """Skip the rest of the body without verifying it, up to ``bytes_max`` bytes.
 
+        A longer body is no error, and leaves ``is_complete`` false.
         Raises: FrameError, PeerUnreachable.
         """
         while not self.is_complete and bytes_max > 0:

@@ -93,6 +93,10 @@ class OpenedFile:
             raise
 
     def _read_structure(self) -> None:
+        """Read and verify the footer and the table.
+
+        A single-block file is read completely into ``only_block``, verified and closed.
+        """
         size = self._file.size()
         start = 0 if size <= WHOLE_FILE_BYTES_MAX else size - _TAIL_BYTES
         if start == 0 and (self._is_direct or isinstance(self._file, CachedFile)):
