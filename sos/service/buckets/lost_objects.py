@@ -51,7 +51,7 @@ async def find_unprotected_key(
         if isinstance(page, Rejection):
             return None  # Apply rejects the rollback too, or repeats its earlier result.
         for lost in (await lost_in_diff(call, page)).values():
-            if lost.is_kept:
+            if lost.is_kept:  # The key's current object is readable.
                 return lost.key
         cursor = page.cursor
     return None

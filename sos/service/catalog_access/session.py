@@ -200,7 +200,7 @@ class CatalogSession:
         """
         authorization = self._authorization
 
-        def may_proceed(view: View) -> bool:
+        def passes_without_barrier(view: View) -> bool:
             if authorization is not None:
                 try:
                     authorization.authorize(view, self.lookups)
@@ -210,7 +210,7 @@ class CatalogSession:
                     return False
             return query(view) is None
 
-        return None if self._catalog.peek(may_proceed) else await self.read(query)
+        return None if self._catalog.peek(passes_without_barrier) else await self.read(query)
 
     def peek(self, query: Callable[[View], T]) -> T:
         """Run ``query`` in the local view, without a barrier and without authorization.
@@ -292,7 +292,10 @@ class CatalogSession:
         return Rejection.KEY_CHANGED_DURING_UPLOAD
 
     async def _rewrapped(self, command: Command) -> Command | None:
-        """Return ``command`` under the current master key. A rotation can end during an upload."""
+        """Return ``command`` under the current master key. A rotation can end during an upload.
+
+        Return None if the key is already current, or if the command cannot be rewrapped.
+        """
         if isinstance(command, Transact):
             return None  # Its bodies are in memory, so its handler encrypts them again.
         assert isinstance(command, PutObject | CopyObject | CreateUpload | ImportVersion)
@@ -356,9 +359,9 @@ class CatalogSession:
         if attempt is None:
             return self._commit(command)
         assert isinstance(command, RetriedWrite)
-        return self._send_once(command, attempt)
+        return self._send_deduplicated(command, attempt)
 
-    async def _send_once(self, write: RetriedWrite, attempt: Attempt) -> Result:
+    async def _send_deduplicated(self, write: RetriedWrite, attempt: Attempt) -> Result:
         """Propose with deduplication, or without it while a member runs an older release.
 
         Catching FeatureNotEnabled is not enough. After a leader change it arrives as an unknown
@@ -412,7 +415,7 @@ class CatalogSession:
 
 
 def conflict_attempts(slowdown: Slowdown) -> Iterator[None]:
-    """Yield once for each attempt of a write that races with changes of the access settings.
+    """Yield once for each attempt of a write that must be repeated after a conflicting change.
 
     The attempts end at the commit deadline. A fixed count would not do: of N concurrent changes
     only one wins each round, so the last needs N attempts. Each attempt waits for the cluster, so
@@ -426,6 +429,7 @@ def conflict_attempts(slowdown: Slowdown) -> Iterator[None]:
 
 
 def _storage_class(command: Command) -> str:
+    """Return the storage class that ``command`` asks for, or STANDARD if it names none."""
     if isinstance(command, PutObject | CreateUpload):
         return command.headers.storage_class
     return command.storage_class if isinstance(command, CopyObject) else STANDARD_CLASS

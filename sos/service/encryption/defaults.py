@@ -1,7 +1,7 @@
 """Applies the default encryption of a bucket or of the cluster to writes that name none.
 
 Apply rejects a write in clear that missed a default, but by then its bytes are on disk. A gateway
-therefore writes in clear only by a view that is at most ``DEFAULT_LEASE_S`` old.
+therefore writes in clear only if a view at most ``DEFAULT_LEASE_S`` old shows no default.
 
 A call that changes a default waits for longer than that, so every later write sees the change.
 """

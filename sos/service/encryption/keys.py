@@ -124,7 +124,10 @@ class DataKeys:
         return self._wrap(key_id, self._unwrap(encryption), encryption.salt)
 
     def seal(self, encryption: Encryption, recipient: MasterKey) -> Encryption:
-        """Wrap an SSE-S3 data key for a mirror. Raises: MasterKeyUnavailable."""
+        """Wrap an SSE-S3 data key for a mirror. An SSE-C data key is returned unchanged.
+
+        Raises: MasterKeyUnavailable.
+        """
         if encryption.mode is not EncryptionMode.SSE_S3:
             return encryption
         sealed = recipient.wrap(self._unwrap(encryption))

@@ -43,6 +43,11 @@ class MemberAddresses:
 
     def all(self) -> tuple[PeerAddress, ...]:
         """Return every member of the current configuration, including this node."""
+        self._refresh()
+        return self._addresses
+
+    def _refresh(self) -> None:
+        """Rebuild the cached values if the core has reported a new state."""
         state = self._link.state
         if state is not self._state:
             self._state = state
@@ -54,26 +59,25 @@ class MemberAddresses:
             )
             self._others = self._of_states(state.others)
             self._by_node = {peer.node: (peer,) for peer in (*self._addresses, *self._others)}
-        return self._addresses
 
     def staying(self) -> tuple[PeerAddress, ...]:
         """Return the members that receive new blobs.
 
         A member that is being decommissioned is left out, because its replicas count for no quorum.
         """
-        self.all()
+        self._refresh()
         return self._staying
 
     def placement(self, policy: PlacementPolicy) -> Placement:
         """Return the placement of ``policy`` on the current members."""
-        self.all()
+        self._refresh()
         if self._placement is None or self._placement.policy is not policy:
             self._placement = Placement(policy, self._link.state.members)
         return self._placement
 
     def redundancy(self, policy: PlacementPolicy) -> Redundancy:
         """Return the redundancy under ``policy`` on the current members."""
-        self.all()
+        self._refresh()
         if self._redundancy is None or self._redundancy[0] is not policy:
             state = self._link.state
             redundancy = Redundancy(
@@ -93,7 +97,7 @@ class MemberAddresses:
         return down.union(state.stalled)
 
     def down_or_full(self) -> set[NodeId]:
-        """Return the members that the core cannot reach, or that have no space for blobs."""
+        """Return the ``unreachable`` members, and the members that have no space for blobs."""
         return self.unreachable().union(self._link.state.without_room)
 
     def _of_states(self, states: Iterable[MemberState]) -> tuple[PeerAddress, ...]:
@@ -107,7 +111,8 @@ class MemberAddresses:
         """Return the addresses of the ``nodes`` that can serve reads, in the order to ask them.
 
         Under partial replication most reads are remote, so the first holder rotates to spread the
-        load. Reachable holders come first, and among those the ones in this node's zone.
+        load. Reachable holders come first, and among those the ones in this node's zone. Under full
+        replication the order is that of the member list, unless a member's disk hangs.
         """
         found = self._serving(nodes)
         state = self._link.state
@@ -129,7 +134,7 @@ class MemberAddresses:
         """Return the addresses of a blob's replicas, or of its fragments."""
         if record.scheme is None:
             return Location(self.of(frozenset(record.holders)))
-        self.all()
+        self._refresh()
         fragments = tuple(
             Fragment(
                 fragment.blob,
