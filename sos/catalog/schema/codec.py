@@ -37,11 +37,7 @@ from sos.catalog.schema.later_fields import (
     forbid_later_fields,
 )
 from sos.catalog.schema.layout import Layout, base_codec, decode_versioned
-from sos.catalog.schema.model import (
-    FormationRecord,
-    Member,
-    RequestId,
-)
+from sos.catalog.schema.model import FormationRecord, Member, RequestId
 from sos.catalog.schema.released.commands import (
     BYPASS_TAG,
     DELETE_OBJECTS_TAG,
@@ -52,12 +48,7 @@ from sos.catalog.schema.released.commands import (
     TRANSACT_TAG,
 )
 from sos.catalog.schema.released.results import COMPACT_RESULT_DECODERS, encode_compact_result
-from sos.catalog.schema.results import (
-    Result,
-    TaskStarted,
-    Transacted,
-    TransactionRefused,
-)
+from sos.catalog.schema.results import Result, TaskStarted, Transacted, TransactionRefused
 from sos.catalog.schema.security.master_keys import wrapped_key_fields, wrapped_key_from
 
 OPERATIONS: Final = 0x01  # The first byte of a log entry's payload gives its kind.

@@ -21,15 +21,7 @@ from enum import Enum
 from functools import partial
 from operator import attrgetter
 from types import NoneType
-from typing import (
-    Annotated,
-    Any,
-    Final,
-    NamedTuple,
-    TypeVar,
-    get_args,
-    get_origin,
-)
+from typing import Annotated, Any, Final, NamedTuple, TypeVar, get_args, get_origin
 
 from sos.base.packing import PackingError, unpack
 from sos.catalog.schema.fields import Codec, items, number, refuse

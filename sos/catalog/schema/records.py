@@ -16,9 +16,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption
 from sos.base.names.roles import Role
 from sos.base.packing import PackingError, pack, unpack, unpack_each
-from sos.catalog.schema.fields import (
-    ALGORITHMS,
-)
+from sos.catalog.schema.fields import ALGORITHMS
 from sos.catalog.schema.keys import INLINE_KEY_BYTES, describe
 from sos.catalog.schema.later_fields import forbid_later_fields
 from sos.catalog.schema.model import (
@@ -420,5 +418,6 @@ def decode_number_and_bytes(row_key: bytes, value: bytes) -> tuple[int, bytes]:
     return _U64.unpack_from(body)[0], body[8:]
 
 
-# The first three have fixed rows. The other two are packed as plain tuples in several formats.
+# The rows of the first three classes have no extended form. Several formats pack a ``Scheme`` or a
+# ``Fragment`` as a plain tuple.
 forbid_later_fields(CatalogState, MemberReplicas, Removal, Scheme, Fragment)

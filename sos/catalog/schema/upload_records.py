@@ -10,13 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.base.packing import pack
-from sos.catalog.schema.model import (
-    FinishedUpload,
-    Manifest,
-    PartRecord,
-    UploadId,
-    UploadRecord,
-)
+from sos.catalog.schema.model import FinishedUpload, Manifest, PartRecord, UploadId, UploadRecord
 from sos.catalog.schema.released import records as released
 from sos.catalog.schema.rows import RowCodec, unseal_fields
 

@@ -97,30 +97,17 @@ from sos.catalog.schema.commands.writes import (
     SnapshotWrite,
     blob_bodies,
 )
-from sos.catalog.schema.feed.changes import (
-    FeedCommand,
-)
+from sos.catalog.schema.feed.changes import FeedCommand
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.mirroring import mirrors
 from sos.catalog.schema.mirroring.mirror_leases import LeaseCommand
-from sos.catalog.schema.model import (
-    RequestId,
-)
+from sos.catalog.schema.model import RequestId
 from sos.catalog.schema.replicas.drops import DropCommand
-from sos.catalog.schema.replicas.erasure import (
-    ErasureCommand,
-)
-from sos.catalog.schema.replicas.placement import (
-    PlacementCommand,
-    RecordRebalance,
-)
+from sos.catalog.schema.replicas.erasure import ErasureCommand
+from sos.catalog.schema.replicas.placement import PlacementCommand, RecordRebalance
 from sos.catalog.schema.security.identities import ChangeIdentities
-from sos.catalog.schema.snapshots.bucket_tasks import (
-    TaskCommand,
-)
-from sos.catalog.schema.snapshots.history import (
-    HistoryCommand,
-)
+from sos.catalog.schema.snapshots.bucket_tasks import TaskCommand
+from sos.catalog.schema.snapshots.history import HistoryCommand
 from sos.catalog.schema.transaction import Transact
 from sos.catalog.schema.trusted_time import RecordTime
 

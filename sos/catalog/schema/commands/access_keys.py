@@ -6,18 +6,8 @@ from typing import Annotated
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.values import value
-from sos.catalog.schema.fields import (
-    BucketName,
-    Codec,
-    access_key_id,
-    account_id,
-    refuse,
-    text,
-)
-from sos.catalog.schema.model import (
-    AccessKeyId,
-    AccountId,
-)
+from sos.catalog.schema.fields import BucketName, Codec, access_key_id, account_id, refuse, text
+from sos.catalog.schema.model import AccessKeyId, AccountId
 from sos.catalog.schema.security.signers import parse_identity_id
 
 

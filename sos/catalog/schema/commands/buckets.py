@@ -4,15 +4,8 @@ from __future__ import annotations
 
 from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
-from sos.catalog.schema.fields import (
-    BucketName,
-)
-from sos.catalog.schema.model import (
-    AccessKeyId,
-    BucketSetting,
-    Quota,
-    Versioning,
-)
+from sos.catalog.schema.fields import BucketName
+from sos.catalog.schema.model import AccessKeyId, BucketSetting, Quota, Versioning
 
 
 @value()

@@ -2,17 +2,10 @@
 
 from __future__ import annotations
 
-from sos.base.features import (
-    LEVEL_PAGED_INLINE,
-)
+from sos.base.features import LEVEL_PAGED_INLINE
 from sos.base.values import value
-from sos.catalog.schema.model import (
-    BlobId,
-    NodeId,
-)
-from sos.catalog.schema.security.master_keys import (
-    RewrappedRow,
-)
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.security.master_keys import RewrappedRow
 from sos.catalog.schema.security.node_tls import NodeTlsRecord
 
 

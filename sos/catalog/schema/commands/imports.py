@@ -8,9 +8,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from sos.base.values import value
-from sos.catalog.schema.commands.uploads import (
-    ListedPart,
-)
+from sos.catalog.schema.commands.uploads import ListedPart
 from sos.catalog.schema.fields import (
     NO_HEADERS,
     ORIGIN_BYTES,

@@ -10,11 +10,7 @@ from typing import Annotated
 from sos.base.values import value
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
-from sos.catalog.schema.fields import (
-    BucketName,
-    Codec,
-    bucket_name,
-)
+from sos.catalog.schema.fields import BucketName, Codec, bucket_name
 
 
 @value()

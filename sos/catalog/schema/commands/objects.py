@@ -5,14 +5,7 @@ from __future__ import annotations
 from typing import Annotated, NamedTuple
 
 from sos.base.values import value
-from sos.catalog.schema.fields import (
-    BucketName,
-    Codec,
-    Md5,
-    ObjectKey,
-    Tags,
-    text,
-)
+from sos.catalog.schema.fields import BucketName, Codec, Md5, ObjectKey, Tags, text
 from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,

@@ -14,10 +14,7 @@ from sos.catalog.schema.commands.buckets import (
     PutBucketSetting,
     SetVersioning,
 )
-from sos.catalog.schema.commands.imports import (
-    ImportVersion,
-    WholeContent,
-)
+from sos.catalog.schema.commands.imports import ImportVersion, WholeContent
 from sos.catalog.schema.commands.objects import (
     CopyObject,
     DeleteObject,
@@ -31,22 +28,13 @@ from sos.catalog.schema.commands.uploads import (
     CreateUpload,
     UploadPart,
 )
-from sos.catalog.schema.fields import (
-    fixed_bytes,
-)
-from sos.catalog.schema.model import (
-    BlobBody,
-)
-from sos.catalog.schema.snapshots.bucket_tasks import (
-    StartFork,
-    StartRollback,
-)
-from sos.catalog.schema.snapshots.history import (
-    CreateSnapshot,
-    DeleteSnapshot,
-)
+from sos.catalog.schema.fields import fixed_bytes
+from sos.catalog.schema.model import BlobBody
+from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
+from sos.catalog.schema.snapshots.history import CreateSnapshot, DeleteSnapshot
 from sos.catalog.schema.transaction import PutKey, Transact
 
+# The commands that the operator can send on behalf of an account (see ``signers``).
 OperatorCommand = (
     CreateBucket
     | DeleteBucket
@@ -84,6 +72,7 @@ def blob_bodies(part: object) -> list[BlobBody]:
 FINGERPRINT_BYTES: Final = 32
 ConditionalWrite = PutObject | CopyObject | DeleteObject | DeleteObjects | CompleteUpload | Transact
 SnapshotWrite = CreateSnapshot | DeleteSnapshot | StartRollback | StartFork
+# The commands that ``Idempotent`` can enclose.
 RetriedWrite = ConditionalWrite | SnapshotWrite
 
 

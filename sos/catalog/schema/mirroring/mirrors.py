@@ -9,13 +9,7 @@ from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
-from sos.catalog.schema.fields import (
-    ORIGIN_BYTES,
-    BucketName,
-    ObjectKey,
-    Tags,
-    fixed_bytes,
-)
+from sos.catalog.schema.fields import ORIGIN_BYTES, BucketName, ObjectKey, Tags, fixed_bytes
 from sos.catalog.schema.model import (
     BucketSetting,
     Checksum,

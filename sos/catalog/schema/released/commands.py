@@ -76,12 +76,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
     plain_key_id,
 )
-from sos.catalog.schema.feed.changes import (
-    EndFeedLease,
-    RenewFeedLease,
-    SetFeed,
-    TrimFeed,
-)
+from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.feed.notifications import has_minio_rules
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.fields import (

@@ -53,9 +53,7 @@ from sos.catalog.schema.released.values import (
     lock_fields,
     lock_from,
 )
-from sos.catalog.schema.rows import (
-    unseal_fields,
-)
+from sos.catalog.schema.rows import unseal_fields
 from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
 
 

@@ -11,12 +11,7 @@ import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import (
-    Any,
-    Generic,
-    NamedTuple,
-    TypeVar,
-)
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from sos.base.packing import pack
 from sos.catalog.schema.fields import refuse

@@ -38,13 +38,7 @@ from sos.catalog.schema.commands import (
     UploadPart,
     blob_bodies,
 )
-from sos.catalog.schema.fields import (
-    account_id,
-    exact_bytes,
-    number,
-    refuse,
-    text,
-)
+from sos.catalog.schema.fields import account_id, exact_bytes, number, refuse, text
 from sos.catalog.schema.layout import Computed, base_codec
 from sos.catalog.schema.model import (
     ANONYMOUS,
@@ -62,21 +56,12 @@ from sos.catalog.schema.released.commands import (
     IDEMPOTENT_TAG,
     IF_DELETED_TAG,
 )
-from sos.catalog.schema.released.values import (
-    lock_fields,
-    lock_from,
-)
+from sos.catalog.schema.released.values import lock_fields, lock_from
 from sos.catalog.schema.released.versions import Version
 from sos.catalog.schema.security.encryption import SALT_BYTES, encryption_fields, encryption_from
-from sos.catalog.schema.security.master_keys import (
-    wrapped_key_fields,
-    wrapped_key_from,
-)
+from sos.catalog.schema.security.master_keys import wrapped_key_fields, wrapped_key_from
 from sos.catalog.schema.security.signers import operator_account, operator_id
-from sos.catalog.schema.snapshots.bucket_tasks import (
-    StartFork,
-    StartRollback,
-)
+from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
 from sos.catalog.schema.transaction import Transact
 
 

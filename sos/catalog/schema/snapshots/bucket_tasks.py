@@ -11,13 +11,7 @@ from typing import Annotated, Final
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
-from sos.catalog.schema.fields import (
-    BucketName,
-    Codec,
-    key_text,
-    number,
-    refuse,
-)
+from sos.catalog.schema.fields import BucketName, Codec, key_text, number, refuse
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.since import Since
