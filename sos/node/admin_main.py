@@ -66,7 +66,7 @@ def load_certificate(config: Config) -> Certificate | None:
             config.secrets.tls_key_password,
             config.other_certificates,
         )
-        certificate.reload()  # The files may be invalid by the time of the first client.
+        certificate.reload()  # Read the files now: they may be invalid when a client arrives.
     return certificate
 
 
@@ -102,7 +102,10 @@ async def _run(inheritance: Inheritance, certificate: Certificate | None) -> Non
 async def serve(
     inheritance: Inheritance, certificate: Certificate | None, stop: asyncio.Event
 ) -> None:
-    """Serve the admin port and the console until ``stop`` is set."""
+    """Serve the admin port and the console until ``stop`` is set.
+
+    On a drive's node, also return when another drive takes over the shared admin address.
+    """
     # The supervisor imports this module and then forks, so every process would inherit an import at
     # the top of the file.
     from sos.admin.http_server import HttpServer

@@ -51,7 +51,10 @@ class Changes:
         data: Any,  # noqa: ANN401 - from the client
         check: Callable[[_Message], None],
     ) -> _Message | None:
-        """Decode and check the next change. If it is invalid, record that and return None."""
+        """Decode and check the next change. If it is invalid, record that and return None.
+
+        Raises: ValueError, if the request has too many changes.
+        """
         self._check_count()
         key = ""
         try:
@@ -86,7 +89,10 @@ class Changes:
         body: object,
         run: Callable[[AsyncIterator[bytes | memoryview]], Awaitable[Outcome]],
     ) -> None:
-        """Start a change with its bytes. If ``body`` is None, run it on the stream that follows."""
+        """Start a change with its bytes. Raises: ValueError, if ``body`` is invalid or too large.
+
+        If ``body`` is None, the bytes follow as a stream, and this call waits for the change.
+        """
         if body is None:
             stream = BodyStream(self._call)
             running = await self.start(key, partial(run, stream))
@@ -163,13 +169,13 @@ class BodyStream:
 
     def __init__(self, call: BulkCall) -> None:
         self._call = call
-        self._end: object = None
+        self._end: object = None  # The end message, which is [True] for a complete body.
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> bytes:
-        chunk = await self._next()
+        chunk = await self._next_chunk()
         if chunk is not None:
             return chunk
         if self._end != [True]:
@@ -178,10 +184,11 @@ class BodyStream:
 
     async def discard(self) -> None:
         """Skip the chunks that are still unread."""
-        while await self._next() is not None:
+        while await self._next_chunk() is not None:
             pass
 
-    async def _next(self) -> bytes | None:
+    async def _next_chunk(self) -> bytes | None:
+        """Return the next chunk, or None at the end message, which is kept in ``_end``."""
         if self._end is not None:
             return None
         item = await self._call.receive()

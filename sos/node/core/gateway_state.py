@@ -118,9 +118,9 @@ class GatewayState:
         # This runs in a thread, because unlinking a large file can outlast an election timeout.
         if not self._member.consensus.ticker.is_stopped:
             removal = self._loop.run_in_executor(None, self._member.store.remove_old_generations)
-            removal.add_done_callback(self._on_cleanup_done)
+            removal.add_done_callback(self._retry_failed_cleanup)
 
-    def _on_cleanup_done(self, removal: asyncio.Future[None]) -> None:
+    def _retry_failed_cleanup(self, removal: asyncio.Future[None]) -> None:
         try:
             removal.result()
         except OSError as error:

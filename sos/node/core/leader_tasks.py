@@ -66,7 +66,7 @@ class LeaderTasks:
         )
         self._after_report = [
             runner(StepWork(due=self._due_level)),
-            runner(StepWork(due=self._due_time)),
+            runner(StepWork(due=self._due_clock_record)),
             runner(INDEX_BACKFILLS),
             runner(StepWork(due=self._due_mark)),
             runner(StepWork(due=self._due_hold, reset=self._hold_leases.reset)),
@@ -83,6 +83,7 @@ class LeaderTasks:
         return [task for runner in self._runners for task in runner.work.pending(view)]
 
     def on_step_down(self) -> None:
+        """Record the loss of leadership for the transfer back-off. ``reset`` clears the rest."""
         self._transfer_policy.stepped_down()
 
     def reset(self) -> None:
@@ -128,10 +129,11 @@ class LeaderTasks:
         table = messages.Table(self.table)
         frames: dict[bool, bytes] = {}
         for peer in peers:
-            is_released = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
-            if is_released not in frames:
-                frames[is_released] = table.encode_for_released() if is_released else table.encode()
-            member.raft.send_app(peer, frames[is_released])
+            is_old_peer = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
+            if is_old_peer not in frames:
+                encode = table.encode_for_released if is_old_peer else table.encode
+                frames[is_old_peer] = encode()
+            member.raft.send_app(peer, frames[is_old_peer])
 
     def advance_gc_watermark(self) -> None:
         """Sample the applied index and, on the leader, raise the watermark to an old sample.
@@ -163,6 +165,7 @@ class LeaderTasks:
         return True
 
     def _start_steps(self, *runners: StepRunner) -> None:
+        """Let each runner propose its next step, if this node leads and no full disks block it."""
         member = self._member
         if member.raft.is_leader and not member.consensus.proposer.is_blocked_by_full_disks:
             time = member.consensus.trusted_clock.update()
@@ -174,7 +177,8 @@ class LeaderTasks:
         if self._wanted_level is not None:
             yield RaiseLevel(level=self._wanted_level)
 
-    def _due_time(self, view: View, time: ClusterTime | None) -> Iterator[RecordTime]:
+    def _due_clock_record(self, view: View, time: ClusterTime | None) -> Iterator[RecordTime]:
+        """Record a jump of the clock, or the cluster's first trusted time."""
         if (command := self._member.consensus.trusted_clock.record_of_jump()) is not None:
             if command.if_revision is not None:
                 log.warning("core.clock.jumped", unaccepted_s=command.time.offset_ms // 1000)

@@ -35,7 +35,7 @@ class CoreLinkHandler:
         self._crash_check = CrashCheck(catalog, stop)
         self._stop = stop
         self._handlers: dict[type, Callable[[GatewayConnection, Any], None]] = {
-            m.Propose: self._on_operations,
+            m.Propose: self._on_propose,
             m.BarrierRequest: self._on_barrier,
             m.CatchUp: self._on_catch_up,
             m.WatchFeed: self._on_watch,
@@ -51,11 +51,16 @@ class CoreLinkHandler:
         }
 
     def on_gateway(self, connection: GatewayConnection) -> None:
+        """Log the new gateway, and scan the catalog if the gateway replaces one that crashed."""
         log.info("core.gateway", gateway=connection.gateway)
         if self._state.replica is not None:
             self._crash_check.start_if_needed()
 
     def on_gateway_lost(self, connection: GatewayConnection) -> None:
+        """Fail the gateway's jobs, and drop its watches.
+
+        Unless the gateway reported all lost replicas, the node needs a new inventory comparison.
+        """
         log.info("core.gateway_lost", gateway=connection.gateway)
         self._metrics.forget(connection)
         if (member := self._state.member) is not None:
@@ -66,12 +71,13 @@ class CoreLinkHandler:
             )
 
     def on_request(self, connection: GatewayConnection, request: m.Message) -> None:
+        """Pass ``request`` to the handler of its type. Raises: ProtocolError, if there is none."""
         handler = self._handlers.get(type(request))
         if handler is None:
             raise m.ProtocolError(f"unexpected {type(request).__name__}")
         handler(connection, request)
 
-    def _on_operations(self, connection: GatewayConnection, sent: m.Propose) -> None:
+    def _on_propose(self, connection: GatewayConnection, sent: m.Propose) -> None:
         replica = self._state.replica
         if replica is not None and not replica.epoch_fence.is_checking:
             replica.member.consensus.proposer.submit(sent.rows, connection)
@@ -108,6 +114,7 @@ class CoreLinkHandler:
             member.consensus.feeds.set_watch(connection, sent.bucket_id, sent.watch)
 
     def _on_holders(self, connection: GatewayConnection, sent: m.Holders) -> None:
+        """Queue the replicas that this node gained or lost, and reply whether that committed."""
         if (member := self._state.member) is None:
             connection.send(m.HoldersAnswer(sent.report, False))
         else:
@@ -119,6 +126,7 @@ class CoreLinkHandler:
             )
 
     def _on_losses_unknown(self, connection: GatewayConnection, sent: m.LossesUnknown) -> None:
+        """Require a full inventory comparison, because a replica may be lost without a report."""
         if (member := self._state.member) is not None:
             member.replication.inventory.invalidate()
 

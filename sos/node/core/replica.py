@@ -129,6 +129,10 @@ class Replica:
         return raft.idle_s()
 
     def _on_leader_change(self, leader: str | None) -> None:
+        """Abandon the operations sent to an earlier leader, and update the gateways.
+
+        A node that has stepped down also rejects its queued operations.
+        """
         member = self.member
         self._leader = leader
         member.consensus.proposer.abandon_forwarded(lambda target: target != leader)
@@ -156,6 +160,7 @@ class Replica:
         self.gateway_state.publish()
 
     def on_disconnected(self, peer: str) -> None:
+        """Forget the peer's reports and watches, and abandon the operations forwarded to it."""
         member = self.member
         node = NodeId(peer)
         if member.consensus.ticker.is_stopped:

@@ -77,7 +77,7 @@ class Launcher(Protocol):
     """Starts a node's processes. The simulator has its own implementation."""
 
     def open(self) -> None:
-        """Bind every port and check the data directory. Idempotent. Raises: StartRefused."""
+        """Bind every port and prepare the data directory. Idempotent. Raises: StartRefused."""
 
     def start_core(self) -> Process:
         """Raises: OSError."""
@@ -115,7 +115,7 @@ class SystemLauncher:
         self._flags = flags
         self._shared = shared
         self._sockets: dict[str, socket.socket] = {}
-        self._addresses: dict[str, int] = {}  # The addresses of the private sockets.
+        self._addresses: dict[str, int] = {}  # The descriptors of the private sockets' addresses.
         self._published = ExitStack()  # The entries in ``LocalPorts``, and their addresses.
         self._link_token = ""
         self._siblings: int | None = None
@@ -134,7 +134,10 @@ class SystemLauncher:
             raise
 
     def open_ports(self) -> dict[str, socket.socket]:
-        """Check the directory, and return the public listeners by role. Raises: StartRefused."""
+        """Bind the public ports, create the data directory, and return the listeners by role.
+
+        Raises: StartRefused.
+        """
         config = self._config
         node = config.node
         check_drive_record(config)
@@ -285,8 +288,10 @@ def public_ports(config: Config) -> Iterator[tuple[str, Address, str]]:
 def check_reachable(config: Config, listener: socket.socket) -> None:
     """Raise StartRefused if a node with peers is bound to loopback only through /etc/hosts."""
     node = config.node
-    is_by_name = listener.getsockname()[0] == _OWN_NAME_IP != node.listen.host
-    if is_by_name and (node.join or len(node.seeds) > 1):
+    bound_ip = listener.getsockname()[0]
+    is_loopback_by_name = bound_ip == _OWN_NAME_IP and node.listen.host != _OWN_NAME_IP
+    has_peers = bool(node.join) or len(node.seeds) > 1
+    if is_loopback_by_name and has_peers:
         raise StartRefused(
             f"{node.listen.host} is {_OWN_NAME_IP} here, which no other machine reaches: "
             "correct /etc/hosts, or give this machine's address with --listen "

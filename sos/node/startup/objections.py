@@ -29,6 +29,10 @@ class Objections:
             self.add(Objections(refusals=list(texts), exit_code=error.exit_code))
 
     def add(self, other: Objections) -> None:
+        """Append the lists of ``other``, and take its exit code unless a refusal came earlier.
+
+        The texts in ``other.ignored`` are also added to ``warnings``.
+        """
         if not self.refusals:
             self.exit_code = other.exit_code
         self.refusals = _distinct(self.refusals, other.refusals)

@@ -28,7 +28,7 @@ _STARTUP_PATHS: Final = ("identity", "journal", "journal/*", "catalog", "catalog
 
 
 def record_disk_error(config: Config, now_ms: int) -> None:
-    """Record an exit with ``EXIT_DISK``.
+    """Record an exit with ``EXIT_DISK``, and delete the scrub's state so that a new pass starts.
 
     A full disk, a quota or a file owned by another user causes the same exit code. These are not
     disk faults, so they are not recorded.
@@ -111,7 +111,7 @@ def _read(note: Path) -> list[int]:
     try:
         document = json.loads(note.read_text())
         inode = note.stat().st_ino
-        counts = document["version"] == _VERSION and document.get("inode", inode) == inode
-        return [int(at) for at in document["times_ms"]] if counts else []
+        is_valid = document["version"] == _VERSION and document.get("inode", inode) == inode
+        return [int(at) for at in document["times_ms"]] if is_valid else []
     except (OSError, ValueError, KeyError, TypeError):
         return []
