@@ -28,6 +28,7 @@ class _Text(click.ParamType[str]):
         self._allows_empty = allows_empty
 
     def parse(self, text: str, ctx: click.Context | None) -> str:
+        """Return the value for ``text``. ``convert`` checks the encoding and refuses empty text."""
         return trim(text)
 
     def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
@@ -38,7 +39,7 @@ class _Text(click.ParamType[str]):
             raise click.UsageError(f"{_label(param)} must be UTF-8 text", ctx) from None
         except ValueError as error:
             raise click.UsageError(f"{_label(param)} {error}", ctx) from None
-        # An unset shell variable must not select the whole bucket, or the present.
+        # An unset shell variable must not select the whole bucket, or its current state.
         if not text and not self._allows_empty:
             is_optional = param is not None and not param.required
             advice = ": give a value, or leave it out" if is_optional else ""
@@ -53,7 +54,7 @@ class _SnapshotName(_Text):
 
 
 class _KeyText(_Text):
-    """A key, or the start of keys. Blanks are part of it."""
+    """A key or a key prefix, up to the length limit for keys. Blanks are not trimmed."""
 
     def parse(self, text: str, ctx: click.Context | None) -> str:
         if len(text.encode()) > KEY_BYTES_MAX:
@@ -102,6 +103,7 @@ class Bucket(_Text):
         return name
 
     def _check_name(self, name: str, ctx: click.Context | None) -> None:
+        """Raise UsageError if ``name`` is invalid, or is the alias of a snapshot."""
         if name.endswith("-s3alias"):
             raise click.UsageError(
                 "only S3 clients take a snapshot's alias: give the bucket's own name", ctx

@@ -36,7 +36,7 @@ def drop_leading_slash() -> None:
 def show(api: SnapshotApi) -> Output:
     """Show whether BUCKET drops the leading slash of keys, and the grants that this voids."""
     if _is_enabled(api) and (status := _status(api)):
-        _name_grants(status, "has no effect")
+        _warn_of_grants(status, "has no effect")
     return _output(api)
 
 
@@ -49,7 +49,7 @@ def enable(api: SnapshotApi) -> Output:
     if (status := _status(api)) is None:
         warn("a grant on keys with a leading slash has no effect now, and the node names none")
     else:
-        _name_grants(status, "has no effect now: grant it again without the leading slash")
+        _warn_of_grants(status, "has no effect now: grant it again without the leading slash")
         if not status.has_identities:
             warn(
                 "the grants of identities and keys were not checked: that needs sos:AdminIdentities"
@@ -66,7 +66,7 @@ def disable(api: SnapshotApi) -> Output:
         confirm(f"Requests for /a will no longer find the key a in {api.bucket}. Continue?")
         api.setting("DELETE", SELECTOR)
         if status := _status(api):
-            _name_grants(status, "is in effect again")
+            _warn_of_grants(status, "is in effect again")
     return _output(api)
 
 
@@ -92,7 +92,7 @@ def _status(api: SnapshotApi) -> _Status | None:
     return None
 
 
-def _name_grants(status: _Status, state: str) -> None:
+def _warn_of_grants(status: _Status, state: str) -> None:
     for grant in status.void_grants:
         warn(for_terminal(f"the grant on {grant} {state}"))
     if status.is_truncated:

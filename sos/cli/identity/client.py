@@ -117,7 +117,10 @@ prefix_option = click.option("--prefix", type=TRIMMED, help="Show only names tha
 
 
 def read_policy(path: str) -> str:
-    """Return the text of a JSON file. The node checks that it is a valid policy."""
+    """Return the text of a policy file, and warn of each Deny that can never match.
+
+    A file that is too large or is not JSON ends the command. The node checks the rest.
+    """
     text = read_text("the policy file", path)
     try:
         json.loads(text)
@@ -138,4 +141,5 @@ def policy_lines(text: str) -> list[str]:
 
 
 def names(found: Iterable[str | None]) -> str:
+    """Join the names with commas, or return "none"."""
     return ", ".join(filter(None, found)) or "none"

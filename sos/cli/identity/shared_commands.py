@@ -58,7 +58,10 @@ class Kind:
     def grants(
         self, name: str, policies: tuple[str, ...], file: str | None, access: JsonObject
     ) -> list[JsonObject]:
-        """Return the actions that carry out ``policy_options`` and ``access_options``."""
+        """Return the actions that carry out ``policy_options`` and ``access_options``.
+
+        This reads ``file`` with ``read_policy``, which may warn or end the command.
+        """
         actions = [self.action("Attach{}Policy", name, PolicyArn=policy) for policy in policies]
         if file is not None:
             text = read_policy(file)

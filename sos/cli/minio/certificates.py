@@ -19,10 +19,11 @@ _HEAD_BYTES: Final = 16 * KIB  # OpenSSL can write a description in front of the
 
 
 def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str, str]], str]:
-    """Return the default certificate and key, and then those of the subfolders.
+    """Return the certificate and key paths, default pair first, and a reason not to serve HTTP.
 
-    If there are only certificates under other names, the second result is the reason not to serve
-    HTTP. It also holds for an existing store, whose mounted files may just have been renamed.
+    The reason is "" unless the directory has certificates only under other names. The reason also
+    holds for an existing store, whose mounted files may just have been renamed. Unreadable and
+    ignored paths are added to the problems and warnings of ``variables``.
     """
     misnamed = []
     for directory in map(os.path.expanduser, [given] if given else _DEFAULTS):
@@ -30,7 +31,8 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
         try:
             if pairs := _pairs_in(path, variables):
                 return pairs, ""
-            folders = (path, *_subfolders(path), *path.glob("live/*"))  # Certbot uses live/*.
+            certbot_folders = path.glob("live/*")
+            folders = (path, *_possible_subfolders(path), *certbot_folders)
             misnamed += [(path, file) for folder in folders for file in _tls_files(folder)]
         except OSError as error:
             if os.path.lexists(directory) or (given and type(error) is PermissionError):
@@ -47,13 +49,16 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
 
 
 def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
-    """Raises: OSError."""
+    """Return the default pair and the pairs of the subfolders, or [] without a default pair.
+
+    Ignored folders are added to the warnings of ``variables``. Raises: OSError.
+    """
     if any(directory.glob("CAs/*")):
         variables.drop(f"{directory}/CAs is ignored: set SSL_CERT_FILE instead")
     if set(_NAMES).isdisjoint(os.listdir(directory)):
         return []
     folders = [directory]
-    for folder in filter(_tls_files, _subfolders(directory)):
+    for folder in filter(_tls_files, _possible_subfolders(directory)):
         if all(os.path.exists(folder / name) for name in _NAMES):
             folders.append(folder)
         else:
@@ -61,7 +66,8 @@ def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
     return [(str(folder / _NAMES[0]), str(folder / _NAMES[1])) for folder in folders]
 
 
-def _subfolders(directory: Path) -> list[Path]:
+def _possible_subfolders(directory: Path) -> list[Path]:
+    """Return the entries that may hold a pair. Files are included, and yield no ``_tls_files``."""
     # Kubernetes keeps the files of a mounted secret in folders that start with two dots.
     names = sorted(name for name in os.listdir(directory) if not name.startswith(".."))
     return [directory / name for name in names if name != "CAs"]
@@ -70,10 +76,12 @@ def _subfolders(directory: Path) -> list[Path]:
 def _tls_files(folder: Path) -> list[Path]:
     """Return the files that may be a server's certificate or key."""
     paths = (path for path in folder.glob("*") if not _AUTHORITY.fullmatch(path.name))
-    return sorted(path for path in paths if path.suffix.lower() in _SUFFIXES or _is_pem(path))
+    return sorted(
+        path for path in paths if path.suffix.lower() in _SUFFIXES or _has_pem_certificate(path)
+    )
 
 
-def _is_pem(path: Path) -> bool:
+def _has_pem_certificate(path: Path) -> bool:
     if not os.path.isfile(path):  # Opening a pipe would block.
         return False
     try:

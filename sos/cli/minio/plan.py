@@ -113,7 +113,7 @@ def _survey(start: Start, record: state.Record, stack: ExitStack, objections: Ob
     try:
         source = Source(request, is_converted=start.route.action is not Action.CONVERT)
         survey = stack.enter_context(closing(Survey(request, source, record)))
-        survey.run(_with_login(start.config), Path(scratch, "trial"), check_trial)
+        survey.run(_with_trial_root_keys(start.config), Path(scratch, "trial"), check_trial)
     except SosError as error:  # A start ends with any such error of its conversion.
         if isinstance(error, Interrupted):
             raise SystemExit(error.exit_code) from None
@@ -121,15 +121,15 @@ def _survey(start: Start, record: state.Record, stack: ExitStack, objections: Ob
     return survey
 
 
-def _with_login(config: Config) -> Config:
-    """Give the trial store a valid root key pair, even if the configured pair is invalid."""
+def _with_trial_root_keys(config: Config) -> Config:
+    """Return ``config`` with a random root secret. An invalid root access key is replaced too."""
     user = config.secrets.root_access_key
-    login = replace(
+    trial_secrets = replace(
         config.secrets,
         root_access_key=user if ACCESS_KEY_PATTERN.match(user) else secrets.token_hex(8),
         root_secret_key=secrets.token_hex(16),
     )
-    return replace(config, secrets=login)
+    return replace(config, secrets=trial_secrets)
 
 
 def _review(

@@ -98,15 +98,15 @@ def recover(
     paths = data_paths(directories)
     names = split_list(only)
     waiting = split_list(never_admitted)
-    if are_drives := len(paths) > 1:
+    are_drives = len(paths) > 1
+    if are_drives:
         surveys = survey_drives(paths)
         kept = choose_survivors(surveys, names)
         paths = list(kept)
         names = [drive.node for drive in kept.values()]
         waiting += (name_of(drive.node) for drive in surveys.values() if drive.node not in names)
-        if (
-            len(epochs := {drive.epoch for drive in kept.values()}) > 1
-        ):  # Finish an interrupted run.
+        epochs = {drive.epoch for drive in kept.values()}
+        if len(epochs) > 1:  # Finish an interrupted run.
             epoch = epoch or count_of(max(epochs))
     elif not names:
         raise click.UsageError("Missing option '--only': name the survivors, or give all drives")
@@ -149,9 +149,9 @@ def recover(
 
 
 def refuse_running_members(survey: Survey, plan: RecoveryPlan) -> None:
-    """Fail if a member that must be stopped still responds. Raises: CommandFailed.
+    """Fail if a member that must be stopped runs or hangs, and warn if one is unreachable.
 
-    A running member would later exit, or continue as a separate cluster.
+    A running member would later exit, or continue as a separate cluster. Raises: CommandFailed.
     """
     with ThreadPoolExecutor() as pool:
         probes = {

@@ -13,7 +13,7 @@ from rich.console import Console
 from sos.base.errors import EXIT_FULL, StartRefused
 from sos.base.timing.clock import SystemClock
 from sos.cli.trials.demo_control import DemoControl, serving_console
-from sos.cli.trials.demo_running import Walk, last_log_line, wait_and_walk
+from sos.cli.trials.demo_running import Walk, exit_reason, wait_and_walk
 from sos.cli.trials.demo_setup import PORT_FLAGS, demo_configs, preparing
 from sos.node.startup.launcher import SystemLauncher
 from sos.node.supervision.loop import SupervisorLoop
@@ -88,7 +88,7 @@ class _Restarter:
         deaths = [at for at in self._deaths.get(node, []) if now - at < _RESTART_WINDOW_S] + [now]
         self._deaths[node] = deaths
         if len(deaths) > _RESTARTS_MAX:
-            cause = last_log_line(node.config)
+            cause = exit_reason(node.config)
             console.print(f"{name} keeps ending with {node.exit_code}: {cause}")
             self._supervision.finish(node.exit_code or 1)
             return

@@ -15,7 +15,7 @@ from rich.console import Console
 
 from sos.base.errors import StartRefused
 from sos.cli.progress import StartupProgress, Watched
-from sos.cli.trials.demo_running import READY_S_MAX, RunningDemo, last_log_line
+from sos.cli.trials.demo_running import READY_S_MAX, RunningDemo, exit_reason
 from sos.console.demo_control import REQUEST_BYTES_MAX, DemoRequest
 from sos.link.address import LinkAddress
 from sos.node.supervision.loop import SupervisorLoop
@@ -102,7 +102,7 @@ def _watched(node: NodeProcesses) -> Watched:
         # A node that waits for disk space has exit code 0, and its admin port reports the wait.
         if node.phase is not NodePhase.DEAD or not node.exit_code:
             return None
-        return f"ended with {node.exit_code}: {last_log_line(node.config)}"
+        return f"ended with {node.exit_code}: {exit_reason(node.config)}"
 
     return Watched(node.config.node.name, node.config.admin.listen, ended)
 

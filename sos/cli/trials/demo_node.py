@@ -12,7 +12,7 @@ from rich.console import Console
 
 from sos.base.errors import StartRefused
 from sos.cli.progress import READY, node_state
-from sos.cli.trials.demo_running import READY_S_MAX, RunningDemo, Walk, last_log_line, wait_and_walk
+from sos.cli.trials.demo_running import READY_S_MAX, RunningDemo, Walk, exit_reason, wait_and_walk
 from sos.cli.trials.demo_setup import PORT_FLAGS, demo_variables, preparing
 from sos.config.loader import load
 from sos.host.platform import needs_linux
@@ -65,7 +65,7 @@ class _SingleNode(RunningDemo):
         """Sleep for a moment. Raises: StartRefused, if the node has exited."""
         time.sleep(_POLL_S)
         if (code := self.process.poll()) is not None:
-            raise StartRefused(f"the node ended with {code}: {last_log_line(self.configs[0])}")
+            raise StartRefused(f"the node ended with {code}: {exit_reason(self.configs[0])}")
 
 
 def run_node(

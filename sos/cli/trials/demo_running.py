@@ -61,7 +61,10 @@ Walk = Callable[[RunningDemo], int]
 
 
 def wait_and_walk(control: RunningDemo, walk: Walk | None) -> int:
-    """Wait for the nodes, run ``walk``, and return the exit code. Negative means keep running."""
+    """Wait for the nodes, run ``walk``, and return its exit code, or -1 without a ``walk``.
+
+    A negative code means that the demo keeps running. Its endpoints and root keys are then printed.
+    """
     started = time.monotonic()
     control.wait_ready(*range(1, len(control.configs) + 1))
     control.console.print(f"ready after {time.monotonic() - started:.1f} s")
@@ -88,7 +91,8 @@ def _follower(control: RunningDemo) -> Config:
     return next((config for config in configs if config.node.name != leader), configs[0])
 
 
-def last_log_line(config: Config) -> str:
+def exit_reason(config: Config) -> str:
+    """Return the last error line of a node's log, or else its last line. It may be empty."""
     path = Path(config.node.data).parent / f"{config.node.name}.log"
     try:
         lines = path.read_text("utf-8", errors="replace").strip().splitlines()

@@ -228,6 +228,7 @@ def _run_and_exit(
 
 
 def announce_raised_levels() -> None:
+    """Warn if a request raised the cluster's feature level, which rules out a downgrade."""
     for rise in sorted(raised_levels):
         announce_rise(rise)
 
