@@ -40,9 +40,10 @@ class AuditLog:
         resource: OnBuckets | None,
         names: Sequence[str] = (),
     ) -> None:
-        """Log an authenticated request. ``response`` must not be sealed yet.
+        """Log an authenticated request, unless it repeats a recent poll.
 
-        A refused request has ``names`` from ``existing_names``.
+        ``response`` must not be sealed yet. A refused request has ``names`` from
+        ``existing_names``.
         """
         line: JsonObject = {
             "action": audit.action,
@@ -59,7 +60,8 @@ class AuditLog:
             line["result"] = _fields(response.body, audit.result)
         if names:
             line["names"] = list(names)
-        if not (audit.is_polled and self._is_repeated_poll(audit, line)):
+        is_repeated = audit.is_polled and self._record_poll(audit, line)
+        if not is_repeated:
             log.info("admin.action", **line)
 
     def refusal(
@@ -81,7 +83,8 @@ class AuditLog:
             **_named_bucket(resource, request.body[:_UNSIGNED_BODY_BYTES_MAX]),
         )
 
-    def _is_repeated_poll(self, audit: Audit, line: JsonObject) -> bool:
+    def _record_poll(self, audit: Audit, line: JsonObject) -> bool:
+        """Remember ``line``. Return whether it repeats its poller's last line and is not final."""
         now_s = self._clock.monotonic()
         poller = f"{line['access_key']} {line.get('arguments', {}).get(audit.poller, '')}"
         recent = {

@@ -185,15 +185,18 @@ class AdminAuthenticator:
     def authenticate_reader(
         self, request: Request, root: AccessKeyRecord | None, logins: ConsoleLogins | None
     ) -> Caller:
-        """Return the signer of a read of the node's state. Raises: Forbidden.
+        """Consume the challenge of a read of the node's state, and return its signer.
 
         The state must be readable without a majority and before the cluster has formed. So there is
         no read barrier, and ``root`` may be unknown.
+
+        Raises: Forbidden, also if the signer has no administrative permission.
         """
         caller = self._signer(request, AuthPolicy(accepts_cluster_key=True), root, logins)
         if caller is None or not self._challenges.use(caller.proof.challenge):
             raise Forbidden(_NO_READ_CREDENTIAL)
-        if all(map(caller.denial, Admin)):
+        has_any_permission = any(not caller.denial(action) for action in Admin)
+        if not has_any_permission:
             raise Forbidden(_NO_READ_CREDENTIAL, caller.access_key)
         return caller
 

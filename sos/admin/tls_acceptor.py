@@ -43,6 +43,7 @@ class TlsAcceptor:
         self._hosts: dict[asyncio.Task[None], str] = {}  # of unfinished handshakes, oldest first
 
     def start(self) -> None:
+        """Accept clients, and reload the certificate when its files change."""
         self._watching = asyncio.create_task(self._certificate.watch())
         self._listener.start(asyncio.get_running_loop())
 
@@ -53,6 +54,7 @@ class TlsAcceptor:
         self._socket.close()
 
     async def _accept(self, client: socket.socket) -> None:
+        """Run the handshake under a timeout. At the limit, first evict other handshakes."""
         task = asyncio.current_task()
         assert task is not None
         try:

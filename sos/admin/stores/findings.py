@@ -50,9 +50,11 @@ async def protection_findings(open_view: Callable[[], View], *, has_level: bool)
 
 def _checks(view: View, has_level: bool) -> Iterator[_Check]:
     """Yield the checks. Each must be short, because it runs on Raft's event loop."""
-    yield _check_skipped
-    yield _check_secrets
-    yield from (partial(_check_differences, mirror.bucket, has_level) for mirror in mirrors(view))
+    yield _check_unmirrored_buckets
+    yield _check_unencrypted_mirror_secrets
+    yield from (
+        partial(_check_mirror_protection, mirror.bucket, has_level) for mirror in mirrors(view)
+    )
     for policy in (*bucket_policies(view), *identity_policies(view, "Deny")):
         yield partial(_check_denies, policy)
     for policy in identity_policies(view, "Federated"):
@@ -68,7 +70,8 @@ def _shortened(alike: list[Finding]) -> Iterator[Finding]:
         yield replace(rest[0], what=what)
 
 
-def _check_differences(name: str, has_level: bool, view: View) -> Iterator[Finding]:
+def _check_mirror_protection(name: str, has_level: bool, view: View) -> Iterator[Finding]:
+    """Report how a mirror's protection differs from its source's, now and after a promotion."""
     mirror = view.get(MIRRORS, name)
     if mirror is None or name == ALL_BUCKETS or not mirror.states:
         return
@@ -88,7 +91,7 @@ def _check_differences(name: str, has_level: bool, view: View) -> Iterator[Findi
         yield replace(strict_note(Runbook.MIRROR_PROMOTION, what, do), fails_strict=is_avoidable)
 
 
-def _check_skipped(view: View) -> Iterator[Finding]:
+def _check_unmirrored_buckets(view: View) -> Iterator[Finding]:
     search = view.get(MIRRORS, ALL_BUCKETS)
     if search is None:
         return
@@ -110,7 +113,7 @@ def _check_trust(policy: StoredPolicy, _: View) -> Iterator[Finding]:
         yield strict_note(Runbook.WIDE_TRUST, what, "correct the policy, and store it again")
 
 
-def _check_secrets(view: View) -> Iterator[Finding]:
+def _check_unencrypted_mirror_secrets(view: View) -> Iterator[Finding]:
     selections = {
         (
             mirror.source.access_key,

@@ -65,16 +65,16 @@ class _Survey:
         return self._evaluate(entry, await self._search(entry))
 
     def _evaluate(self, entry: IndexEntry, objects: ObjectAcls) -> ExposureKind:
-        likeness = entry.fingerprint, bool(objects.public_key), objects.is_complete
-        if likeness not in self._kinds:
+        cache_key = entry.fingerprint, bool(objects.public_key), objects.is_complete
+        if cache_key not in self._kinds:
             if len(self._kinds) == _EVALUATIONS_MAX:
                 return "unchecked"
             with self._store.view() as view:
                 if (bucket := view.bucket(entry.rules.name)) is None:
                     return "private"
                 public = public_access(partial(view.setting, bucket.bucket_id), bucket.name)
-            self._kinds[likeness] = exposure_of(entry.rules, public, objects, self._context).kind
-        return self._kinds[likeness]
+            self._kinds[cache_key] = exposure_of(entry.rules, public, objects, self._context).kind
+        return self._kinds[cache_key]
 
     async def _search(self, entry: IndexEntry) -> ObjectAcls:
         if self._rows_left <= 0:
