@@ -28,6 +28,7 @@ class Operator:
 
     @property
     def signer(self) -> AccessKeyId:
+        """The operator id, which commands carry in place of an access key."""
         return operator_id(self.account)
 
 
@@ -45,6 +46,7 @@ class SignedCaller:
 
     @property
     def signer(self) -> AccessKeyId:
+        """The id that commands carry. Apply rejects it once the caller's rights have changed."""
         return self.caller.signer
 
     @property

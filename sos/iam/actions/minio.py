@@ -31,6 +31,7 @@ from sos.s3.access.policy.text import in_minio_dialect
 
 
 def _allowing(actions: list[str], *without_resource: str) -> str:
+    """Return a policy that allows ``actions`` on all buckets, and ``without_resource`` as such."""
     statements = [{"Effect": "Allow", "Action": [name]} for name in without_resource]
     statements.append({"Effect": "Allow", "Action": actions, "Resource": ["arn:aws:s3:::*"]})
     return json.dumps({"Version": "2012-10-17", "Statement": statements})
@@ -54,6 +55,7 @@ _SUFFIX: Final = "@minio"
 
 
 def _stored_name(name: str) -> str:
+    """Return the name under which a MinIO policy is stored. A reserved name gets a suffix."""
     return name + _SUFFIX if name.lower() in _RESERVED and name not in CANNED_POLICIES else name
 
 
@@ -162,6 +164,7 @@ def put_service_account(
 
 
 def stored_key(scope: Scope, access_key: str) -> AccessKeyRecord:
+    """Return the draft's record of a key that is known to exist."""
     key = scope.draft.access_key(access_key)
     assert key is not None
     return key
@@ -188,6 +191,7 @@ def _user(scope: Scope, name: str) -> IdentityRecord:
 def _put_identity(
     scope: Scope, kind: IdentityKind, name: str, enabled: bool | None
 ) -> IdentityRecord:
+    """Find or create an identity, set its status, and return the record with its old status."""
     record = find_identity(scope, kind, name) or identities.add_identity(scope, kind, name, "/")
     if enabled is not None:
         identities.set_status(scope, kind, name=name, enabled=enabled)

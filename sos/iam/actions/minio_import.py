@@ -33,7 +33,7 @@ def import_policy(
     if old and old.unique_id not in BUILTIN_RECORDS:
         with policy_errors():
             document = in_minio_dialect(policy_document)
-        return _existing(statements=is_same_policy(old.document, document))
+        return _require_equal(statements=is_same_policy(old.document, document))
     scope = _rehearsal(scope) if dry_run else scope
     scope = replace(scope, is_import=True)
     minio.put_policy(scope, policy_name=policy_name, policy_document=policy_document)
@@ -51,7 +51,9 @@ def import_group(
 ) -> Imported:
     """Create an empty group from MinIO, unless one with the same rights exists."""
     if old := minio.find_identity(scope, GROUP, name):
-        return _existing(status=old.enabled == enabled, policies=_has_only(scope, old, policies))
+        return _require_equal(
+            status=old.enabled == enabled, policies=_has_exactly_policies(scope, old, policies)
+        )
     scope = _rehearsal(scope, policies) if dry_run else scope
     minio.put_group(scope, name=name, enabled=enabled, policies=policies)
     return Imported(is_new=True)
@@ -72,11 +74,11 @@ def import_user(
     if old := minio.find_identity(scope, USER, name):
         key = scope.draft.access_key(name)
         if key is None or key.user != old.unique_id:
-            return _existing(key=False)
-        return _existing(
+            return _require_equal(key=False)
+        return _require_equal(
             secret=_secret(scope, key) == secret_access_key,
             status=old.enabled == enabled and key.is_usable,
-            policies=_has_only(scope, old, policies),
+            policies=_has_exactly_policies(scope, old, policies),
             groups={group.name for group in scope.groups_of(old)} == set(member_of),
         )
     scope = _rehearsal(scope, policies) if dry_run else scope
@@ -104,12 +106,15 @@ def import_service_account(
     description: Text = "",
     dry_run: bool = False,
 ) -> Imported:
-    """Create a service account from MinIO, unless an equal one exists."""
+    """Create a service account from MinIO, unless an equal one exists.
+
+    A new account that has already expired is refused.
+    """
     expires = minio.expiry(expiration)
     expires_ms = int(expires.timestamp() * 1000) if expires else 0
     if old := scope.draft.access_key(access_key_id):
         owner = scope.draft.identity(old.user)
-        return _existing(
+        return _require_equal(
             owner=old.account == scope.account and (owner.name if owner else "") == name,
             secret=_secret(scope, old) == secret_access_key,
             status=old.is_usable == enabled,
@@ -145,7 +150,8 @@ def _rehearsal(scope: Scope, policies: tuple[str, ...] = ()) -> Scope:
     return scope
 
 
-def _existing(**is_equal: bool) -> Imported:
+def _require_equal(**is_equal: bool) -> Imported:
+    """Report an entry as existing, or raise EntityAlreadyExists with the aspects that differ."""
     if different := ", ".join(aspect for aspect in is_equal if not is_equal[aspect]):
         raise EntityAlreadyExists(message=f"SOS keeps its own, which differs in: {different}.")
     return Imported(is_new=False)
@@ -155,6 +161,6 @@ def _secret(scope: Scope, key: AccessKeyRecord) -> str:
     return with_plain_secret(key, scope.master_keys).secret_key
 
 
-def _has_only(scope: Scope, holder: IdentityRecord, policies: tuple[str, ...]) -> bool:
+def _has_exactly_policies(scope: Scope, holder: IdentityRecord, policies: tuple[str, ...]) -> bool:
     wanted = {minio.find_policy(scope, name) for name in policies}
     return set(scope.policies_of(holder)) == wanted and not holder.inline_policies

@@ -127,6 +127,7 @@ class QueryApi:
         return render_error(error, _NAMESPACES[service], record.request_id)
 
     def _find_handler(self, service: str, action: str) -> Handler:
+        """Return an action's handler. Raises: S3Error, also if the IAM API is turned off."""
         if service == "iam" and not self._settings.iam_api:
             raise AccessDenied(message="The IAM API is turned off by --s3-iam-api false.")
         if not action:

@@ -51,6 +51,7 @@ class TokenService:
 
     def handlers(self) -> dict[str, Handler]:
         def respell(parameters: dict[str, str]) -> dict[str, str]:
+            """In MinIO mode, convert MinIO's parameters to AWS's, and log the ignored ones."""
             if not self._minio_compat:
                 return parameters
             if ignored := [name for name in messages.IGNORED_BY_MINIO if parameters.get(name)]:
@@ -85,7 +86,7 @@ class TokenService:
     ) -> messages.Session:
         def decide(view: View) -> SessionClaims:
             caller = self._callers.refresh(view, call.caller)
-            return self._rules(view, call).key_session(caller, request.duration_seconds)
+            return self._session_rules(view, call).key_session(caller, request.duration_seconds)
 
         _, credentials, _ = await self._issue(call, decide)
         return messages.Session(credentials)
@@ -93,7 +94,7 @@ class TokenService:
     async def assume_role(self, call: Call, request: messages.AssumeRole) -> messages.Session:
         def decide(view: View) -> SessionClaims:
             caller = self._callers.refresh(view, call.caller)
-            rules = self._rules(view, call)
+            rules = self._session_rules(view, call)
             return rules.assume_role(caller, request, minio_compat=self._minio_compat)
 
         _, credentials, user = await self._issue(call, decide, request.tags)
@@ -110,7 +111,7 @@ class TokenService:
                 raise messages.IDPCommunicationError(
                     message="The issuer's registration has just changed. Try again."
                 )
-            return self._rules(view, call).web_session(provider, identity, request)
+            return self._session_rules(view, call).web_session(provider, identity, request)
 
         claims, credentials, user = await self._issue(call, decide)
         audience = dict(claims.context)["jwt:aud"]
@@ -132,7 +133,7 @@ class TokenService:
             raise messages.IDPCommunicationError(message=str(error)) from error
         return provider, identity
 
-    def _rules(self, view: View, call: Call) -> SessionRules:
+    def _session_rules(self, view: View, call: Call) -> SessionRules:
         return SessionRules(view, call.context, self._clock.wall_ms())
 
     async def _issue(
@@ -141,6 +142,7 @@ class TokenService:
         decide: Callable[[View], SessionClaims],
         tags: tuple[messages.Tag, ...] = (),
     ) -> tuple[SessionClaims, messages.TemporaryCredentials, messages.AssumedRoleUser]:
+        """Issue and log a session with the claims from ``decide``. ``tags`` are only logged."""
         try:
             claims, keys = await self._sessions.issue(decide)
         except TokenTooLarge as error:
