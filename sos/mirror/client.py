@@ -204,7 +204,10 @@ class SourceClient:
         raise _refusal(response.status, fields)
 
     def _correct_signing(self, error: Mapping[str, str]) -> bool:
-        """Adopt the region or the time that an error names. Return whether it names either."""
+        """Adopt the region or the time that an error names, and return whether to sign again.
+
+        A time that is more than a day from the local clock is ignored.
+        """
         if "Region" in error:
             self._signer = Signer(quoted(error["Region"]))
             return True

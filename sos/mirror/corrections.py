@@ -69,10 +69,11 @@ class _Narrowing:
         grants = stored_grants(self._record)
         self._remove_policies(keeps_grants=grants is not None)
         if grants is not None:
-            self._replace_grants(set(grants))
-        if not self._commands or self._comparison.only_here(
-            self._layers(self._result), self._there
-        ):
+            self._narrow_grants(set(grants))
+        if not self._commands:
+            return None
+        remaining_excess = self._comparison.only_here(self._layers(self._result), self._there)
+        if remaining_excess:
             return None
         return Correction(self._commands, self._result, self._is_local)
 
@@ -99,7 +100,8 @@ class _Narrowing:
                 self._add_command(["group", "remove-user"], group.name, record.name)
         self._is_local = not self._commands
 
-    def _replace_grants(self, grants: set[BucketGrant]) -> None:
+    def _narrow_grants(self, grants: set[BucketGrant]) -> None:
+        """Remove the ``grants`` that allow too much, then add those that both sites allow."""
         bucket = self._comparison.bucket.name
         kind = self._record.kind.name.lower()
         for name in (bucket, ALL_BUCKETS):

@@ -101,6 +101,7 @@ class _Namesakes:
         self._corrected: dict[str, IdentityRecord] = {}
 
     def differences(self, holder: IdentityHolder | KeyHolder) -> Iterator[AspectDifference]:
+        """Yield the differences of one holder. A partly compared holder joins ``uncompared``."""
         comparison = self._comparison
         digest = holder_digest(holder.label)
         original = comparison.originals.get(digest)
@@ -116,13 +117,13 @@ class _Namesakes:
                 self.uncompared.append(holder.label)
             if comparison.outlasts_original(holder) and comparison.abilities(here):
                 text = f"The {holder.label} stays valid here after it expires at the source."
-                yield more_open(f"{text} By then, run `{self._revocation(holder)}`.")
+                yield more_open(f"{text} By then, run `{self._revocation_command(holder)}`.")
             return
         abilities = comparison.abilities(here)
         if not abilities:
             return
         text = f"The {holder.label} can {abilities} here"
-        revocation = self._revocation(holder)
+        revocation = self._revocation_command(holder)
         if (
             original
             or is_revoked
@@ -140,15 +141,18 @@ class _Namesakes:
         subject = f"The {holder.label}"
         if abilities := self._comparison.only_here(here, there):
             text = f"{subject} can {abilities} here where it cannot at the source."
-            yield more_open(f"{text} {self._narrowing(holder, there)}")
+            yield more_open(f"{text} {self._narrowing_advice(holder, there)}")
         # ``sos.mirror.protection`` reports the holders without any access here, together with the
         # missing ones.
         if all(here) and (abilities := self._comparison.only_there(here, there)):
             text = f"{subject} can {abilities} at the source where it cannot here."
             yield stricter(f"{text} Extend its rights {self._editing(holder)}.")
 
-    def _narrowing(self, holder: IdentityHolder | KeyHolder, there: Layers) -> str:
-        """Return advice that removes only the excess rights, or else revokes the holder."""
+    def _narrowing_advice(self, holder: IdentityHolder | KeyHolder, there: Layers) -> str:
+        """Return advice that removes only the excess rights, or else revokes the holder.
+
+        The correction of a user is remembered, so that its keys can refer to it.
+        """
         comparison = self._comparison
         if isinstance(holder, KeyHolder):
             user = self._corrected.get(holder.key.user)
@@ -162,12 +166,13 @@ class _Namesakes:
                 self._corrected[holder.identity.unique_id] = correction.result
                 steps = " ".join(f"Run `{step}`." for step in correction.commands)
                 return steps if correction.is_local else f"{steps} That can affect other buckets."
-        advice = f"Run `{self._revocation(holder)}`"
+        advice = f"Run `{self._revocation_command(holder)}`"
         if not _is_root(holder):
             advice += f", or narrow its rights {self._editing(holder)}"
         return f"{advice}."
 
-    def _revocation(self, holder: IdentityHolder | KeyHolder) -> str:
+    def _revocation_command(self, holder: IdentityHolder | KeyHolder) -> str:
+        """Return the command that disables, deletes or rotates ``holder``."""
         account = self._comparison.account_flags
         if isinstance(holder, IdentityHolder):
             kind = holder.identity.kind.name.lower()

@@ -69,7 +69,11 @@ def _differences(
     trustees: list[tuple[Trustee, Layers]],
     sent: RoleTrust,
 ) -> Iterator[AspectDifference]:
-    """Compare the local ``trustees`` of a role with those that the source has ``sent``."""
+    """Yield who can assume ``role`` only here, and who can only at the source.
+
+    ``trustees`` are the local ones, and ``sent`` has the source's. ``abilities`` says what the role
+    can do, for the messages.
+    """
     assert comparison.sessions is not None
     there = {trustee.digest: trustee for trustee in sent.trustees}
     known = {*comparison.originals, *comparison.former, *comparison.sessions.issuers}

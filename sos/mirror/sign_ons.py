@@ -73,14 +73,14 @@ class _Issuer:
         sessions = comparison.sessions
         assert provider.sign_in is not None
         if self._sent and self._sent.policy_claim == provider.sign_in.policy_claim:
-            yield from self._of_groups()
+            yield from self._group_differences()
             return
         allows = tuple(
             rule for (rules,) in self._here.values() for rule in rules if not rule.is_deny
         )
         if not (abilities := comparison.abilities((tuple(sorted(set(allows))),))):
             if self._sent:
-                yield from self._of_groups()
+                yield from self._group_differences()
             return
         names = (_shown(name) for name, here in self._here.items() if comparison.abilities(here))
         text = f"People who sign in through {provider.url} can {abilities} here"
@@ -98,14 +98,14 @@ class _Issuer:
             text += f" by the claim {claim!r}, but the source reads {theirs!r}."
             yield more_open(f"{text} Run `{disabling}`, or enable it with the source's claim.")
         elif digest in sessions.issuers:
-            yield from self._of_groups()
+            yield from self._group_differences()
         elif digest in comparison.former:
             yield more_open(f"{text}, but the issuer was deleted at the source. Run `{disabling}`.")
         else:
             advice = f"Unless that is intended, run `{disabling}`."
             yield uncompared(f"{text}, and the source does not list the issuer. {advice}")
 
-    def _of_groups(self) -> Iterator[AspectDifference]:
+    def _group_differences(self) -> Iterator[AspectDifference]:
         comparison = self._comparison
         assert comparison.sessions is not None
         for group, here in self._here.items():
@@ -125,9 +125,10 @@ class _Issuer:
                 yield more_open(f"{text} can {abilities} here. {self._advice(group)}")
             if abilities := comparison.only_there(here, there):
                 text = f"{subject} can {abilities} at the source where it cannot here."
-                yield stricter(f"{text} Compare `{self._show()}` at both sites.")
+                yield stricter(f"{text} Compare `{self._show_command()}` at both sites.")
 
     def _layers(self, provider: ProviderRecord, group: str) -> Layers:
+        """Return the local rights of ``group``, or anonymous rights if it cannot sign in."""
         holder = SignOnHolder(provider, group)
         can_sign_in = may_sign_in(holder.principal(self._comparison.rows))
         return self._comparison.here(holder) if can_sign_in else self._comparison.public
@@ -160,13 +161,13 @@ class _Issuer:
         there = self._there(group)
         for provider, commands in self._changes(group):
             if group != EVERYONE:  # The excess rights of everyone are reported separately.
-                provider = self._without_everyone(provider)
+                provider = self._unmap_everyone_if_excessive(provider)
             here = self._layers(provider, group)
             if not (self._comparison.only_here(here, there) or self._lifted_denies(group, here)):
                 return " ".join(f"Run `{step}`." for step in commands)
-        return f"Change its policies (see `{self._show()}`)."
+        return f"Change its policies (see `{self._show_command()}`)."
 
-    def _without_everyone(self, provider: ProviderRecord) -> ProviderRecord:
+    def _unmap_everyone_if_excessive(self, provider: ProviderRecord) -> ProviderRecord:
         here = self._here.get(EVERYONE)
         if here and self._comparison.only_here(here, self._there(EVERYONE)):
             return _mapped(provider, EVERYONE, ())
@@ -210,7 +211,7 @@ class _Issuer:
                 unmatching = command(["issuer", "set", "--no-match-policy-names"], provider.url)
                 yield replace(changed, matches_policy_names=False), [*commands, unmatching]
 
-    def _show(self) -> str:
+    def _show_command(self) -> str:
         return command(["issuer", "show"], self._provider.url)
 
 
@@ -220,7 +221,9 @@ def _shown(group: str) -> str:
 
 def _policy_id(reader: IdentityReader, name: str) -> str | None:
     policy = reader.policy_named(AccountId(""), name)
-    return policy.unique_id if policy else name if name in BUILTIN_POLICIES else None
+    if policy:
+        return policy.unique_id
+    return name if name in BUILTIN_POLICIES else None
 
 
 def _mapped(provider: ProviderRecord, group: str, policy_ids: tuple[str, ...]) -> ProviderRecord:

@@ -41,9 +41,10 @@ class _Discovery:
 def discovered_state(
     offered: Buckets, search: MirrorRecord, revision: int, taken: Iterable[str] = ()
 ) -> SourceState:
-    """Return the base for the record ``ALL_BUCKETS``, which asked the source at ``revision``.
+    """Return the state in which the record ``ALL_BUCKETS`` stores the skipped buckets.
 
-    ``taken`` has the offered names that belong to other buckets in this cluster.
+    ``search`` is that record, and had ``revision`` when it asked the source. ``taken`` has the
+    offered names that belong to other buckets in this cluster.
     """
     incomplete = [(name, _INCOMPLETE) for name, cluster in offered.mirrors if not cluster]
     given = [*(offered.skipped or ()), *incomplete, *((name, _TAKEN) for name in taken)]

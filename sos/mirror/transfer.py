@@ -230,6 +230,7 @@ class Transfer:
         return [len(objects) > 1 and all(await self._share([shared])) for shared in objects]
 
     async def _fetch(self, entry: Entry, version: NewVersion) -> None:
+        """Stage an object with its bytes, from an equal local body or else from the source."""
         sizes = [part.size_bytes for part in version.parts] or [version.size_bytes]
         size_bytes = sum(map(stored_size, sizes) if version.ciphertext else sizes)
         arguments = {**self._snapshot, "key": entry.key}
