@@ -144,11 +144,15 @@ class RequestAuthorization:
 
     def add_document_context(self, keys: Mapping[str, str]) -> None:
         """Add the condition keys from the request's XML body, and require a new ``authorize``."""
-        self._evaluation().add_document_context(keys)
+        self._ensure_evaluator().add_document_context(keys)
         self.is_authorized = False
 
-    def renew_time(self) -> None:
-        """Make the next ``authorize`` evaluate the conditions of a policy at its own time."""
+    def note_waiting(self) -> None:
+        """Note that the request waits for events, so time passes between its checks.
+
+        The next ``authorize`` evaluates policy conditions at its own time, and every later one
+        checks whether the caller's credentials have expired.
+        """
         self._is_waiting = True
         if self._evaluator is not None:
             self._evaluator.renew_time()
@@ -161,17 +165,18 @@ class RequestAuthorization:
         if may_differ and self._auth_type:
             self._follow_caller(view, lookups)
         bucket = lookups.bucket(view, self._operation.bucket)
-        if caller.readable_prefixes and bucket and self._allows_plain_read(view, lookups, bucket):
+        if caller.readable_prefixes and bucket and self._try_plain_read(view, lookups, bucket):
             self.is_authorized = True
             return
-        if (
+        needs_more_than_ownership = (
             bucket is None
             or bucket.access_epoch
             or bucket.owner != self._caller.account
             or self.needs_precheck
             or type(self._operation) in WITH_SOURCE
             or (bucket.switch is not None and self._caller.key.buckets)  # It may be a snapshot.
-        ):
+        )
+        if needs_more_than_ownership:
             self._authorize_fully(view, lookups, bucket)
         elif self._rules is not None:  # The bucket was created again, or the caller has changed.
             self._epoch = 0
@@ -179,8 +184,13 @@ class RequestAuthorization:
             self._owner = None
         self.is_authorized = True
 
-    def _allows_plain_read(self, view: View, lookups: Lookups, bucket: BucketRecord) -> bool:
-        """Whether this reads an existing object of the caller's account, in a readable prefix."""
+    def _try_plain_read(self, view: View, lookups: Lookups, bucket: BucketRecord) -> bool:
+        """Authorize a read by the caller's readable prefixes alone, and return whether that worked.
+
+        The object must exist and belong to the caller's account, and the bucket must have no
+        policy. On success, ``lookups`` keeps the object's record for the handler. False is no
+        denial: the ordinary check follows.
+        """
         operation = self._operation
         caller = self._caller
         readable = caller.readable_prefixes
@@ -206,14 +216,14 @@ class RequestAuthorization:
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
         self.is_authorized = False  # The fencing token changes below, even if a check fails.
         if is_alias(self.bucket):
-            self._evaluation().check_snapshot(view, lookups, self.bucket)
+            self._ensure_evaluator().check_snapshot(view, lookups, self.bucket)
         if bucket is None:
             if self._caller.account == NOBODY:  # Other callers get NoSuchBucket later.
                 raise NotAllowed(AccessDenied())
             if not self._caller.is_restricted:
                 return
-            bucket = self._evaluation().missing_bucket(self.bucket)
-        evaluator = self._evaluation()
+            bucket = self._ensure_evaluator().missing_bucket(self.bucket)
+        evaluator = self._ensure_evaluator()
         rules = evaluator.rules_of(view, bucket)
         self._owner = bucket.owner
         self._epoch = bucket.access_epoch
@@ -225,7 +235,7 @@ class RequestAuthorization:
         for check in self._checks:
             check(evaluator.principal, rules)
 
-    def _evaluation(self) -> Evaluator:
+    def _ensure_evaluator(self) -> Evaluator:
         if self._evaluator is None:
             self._evaluator = Evaluator(
                 self._shared,
@@ -264,7 +274,11 @@ class RequestAuthorization:
         return not self._auth_type or self._shared.callers.is_valid(view, self._caller)
 
     def fence(self, command: Command) -> Command:
-        """Return ``command`` with the fencing token of the last ``authorize``."""
+        """Return ``command`` with the tokens that let apply detect a change of access.
+
+        The signer id covers the caller's rights. The token of the last ``authorize`` covers the
+        bucket's rules, and is left out if ownership alone allowed the request.
+        """
         evaluator = self._evaluator
         if type(self._operation) in WITH_DOCUMENT:
             assert evaluator is not None, "fenced before the body was read"
@@ -290,10 +304,14 @@ class RequestAuthorization:
 
     # --- called by handlers -----------------------------------------------------------------------
     def source_access(self, view: View, lookups: Lookups) -> SourceAccess:
-        """Authorize only the source of a copy, and report whether it exists in ``view``."""
+        """Return whether the source of a copy is readable, missing, denied or hidden in ``view``.
+
+        Raises: NotAllowed, if the caller's credentials or its access to a snapshot are the
+        obstacle.
+        """
         if not self._caller.is_plain:
             self._follow_caller(view, lookups)
-        return self._evaluation().source_access(view, lookups)
+        return self._ensure_evaluator().source_access(view, lookups)
 
     def authorize_entry(self, entry: DeleteEntry) -> DeleteEntry | None:
         """Authorize one key of a DeleteObjects under the rules of the last ``authorize``.
@@ -305,7 +323,7 @@ class RequestAuthorization:
         if self._rules is None:
             return entry
         assert isinstance(self._operation, ops.DeleteObjects)
-        evaluator = self._evaluation()
+        evaluator = self._ensure_evaluator()
         rules = self._rules
         context = with_entry(evaluator.context_for(rules), entry)
         grants = [
@@ -339,7 +357,7 @@ class RequestAuthorization:
         part = RequestAuthorization(
             self._shared, self._caller, operation, self._head, self._client, self._auth_type
         )
-        evaluator = part._evaluation()
+        evaluator = part._ensure_evaluator()
         evaluator.override_context(context)
         part.authorize(view, lookups)
         return evaluator.token(part._epoch)
@@ -351,7 +369,7 @@ class RequestAuthorization:
 
     def context_for(self, rules: BucketRules) -> Mapping[str, str]:
         """Return the request's condition keys, for a ``Check``."""
-        return self._evaluation().context_for(rules)
+        return self._ensure_evaluator().context_for(rules)
 
     def allows(self, action: str) -> bool:
         """Whether the rules of the last ``authorize`` also allow ``action`` on the bucket."""
@@ -359,7 +377,7 @@ class RequestAuthorization:
         if (rules := self._rules) is None:
             return True
         permission = Permission(action, rules.name)
-        return may(self._evaluation().principal, rules, permission, self.context_for(rules))
+        return may(self._ensure_evaluator().principal, rules, permission, self.context_for(rules))
 
     def may_disclose(self, action: str, record: ObjectRecord) -> bool:
         """Whether the response may include data about ``record`` that requires ``action``."""
@@ -369,7 +387,7 @@ class RequestAuthorization:
         key = self._operation.key
         version_id = self._operation.version_id
         permission = Permission(action, self._rules.name, key, version_id)
-        evaluator = self._evaluation()
+        evaluator = self._ensure_evaluator()
         context = with_version(evaluator.context_for(self._rules), permission)
         if has_existing_tag_keys(permission):
             context = {**context, **context_of_object(record.tags)}

@@ -52,8 +52,9 @@ class Authorizer:
     def needs_current_key(self, key: AccessKeyRecord, operation: Operation) -> bool:
         """Whether ``refresh_key`` must precede ``begin``, because ``key`` may be out of date.
 
-        Stale limits may let other operations proceed, as their session checks the key again. They
-        must never deny a request.
+        That is so if the limits of ``key`` deny the operation, or if its handler applies the limits
+        itself. Any other operation may proceed on stale limits, because its session checks the key
+        again.
         """
         if isinstance(operation, _NEED_CURRENT_KEY):
             return True
@@ -71,7 +72,11 @@ class Authorizer:
         )
 
     def begin(self, exchange: Exchange, operation: Operation, auth_type: str) -> None:
-        """Give ``exchange`` the session that authorizes ``operation`` in each read and write."""
+        """Check the credentials, and give ``exchange`` its authorization and its session.
+
+        The session authorizes ``operation`` in each read and write. The client gets the same
+        session.
+        """
         caller = exchange.caller
         client = exchange.client
         self._check_credentials(caller.key, operation, client, auth_type)
@@ -113,7 +118,10 @@ class Authorizer:
         client: Client,
         auth_type: str,
     ) -> None:
-        """Enforce the restrictions of the access key, and those of anonymous requests."""
+        """Enforce the restrictions of the access key, and those of anonymous requests.
+
+        A signed request that passes marks its connection as authenticated.
+        """
         if is_limited(key):
             check_limits(key, operation)
         if auth_type:

@@ -47,11 +47,11 @@ class ReadablePrefixes:
             if len(self._by_client) >= _CLIENTS_MAX:
                 return False
             known = {**context_of_client(*client), **self._principal.fixed_context}
-            found = self._by_client[client] = _of_principal(self._principal, known)
+            found = self._by_client[client] = _principal_prefixes(self._principal, known)
         return resource.startswith(found.allowed) and not resource.startswith(found.excluded)
 
 
-def _of_principal(principal: Principal, known: Mapping[str, str]) -> _Prefixes:
+def _principal_prefixes(principal: Principal, known: Mapping[str, str]) -> _Prefixes:
     """Intersect the identity and each narrowing policy. Keys not ``known`` may have any value."""
     layers: list[Iterable[Policy]] = [(policy,) for policy in principal.narrowing]
     if principal.policies is not None:
@@ -59,7 +59,7 @@ def _of_principal(principal: Principal, known: Mapping[str, str]) -> _Prefixes:
     common: tuple[str, ...] = ("",)
     excluded: tuple[str, ...] = ()
     for layer in layers:
-        allowed, denied = _of_layer(layer, known)
+        allowed, denied = _layer_prefixes(layer, known)
         both = {*common, *allowed}
         common = tuple(
             [prefix for prefix in both if prefix.startswith(common) and prefix.startswith(allowed)]
@@ -68,7 +68,7 @@ def _of_principal(principal: Principal, known: Mapping[str, str]) -> _Prefixes:
     return _Prefixes(common, excluded)
 
 
-def _of_layer(policies: Iterable[Policy], known: Mapping[str, str]) -> _Prefixes:
+def _layer_prefixes(policies: Iterable[Policy], known: Mapping[str, str]) -> _Prefixes:
     allowed: list[str] = []
     excluded: list[str] = []
     for statement in chain.from_iterable(policy.covering(GET) for policy in policies):
@@ -79,7 +79,7 @@ def _of_layer(policies: Iterable[Policy], known: Mapping[str, str]) -> _Prefixes
         ]
         if not all(condition.holds(known) for condition in decided):
             continue
-        prefixes = _of_statement(statement, known)
+        prefixes = _statement_prefixes(statement, known)
         if statement.effect is Effect.DENY:
             excluded += [prefix or "" for prefix in prefixes]  # Other patterns may match any key.
         elif len(decided) == len(statement.conditions):
@@ -89,7 +89,7 @@ def _of_layer(policies: Iterable[Policy], known: Mapping[str, str]) -> _Prefixes
     return _Prefixes(tuple(allowed[:_PREFIXES_MAX]), tuple(excluded))
 
 
-def _of_statement(statement: Statement, known: Mapping[str, str]) -> list[str | None]:
+def _statement_prefixes(statement: Statement, known: Mapping[str, str]) -> list[str | None]:
     """Return the prefix of each S3 resource, or None where no prefix describes it."""
     if statement.is_not_resources:
         return [None]

@@ -56,6 +56,9 @@ def as_role(
 def as_signed_in(account: Principal, reader: IdentityReader, claims: SessionClaims) -> Principal:
     """Return a person who has signed in to the console.
 
+    A policy keeps its administrative actions only if it came from the issuer's group mapping. If
+    any granted policy was deleted, the person has no rights.
+
     There is no ``aws:username``, because a name at the issuer must not pass as that of a user.
     """
     mapped = dict(claims.context).get(_ADMIN_POLICIES, "").split()
@@ -83,7 +86,10 @@ def as_person(
 
 
 def administrator_context(reader: IdentityReader, mapped_ids: Iterable[str]) -> dict[str, str]:
-    """Record for a sign-in which administrative policies come from the issuer's group mapping."""
+    """Return the session context that lists the administrative policies among ``mapped_ids``.
+
+    ``mapped_ids`` come from the issuer's group mapping. ``as_signed_in`` reads the context.
+    """
     ids = [
         policy_id
         for policy_id in mapped_ids
@@ -124,6 +130,7 @@ def narrowed_by_key(principal: Principal, key: AccessKeyRecord) -> Principal:
 def narrowed_by_session(
     principal: Principal, reader: IdentityReader, claims: SessionClaims
 ) -> Principal:
+    """Limit ``principal`` to the session's policies. If one was deleted, it keeps no rights."""
     if not (claims.policy or claims.policy_ids):
         return principal
     policies = list(managed_policies(reader, claims.policy_ids))

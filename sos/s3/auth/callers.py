@@ -54,14 +54,14 @@ class Callers:
     def find_key(self, view: View, access_key: str) -> Caller:
         """Return the caller that has the long-term key ``access_key``."""
         key = _usable_key(view, access_key)
-        return self._of_key(view, key, with_plain_secret(key, self._master_keys).secret_key)
+        return self._key_caller(view, key, with_plain_secret(key, self._master_keys).secret_key)
 
     def find_session(self, view: View, access_key: str, sealed: bytes) -> Caller:
         """Return the caller that has the temporary key ``access_key`` and this decoded token."""
         for seal in reversed(IdentityReader(view).seals()):
             opened = open_token(sealed, access_key, plain_secret(seal.secret, self._master_keys))
             if opened is not None:
-                return self._of_session(view, AccessKeyId(access_key), *opened, seal.unique_id)
+                return self._session_caller(view, AccessKeyId(access_key), *opened, seal.unique_id)
         raise InvalidToken(
             message="The provided token was not issued by this cluster for this access key, or all"
             " sessions have been ended since."
@@ -95,7 +95,7 @@ class Callers:
 
     def _successor(self, view: View, caller: Caller) -> Caller:
         if caller.session is not None:
-            return self._of_session(
+            return self._session_caller(
                 view, caller.access_key, caller.session, caller.secret_key, caller.seal_id
             )
         key = _usable_key(view, caller.access_key)
@@ -107,9 +107,9 @@ class Callers:
                 raise SignatureDoesNotMatch(key.access_key, message="The secret key was replaced.")
             if not (key.root or key.incarnation) or key.account != caller.account:
                 raise InvalidAccessKeyId(key.access_key, message="The access key was replaced.")
-        return self._of_key(view, key, caller.secret_key)
+        return self._key_caller(view, key, caller.secret_key)
 
-    def _of_key(self, view: View, key: AccessKeyRecord, secret_key: str) -> Caller:
+    def _key_caller(self, view: View, key: AccessKeyRecord, secret_key: str) -> Caller:
         principal = self._account(view, key.account)
         user = None
         signer = revised_id(key)
@@ -133,7 +133,7 @@ class Callers:
             valid_at=view.position,
         )
 
-    def _of_session(
+    def _session_caller(
         self,
         view: View,
         access_key: AccessKeyId,

@@ -320,9 +320,10 @@ def _parse_header(
 
 @lru_cache(maxsize=1024)
 def _known_credential(beginning: str, service: str) -> _Credential | None:
-    """Parse and cache a header up to its signature.
+    """Parse and cache a header up to its signature. Unknown and repeated parts are tolerated.
 
-    Returns None if it is malformed. The caller then uses ``_parse_credential`` to report the cause.
+    Returns None if the algorithm is wrong, or a required part is missing or invalid. The caller
+    then uses ``_parse_credential`` to report the cause.
     """
     scheme, _, rest = beginning.partition(" ")
     parts = dict(piece.strip().partition("=")[::2] for piece in rest.split(","))
@@ -492,7 +493,7 @@ def header_timestamp(head: RequestHead) -> str:
 
 
 def check_skew(timestamp: str, now_ms: int) -> None:
-    """Raises: RequestTimeTooSkewed if the result of ``header_timestamp`` is far from now."""
+    """Raise RequestTimeTooSkewed if the result of ``header_timestamp`` is far from now."""
     sent_s = parse_amz_date(timestamp)
     assert sent_s is not None, "the timestamp was parsed before"
     if abs(now_ms - sent_s * 1000) > CLOCK_SKEW_S_MAX * 1000:
@@ -641,7 +642,10 @@ def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Signatu
 
 
 def _check_all_signed(claim: Claim, head: RequestHead) -> None:
-    """Require ``host`` and all ``x-amz-*`` headers to be signed, so that nobody can add them."""
+    """Require ``host``, ``x-amz-*`` and Tigris's selectors to be signed, so nobody can add them.
+
+    ``x-amz-content-sha256`` may be unsigned: the canonical request has a line for the payload.
+    """
     unsigned = head.headers.keys() - claim.signed_headers
     loose = [name for name in unsigned if name.startswith(("x-amz-", *TIGRIS_SELECTORS))]
     if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):

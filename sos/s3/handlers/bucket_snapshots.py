@@ -34,7 +34,10 @@ _HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-s
 
 
 class SnapshotHandlers:
-    """The operations of docs/reference/admin-api.md."""
+    """The operations of docs/reference/admin-api.md.
+
+    A request in Tigris's form (``is_tigris``) gets Tigris's XML or headers instead of JSON.
+    """
 
     def __init__(
         self, service: SnapshotService, checker: BucketChecker, settings: S3Settings
@@ -89,6 +92,7 @@ class SnapshotHandlers:
 
     @handles(ops.ListPastObjects)
     async def list_past(self, exchange: Exchange, operation: ops.ListPastObjects) -> Response:
+        """List a page of past objects, which have since been overwritten or deleted."""
         call = await self._call(exchange, operation)
         cursor = documents.parse_past_cursor(operation.after)
         result = await self._service.list_past(call, operation.prefix, operation.scope, cursor)
@@ -96,6 +100,10 @@ class SnapshotHandlers:
 
     @handles(ops.RollbackBucket)
     async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:
+        """Start a rollback, unless it would replace a readable object with a lost one.
+
+        The task may pause the bucket's lifecycle rules if the caller has the right to pause them.
+        """
         call = await self._call(exchange, operation)
         name = operation.snapshot
         if key := await find_unprotected_key(self._service, call, name, operation.prefix):
@@ -118,6 +126,7 @@ class SnapshotHandlers:
 
     @handles(ops.ForkBucket)
     async def fork(self, exchange: Exchange, operation: ops.ForkBucket) -> Response:
+        """Start a fork, and return its task. A request in Tigris's form waits for the task."""
         call = await self._call(exchange, operation)
         target = operation.target
         settings = initial_settings("", "", is_open=self._settings.opens_new_buckets)
@@ -180,6 +189,7 @@ class SnapshotHandlers:
         return Response(status=204)
 
     async def _call(self, exchange: Exchange, operation: ops.SnapshotOperation) -> BucketCall:
+        """Check access, validate any CreateBucket body, and return the service's ``BucketCall``."""
         await self._checker.check_access(exchange, operation)
         if operation.body is not None:
             asked = parse_create_bucket(await read_document(exchange, operation.body))

@@ -62,7 +62,7 @@ class ChangeHandlers:
             result = await self._changes.read(exchange.session, query, operation.after)
             page = _page_of(result, exchange)
             if operation.wait_s and not page.changes.entries:
-                exchange.authorization.renew_time()
+                exchange.authorization.note_waiting()
                 result = await self._changes.wait(
                     exchange.session,
                     query,
@@ -117,7 +117,7 @@ class ChangeHandlers:
         try:
             while not interrupt.done():
                 await self._changes.keep_listening(page.bucket)
-                exchange.authorization.renew_time()
+                exchange.authorization.note_waiting()
                 with _feed_errors(query.bucket):
                     result = await self._changes.wait(
                         exchange.session, query, page, wait_s=ping_s, interrupt=interrupt

@@ -66,7 +66,7 @@ class MirrorHandlers:
         opened = await _accepted(source.open_round(operation.lease_s), exchange)
         if operation.wait_s and opened.snapshot == operation.base and not opened.description:
             await source.wait_for_change(operation.wait_s, exchange.client.start_waiting())
-            exchange.authorization.renew_time()
+            exchange.authorization.note_waiting()
             # A mirror that was removed during the wait must not get another snapshot.
             if await _accepted(source.has_lease(), exchange):
                 opened = await _accepted(source.open_round(operation.lease_s), exchange)

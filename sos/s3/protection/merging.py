@@ -49,18 +49,19 @@ def _merged_policy(protection: BucketProtection, other: BucketProtection) -> byt
     # A policy's Version decides whether "${" starts a variable or is literal text. The merged
     # policy has one Version, so all statements that contain "${" must agree on it.
     parts = [(protection, own.rows), (other, added)]
-    version_sensitive = [_document(origin) for origin, rows in parts if "${" in str(rows)]
+    version_sensitive = [_policy_document(origin) for origin, rows in parts if "${" in str(rows)]
     if len({document.get("Version") == WITH_VARIABLES for document in version_sensitive}) > 1:
         return closed_policy(protection.bucket)
     if version_sensitive:
         document = version_sensitive[0]
     else:
-        document = _document(protection if own.rows else other)
+        document = _policy_document(protection if own.rows else other)
     text = serialize_policy(document | {"Statement": own.rows + added} if added else document)
     return stored_or_closed(text, bindings, protection.bucket)
 
 
-def _document(protection: BucketProtection) -> Row:
+def _policy_document(protection: BucketProtection) -> Row:
+    """Return the JSON of the bucket's policy without its bindings. The policy must exist."""
     _, text = split_bindings(protection.documents[BucketSetting.POLICY])
     document: Row = json.loads(text)
     return document

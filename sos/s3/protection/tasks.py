@@ -80,22 +80,26 @@ _EFFECTS: Final = {
 
 
 def task_differences(view: View, task: BucketTask, caller: Caller) -> list[ProtectionDifference]:
-    """Return the differences that a finished task has caused, as far as ``caller`` may see them."""
+    """Return the differences that a finished task has caused, as far as ``caller`` may see them.
+
+    The list is empty if the task's source bucket has been deleted since.
+    """
     source = view.bucket(task.bucket)
     if source is None or source.bucket_id != task.bucket_id:
         return []
-    found = list(_of_objects(view, task, source))
+    found = list(_object_differences(view, task, source))
     if task.kind is TaskKind.FORK:
-        found = [*_of_fork(view, task, source, caller), *found]
+        found = [*_fork_differences(view, task, source, caller), *found]
     return in_bucket(task.target, dict.fromkeys(found))
 
 
-def _of_fork(
+def _fork_differences(
     view: View, task: BucketTask, source: BucketRecord, caller: Caller
 ) -> Iterator[AspectDifference]:
     """Compare the fork with its source as both are now.
 
-    Only an unrestricted caller of the source's account gets the details.
+    Yields nothing unless the fork still exists and belongs to the caller's account. Only an
+    unrestricted caller of the source's account gets the details.
     """
     fork = view.bucket(task.target)
     if fork is None or fork.bucket_id != task.task_id or fork.owner != caller.account:
@@ -121,7 +125,10 @@ def _of_fork(
             yield aspect, Consequence.MORE_DELETABLE, message
 
 
-def _of_objects(view: View, task: BucketTask, source: BucketRecord) -> Iterator[AspectDifference]:
+def _object_differences(
+    view: View, task: BucketTask, source: BucketRecord
+) -> Iterator[AspectDifference]:
+    """Yield how the task has changed the ACLs, locks, encryption and expiry of its objects."""
     amounts = {effect: f"{count:,}" for effect, count in task.effects}
     # A task below feature level 15 has no options, and does not count its effects.
     if task.options is None and task.restored:

@@ -1564,7 +1564,7 @@ MUTANTS: Final = (
         promises=("P38",),
         edits=[
             Edit(
-                "_of_fork",
+                "_fork_differences",
                 "compare(...)",
                 "[one for one in ORIGINAL if one.consequence is not Consequence.MORE_OPEN]",
             )

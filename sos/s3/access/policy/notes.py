@@ -22,7 +22,10 @@ def level_16_note() -> dict[str, str]:
 
 
 def predates_aws_audience(bindings: Mapping[str, str]) -> bool:
-    """Return whether a stored trust policy has the meaning that it had before level 16."""
+    """Return whether a stored trust policy has the meaning that it had before level 16.
+
+    A new policy has no bindings yet, and gets the current meaning.
+    """
     return bool(bindings) and LEVEL_16_MARK not in bindings
 
 

@@ -42,7 +42,12 @@ CLIENT_CLAIM: Final = "aud (azp)"  # A token's azp, or else its audience.
 
 
 def check_trust_statement(statement: Statement, principals: Iterable[str]) -> None:
-    """Check a statement, given its principals as written. Raises: MalformedPolicy."""
+    """Raise MalformedPolicy if a statement would trust too many tokens, or tests a foreign claim.
+
+    An Allow for web identities must name its issuers, and restrict both the audience and the
+    subject of each. A statement that names issuers may test only their claims. ``principals`` are
+    as written, before they are bound to ids.
+    """
     issuers = sorted(arn.partition(_PROVIDER)[2] for arn in principals if _PROVIDER in arn)
     if issuers:
         own_claims = tuple([claim_key(issuer, "") for issuer in issuers])
@@ -105,7 +110,11 @@ def open_to_other_customers(policy: Policy) -> str | None:
     """Describe a subject that is too wide for a new policy. Stored policies may have one."""
     for statement, issuer in _web_grants(policy):
         found = _restrictions(statement, issuer, (*_SUBJECT_CLAIMS, *_OWNER_CLAIMS))
-        subjects = [e for e in found if e.key.endswith(":sub") and e.operator.endswith("Like")]
+        subjects = [
+            condition
+            for condition in found
+            if condition.key.endswith(":sub") and condition.operator.endswith("Like")
+        ]
         too_wide = [
             condition for condition in subjects if any(map(_ANY_CUSTOMER.match, condition.values))
         ]
@@ -162,6 +171,7 @@ def _restricts(condition: Condition) -> bool:
 
 
 def _has_specific_start(pattern: str) -> bool:
+    """Whether ``pattern`` has no wildcard, or starts with text that not every subject has."""
     start, wildcard, _ = ESCAPE.sub("_", pattern).replace("?", "*").partition("*")
     is_shared = any(prefix.startswith(start) for prefix in _SHARED_PREFIXES)
     return not wildcard or (any(map(str.isalnum, start)) and not is_shared)
