@@ -133,7 +133,7 @@ class GarbageCollector:
     async def _collect(self) -> None:
         await self.unlink_forgotten()
         await self.remove_stale_partials()
-        await self._remove_expired_files()
+        await self._expire_pins_and_snapshots()
         await self.clean_quarantine()
 
     async def _repeat(self, work: Callable[[], Awaitable[None]]) -> None:
@@ -259,7 +259,7 @@ class GarbageCollector:
             record.blob for record in records if redundancy.of(record.scheme).is_lost(record.nodes)
         }
 
-    async def _remove_expired_files(self) -> None:
+    async def _expire_pins_and_snapshots(self) -> None:
         now = self._clock.monotonic()
         if now >= self._expire_at_s:
             self._expire_at_s = now + _EXPIRY_S
@@ -363,12 +363,18 @@ class GarbageCollector:
                 log.info("upkeep.orphan.swept", blob=blob.hex())
 
     def needs_sweep(self) -> bool:
-        """Return whether an inventory may find orphans that the last one could not."""
+        """Return whether an inventory may find orphans that the last one could not.
+
+        It may once the queue is empty, if the watermark has advanced or the queue had overflowed.
+        """
         watermark = self._access.peek(lambda view: view.gc_watermark())
         return not self._orphans and (self.has_overflowed or watermark > self._swept_watermark)
 
     def begin_sweep(self) -> bool:
-        """Return whether an inventory that begins now should pass orphans to ``add_orphans``."""
+        """Return whether an inventory that begins now should pass orphans to ``add_orphans``.
+
+        If the queue is empty, this also resets ``has_overflowed``.
+        """
         if self._orphans:  # The inventory would find the same files again.
             return False
         self.has_overflowed = False
@@ -383,6 +389,7 @@ class GarbageCollector:
         """Queue the ``blobs`` that are unreferenced and below the applied GC watermark.
 
         An unreferenced file from the watermark on may be an upload whose command is yet to commit.
+        Nothing is queued while ``has_only_copy`` holds. A full queue only sets ``has_overflowed``.
         """
         limit = id_prefix(self._access.peek(lambda view: view.gc_watermark()))
         below = [blob for blob in blobs if blob < limit]

@@ -276,7 +276,8 @@ def _steps(situation: LeaderView) -> Iterator[Step]:
 def may_join(candidate: JoinCandidate, situation: LeaderView) -> bool:
     """Return whether the candidate may join without an operator.
 
-    It may if it requests automatic promotion, or if its name was removed only because of a wipe.
+    It may if it requests automatic promotion, or if its name was removed only because of a wipe. It
+    may not while a member has its name.
     """
     if _member_named(situation.members, candidate.name) is not None:
         return False

@@ -72,8 +72,9 @@ def probe_catalog(
 ) -> frozenset[NodeId]:
     """Check the catalog's structure in a child process, and return the members that it lists.
 
-    A child is used because LMDB can crash with a signal on a corrupt file. ``will_serve`` is passed
-    to ``probe``.
+    A child is used because LMDB can crash with a signal on a corrupt file. The child first rolls
+    back a crashed catalog, so the caller must hold the directory's lock. With ``will_serve``,
+    corrupt inline bodies do not fail the check, because other members can repair them.
 
     Where it can, this function forks without exec, which saves 0.3 s of CPU at every start. Call it
     before any event loop or LMDB environment exists. Raises: StartRefused.

@@ -85,12 +85,16 @@ class InventoryWalk:
         await asyncio.sleep(_PAUSE_S)
 
     async def _merge(self, after: bytes, window: Window) -> bytes:
-        """Compare ``window`` with the rows, a page at a time, and return the id at its end."""
+        """Compare ``window`` with the rows, a page at a time, and return the id at its end.
+
+        The size check runs first. After each batch of pages, the member verifies the differences,
+        and ``on_position`` gets the position unless an error has occurred.
+        """
         for why in window.unreadable.values():
             self._error = f"a blob directory cannot be listed: {why}"
         if self.sizes:
             for disk, directories in window.disks.items():
-                await self.sizes.run(disk, directories, self._step, self._correct)
+                await self.sizes.run(disk, directories, self._step, self._verify_now)
             self._error = self._error or self.sizes.error
         files: list[BlobId] = []
         page_count = 0
@@ -149,7 +153,7 @@ class InventoryWalk:
             if is_listed != has_file:
                 self._mismatched.append(record)
 
-    async def _correct(self, records: Sequence[BlobRecord]) -> None:
+    async def _verify_now(self, records: Sequence[BlobRecord]) -> None:
         self._mismatched += records
         await self._verify_mismatched()
 
