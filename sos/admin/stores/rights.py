@@ -96,7 +96,7 @@ async def rights_of(
             principal = stored_principals.narrowed_by_key(listed_principal(view, key, record), key)
             names_account = not hides_buckets and (key.account or buckets.has_tenants)
             owner = account_name(view, key.account) if names_account else ""
-        labels = (policy.name.removeprefix("policy ") for policy in principal.policies or ())
+        labels = (policy.managed_name or policy.name for policy in principal.policies or ())
         policies = tuple(dict.fromkeys(labels))
         if reason := suspension(key, record, now_ms):
             found[name] = Rights((f"nothing: {reason}",), False, policies)

@@ -118,7 +118,7 @@ def _without_administration(policy: Policy) -> Policy:
         else statement
         for statement in policy.statements
     ]
-    return Policy(name=policy.name, statements=tuple(statements))
+    return replace(policy, statements=tuple(statements))
 
 
 def narrowed_by_key(principal: Principal, key: AccessKeyRecord) -> Principal:
@@ -156,6 +156,10 @@ def managed_policies(reader: IdentityReader, unique_ids: Iterable[str]) -> Itera
     """Yield the managed policies that still exist."""
     for unique_id in unique_ids:
         if unique_id in BUILTIN_POLICIES:
-            yield _parsed(BUILTIN_POLICIES[unique_id], PolicyKind.IDENTITY, f"policy {unique_id}")
+            yield _managed_policy(unique_id, BUILTIN_POLICIES[unique_id])
         elif (record := reader.policy(unique_id)) is not None:
-            yield _parsed(record.document, PolicyKind.IDENTITY, f"policy {record.name}")
+            yield _managed_policy(record.name, record.document)
+
+
+def _managed_policy(name: str, document: str) -> Policy:
+    return _parsed(document, PolicyKind.IDENTITY, f"policy {name}", managed_name=name)

@@ -200,6 +200,8 @@ class Policy:
 
     name: str
     statements: tuple[Statement, ...]
+    # The bare name of an attached managed policy, such as "read-only". Only lists show it.
+    managed_name: str = field(default="", compare=False)
     # The statements that cover each action seen so far, with the Deny statements first.
     _by_action: dict[str, list[Statement]] = field(
         default_factory=dict, init=False, repr=False, compare=False
@@ -238,7 +240,7 @@ class Policy:
 
     def only_denials(self) -> Policy:
         denials = (row for row in self.statements if row.effect is Effect.DENY)
-        return Policy(name=self.name, statements=tuple(denials))
+        return replace(self, statements=tuple(denials))
 
     def slashless(self) -> Policy:
         """Return the policy as it applies in a bucket that drops leading slashes."""
@@ -251,7 +253,7 @@ class Policy:
             )
             for row in self.statements
         )
-        return Policy(name=self.name, statements=tuple(widened))
+        return replace(self, statements=tuple(widened))
 
     @cached_property
     def administers(self) -> bool:

@@ -107,7 +107,7 @@ def parse_bucket_policy(data: bytes, bucket: str) -> Policy:
 
 
 def parse_policy(
-    text: str | bytes, kind: PolicyKind, name: str = "", *, bucket: str = ""
+    text: str | bytes, kind: PolicyKind, name: str = "", *, bucket: str = "", managed_name: str = ""
 ) -> Policy:
     """Parse a policy, which ``name`` describes in messages.
 
@@ -154,7 +154,9 @@ def parse_policy(
     if by_name := Notes.among(grammar.bindings).names:
         parsed = [with_namesakes(statement, by_name) for statement in parsed if statement]
     return Policy(
-        name=name, statements=tuple([statement for statement in parsed if statement is not None])
+        name=name,
+        statements=tuple([statement for statement in parsed if statement is not None]),
+        managed_name=managed_name,
     )
 
 
