@@ -67,7 +67,16 @@ def adapt_imports(tree):
 
 
 def _renamed_modules():
+    """Follow each commit too, because Git overlooks a rename once half of the file has changed."""
+    renamed = {}
+    for old, new in _renames("log", "--reverse", "--format=", f"{_COMMIT}.."):
+        original = next((name for name, latest in renamed.items() if latest == old), old)
+        renamed[original] = new
+    return renamed | dict(_renames("diff", _COMMIT))
+
+
+def _renames(*arguments):
     options = ["--find-renames", "-l0", "--diff-filter=R", "--name-status"]
-    command = ["git", "diff", *options, _COMMIT, "--", "sos"]
+    command = ["git", *arguments, *options, "--", "sos"]
     listing = subprocess.check_output(command, cwd=REPOSITORY, text=True)
-    return dict(re.findall(r"\t(\S+)\.py\t(\S+)\.py", listing.replace("/", ".")))
+    return re.findall(r"\t(\S+)\.py\t(\S+)\.py", listing.replace("/", "."))
