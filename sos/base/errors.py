@@ -86,9 +86,7 @@ class NodeUnavailable(Unavailable):
 
 
 class MembersChanged(Unavailable):
-    """The membership changed during a blob write, which missed its quorum. Retry with new
-    members.
-    """
+    """A blob write missed its quorum because the members changed. Retry with the new ones."""
 
 
 class NodeFull(Unavailable):

@@ -27,9 +27,7 @@ class SnapshotProgress(NamedTuple):
 
     @property
     def eta_s(self) -> float | None:
-        """The remaining time at the recent rate, or None if it is unknown or the transfer is
-        done.
-        """
+        """The remaining time at the recent rate. None if that is unknown, or nothing is left."""
         left = self.bytes_total - self.bytes_done
         return round(left / self.bytes_s, 1) if left > 0 and self.bytes_s > 0 else None
 
