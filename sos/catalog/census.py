@@ -198,8 +198,8 @@ class Tally:
         is_holder = node in holder_set.holders
         redundancy = self._redundancy.of(holder_set.scheme)
         if redundancy.is_lost(holder_set.holders) and node not in redundancy.reachable:
-            # Lost blobs do not block the removal of an unreachable member here, because that
-            # removal separately requires the operator to accept the loss of all of them.
+            # Lost blobs do not block the removal of an unreachable member here. The removal counts
+            # them itself if they may be on that member's disks (``_blobs_on_broken_disk``).
             return
         if not redundancy.is_readable(holder_set.holders):
             stranded += holder_set.blob_count if is_holder else 0

@@ -98,7 +98,8 @@ class GarbageCollector:
         # deletions were applied at least one unlink delay ago.
         self._applied_history: deque[tuple[float, int]] = deque()
         # The position in the table of deleted blobs. Every row up to here was unlinked, had no
-        # file, is in ``_retries``, or was skipped for a hold in ``_first_skipped``.
+        # file, is in ``_retries``, or was skipped for a hold in ``_first_skipped``. Rows from
+        # before the watermark at the start are left to the sweep.
         self._handled_through: ForgottenBlob | None = None
         # For each hold that has kept a file, the log index of the first row that was skipped.
         self._first_skipped: dict[GcHold, int] = {}

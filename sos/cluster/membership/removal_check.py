@@ -52,7 +52,7 @@ class RemovalCheck:
             self._scrubs.start_here()
 
     def state(self, to_remove: str | None, members: MemberList) -> RemovalCheckState:
-        """Return the state of the check for the member named ``asked``, or else the leaving member.
+        """Return the state of the check for the member ``to_remove``, or else the leaving member.
 
         A check for another member or another member list is discarded. The result does not cover
         the inventory comparisons, which the rules wait for like any other comparison.

@@ -159,7 +159,7 @@ class ChangeRequests:
         return None if reason is None else ChangeResponse(state=ChangeState.REFUSED, reason=reason)
 
     async def _probe_move_target(self, change: Change, resolved: Resolved) -> str | None:
-        """Return why a running member cannot be moved to ``found``, or None.
+        """Return why a running member cannot be moved to ``resolved``, or None.
 
         The member must respond there, or it would receive no more blobs. The address of a stopped
         member cannot be checked.
