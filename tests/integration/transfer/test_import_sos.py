@@ -7,6 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from sos.base.errors import SosError
+from sos.tools.movers.importer.comparison import Comparison
 from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import http_status, run_json, s3_client
@@ -175,6 +176,25 @@ def test_deny_pause_and_quota_are_carried_over(source, node):
     report = import_report(node, source.endpoint, KEYS, "guarded", "--verify")
     assert differences(report) == [("lifecycle_pause", "more_deletable")]
     assert http_status(f"{source.endpoint}/guarded?policy&x-protection=1") in (403, 405)
+
+
+def test_run_that_fails_in_its_comparison_leaves_no_quota(source, node, monkeypatch):
+    async def fail(*_):
+        raise SosError("the source does not answer")
+
+    old = s3_client(source)
+    old.create_bucket(Bucket="growing")
+    old.put_object(Bucket="growing", Key="first")
+    run_json(source, "bucket", "quota", "growing", "--objects", "1")
+    with monkeypatch.context() as patch:
+        patch.setattr(Comparison, "run", fail)
+        assert problems(import_report(node, source.endpoint, KEYS, "growing")) == [("bucket", "")]
+    run_json(source, "bucket", "quota", "growing", "--objects", "2")
+    old.put_object(Bucket="growing", Key="second")
+
+    assert import_report(node, source.endpoint, KEYS, "growing", "--strict")["problems"] == []
+
+    assert run_json(node, "bucket", "info", "growing")["quota"]["objects"] == 2
 
 
 def test_allow_reaches_a_namesake_after_the_confirmation(source, node):

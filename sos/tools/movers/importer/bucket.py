@@ -146,9 +146,11 @@ class BucketImport:
             await self._delete(source, scan)
             if options.dry_run:
                 return
-            await self._finish_settings(order, protection.description, event_rules, inventory)
             # Lifecycle rules are still paused, so they cannot remove what is compared.
             is_confirmed = await self._compare(source, scan)
+            # A run that stops during the comparison is repeated, and may then have more to copy.
+            # A quota from this run could refuse that copy, because no later run changes it.
+            await self._finish_settings(order, protection.description, event_rules, inventory)
         has_rules = BucketSetting.LIFECYCLE in source.settings.documents
         if has_rules and not (copier.is_complete and scan.is_complete and is_confirmed):
             self._report.note(
