@@ -31,6 +31,7 @@ EXCEPTIONS = {
     "compat/test_recipes.py": "It tests the manual, with other projects' programs.",
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
+    "integration/disks/test_loop_syncs.py": "It finds that release's module names in call stacks.",
     "integration/mirror/test_protection.py::"
     "test_a_promotion_without_the_source_keeps_pause_quota_and_encryption": (
         "A promotion without the source now notes the age of the source's rights."
