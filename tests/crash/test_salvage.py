@@ -484,6 +484,17 @@ def test_member_list_is_read_from_a_damaged_directory(
         assert listed == frozenset(member.node for member in record.members)
 
 
+def test_directory_without_blobs_rejoins_without_force(tmp_path, monkeypatch, capsys):
+    """Its catalog and its journal still record the members."""
+    _member(tmp_path)
+    shutil.rmtree(tmp_path / "blobs")
+    monkeypatch.setattr("sos.cli.offline.rejoin.is_served_by", lambda *_: True)
+
+    rejoin([str(tmp_path), "--yes"], standalone_mode=False)
+
+    assert "empty: start it, and a majority of the others rebuilds it" in capsys.readouterr().out
+
+
 def test_unusable_directory_error_does_not_advise_recover(tmp_path: Path) -> None:
     """The error omits the start-up advice, which would name the command that just refused."""
     _member(tmp_path)

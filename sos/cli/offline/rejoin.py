@@ -132,7 +132,7 @@ def _reset(disk: OwnerPreservingDisk, directory: str, name: str | None, force: b
     clock = SystemClock()
     # Reading the member list cleans up the directory as a start does, so it needs the lock.
     with closing(lock_stopped(disk, directory)):
-        members = member_list(disk, directory, clock)
+        members = member_list(disk, directory, clock, needs_blobs=False)
     return rejoin_empty(
         disk,
         directory,

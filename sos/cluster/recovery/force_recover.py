@@ -365,12 +365,20 @@ def _inspect(
     *,
     is_alone: bool = False,
     bodies_from: Sequence[str] = (),
+    needs_blobs: bool = True,
 ) -> Survey:
     """Survey the directory, or its usable parts if it is damaged.
 
     See ``examine`` for the keywords. Raises: StartRefused.
     """
-    left = partial(examine, disk, directory, is_alone=is_alone, bodies_from=bodies_from)
+    left = partial(
+        examine,
+        disk,
+        directory,
+        is_alone=is_alone,
+        bodies_from=bodies_from,
+        needs_blobs=needs_blobs,
+    )
     note = quarantine.read_note(disk, path)
     if note is not None and note.is_about(directory.identity):
         return _survey(disk, directory, left(note.why, is_noted=True))
@@ -422,16 +430,18 @@ def listed_members(disk: Disk, path: str, clock: Clock) -> frozenset[NodeId] | N
     return None if listed is None else frozenset(map(NodeId, listed.nodes))
 
 
-def survey_directory(disk: Disk, path: str, clock: Clock) -> Survey:
+def survey_directory(disk: Disk, path: str, clock: Clock, *, needs_blobs: bool = True) -> Survey:
     """Survey a locked directory, which may be a copy. Raises: StartRefused, FatalStop."""
     directory, damage = _own_directory(disk, path, clock, may_be_copy=True)
-    return _inspect(disk, path, directory, damage)
+    return _inspect(disk, path, directory, damage, needs_blobs=needs_blobs)
 
 
-def member_list(disk: Disk, path: str, clock: Clock) -> MemberList | None:
+def member_list(
+    disk: Disk, path: str, clock: Clock, *, needs_blobs: bool = True
+) -> MemberList | None:
     """Return the same members as ``listed_members``, with their addresses."""
     try:
-        return survey_directory(disk, path, clock).members
+        return survey_directory(disk, path, clock, needs_blobs=needs_blobs).members
     except (StartRefused, FatalStop):  # FatalStop means an unreadable sector.
         return None
 

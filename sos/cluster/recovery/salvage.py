@@ -142,6 +142,7 @@ def examine(
     is_noted: bool = False,
     is_alone: bool = False,
     bodies_from: Sequence[str] = (),
+    needs_blobs: bool = True,
 ) -> Salvage:
     """Determine which parts of the directory are usable. Raises: StartRefused, if none is.
 
@@ -149,9 +150,15 @@ def examine(
     - ``is_alone``: this node is the sole survivor, so no other catalog can differ from a
       repaired one.
     - ``bodies_from``: other members' catalog files, from which corrupt inline bodies are restored.
+    - ``needs_blobs``: False for a caller that only reads the catalog and the log.
     """
     _check_marks(directory, is_alone=is_alone)
     wiped = directory.wiped_parts()
+    if needs_blobs and "blobs" in wiped:
+        raise StartRefused(
+            f"{directory.part('blobs')} is missing or of another incarnation: this node is no "
+            "survivor"
+        )
     problems = [f"{directory.part(name)} is missing" for name in wiped]
     applied = None if "catalog" in wiped else _applied(directory, problems)
     journal = None if "journal" in wiped else _journal(disk, directory, problems)
@@ -214,11 +221,6 @@ def _check_marks(directory: DataDirectory, *, is_alone: bool) -> None:
         raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
     if is_alone:
         _check_marks_are_there(directory)
-    if "blobs" in directory.wiped_parts():
-        raise StartRefused(
-            f"{directory.part('blobs')} is missing or of another incarnation: this node is no "
-            "survivor"
-        )
 
 
 def _check_marks_are_there(directory: DataDirectory) -> None:
