@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Protocol
+from typing import Final, Protocol
 
 from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
 from sos.catalog.rules.feed.webhooks import delivery_writes
@@ -50,8 +50,11 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.signers import operator_account
+from sos.catalog.schema.since import field_levels
 from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS
+
+_LATER_FIELDS: Final = tuple(field_levels(BucketRecord))
 
 
 class AuthorizedCommand(Protocol):
@@ -252,21 +255,23 @@ def recounted(
     assert bytes_now >= 0, "a bucket has a negative number of bytes"
     assert version_count >= 0, "a bucket has a negative number of versions"
     assert upload_count >= 0, "a bucket has a negative number of uploads"
-    return PutBucket(
-        BucketRecord(
-            name=bucket.name,
-            created_ms=bucket.created_ms,
-            object_count=object_count,
-            size_bytes=bytes_now,
-            bucket_id=bucket.bucket_id,
-            versioning=bucket.versioning,
-            version_count=version_count,
-            owner=bucket.owner,
-            access_epoch=bucket.access_epoch,
-            configured=bucket.configured,
-            upload_count=upload_count,
-            quota=bucket.quota,
-            history=history or bucket.history,
-            switch=bucket.switch,
-        )
+    # Every write runs this, and the constructor is much faster than ``replace``.
+    record = BucketRecord(
+        name=bucket.name,
+        created_ms=bucket.created_ms,
+        object_count=object_count,
+        size_bytes=bytes_now,
+        bucket_id=bucket.bucket_id,
+        versioning=bucket.versioning,
+        version_count=version_count,
+        owner=bucket.owner,
+        access_epoch=bucket.access_epoch,
+        configured=bucket.configured,
+        upload_count=upload_count,
+        quota=bucket.quota,
+        history=history or bucket.history,
+        switch=bucket.switch,
     )
+    if _LATER_FIELDS:
+        record = replace(record, **{name: getattr(bucket, name) for name in _LATER_FIELDS})
+    return PutBucket(record)

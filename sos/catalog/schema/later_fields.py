@@ -103,6 +103,16 @@ class Extension:
             raise refuse(f"value of feature level {base_level}")
 
 
+def extended_level(body: bytes) -> int:
+    """Return the level of an extended row body or result, or 0. Accepts any bytes."""
+    if body.startswith(b"\x94"):  # An array of four items.
+        with suppress(PackingError):
+            match unpack(body):
+                case [int(), int(level), bytes(), dict()]:
+                    return level
+    return 0
+
+
 def extension_of(annotation: object) -> Extension | None:
     """Return the extension of a type, or None if every value of the type fits its base form."""
     shape = _shape_of(annotation)

@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 from sos.base.failpoints import hit
 from sos.base.features import (
+    LEVEL,
     LEVEL_ERASURE,
     LEVEL_HOLDER_INDEX,
     LEVEL_QUOTAS,
@@ -166,6 +167,8 @@ class Batch:
                     self._rows.trail.append(encoded)
                 else:
                     encoded = encode_result(self._apply_command(command, index, ordinal))
+                    if self._rows.feature_level < LEVEL:
+                        self._rows.assert_level(encoded)
                     row = records.encode_number_and_bytes(index, encoded)
                     self._rows.add(keys.request_key(request_id), row)
                     remembered.append(request_id)

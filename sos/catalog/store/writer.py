@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from sos.base.errors import Corruption
+from sos.base.features import LEVEL
 from sos.base.packing import pack
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records
@@ -19,6 +20,7 @@ from sos.catalog.schema.codec import encode_result
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.keys import PIECE
+from sos.catalog.schema.later_fields import extended_level
 from sos.catalog.schema.mirroring.mirrors import is_staging
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -156,6 +158,8 @@ class RowWriter(RowReader):
     # --- rows -------------------------------------------------------------------------------------
     def add(self, row_key: bytes, body: bytes) -> None:
         """Insert a row that must not exist yet."""
+        if self.feature_level < LEVEL and not row_key.startswith(keys.REQUESTS_OF):  # Random ids.
+            self.assert_level(body)
         hash_number = checksum(row_key, body)
         stamp = hash_number.to_bytes(CHECKSUM_BYTES, "big")
         is_new = self._put(row_key, stamp + body, overwrite=False)
@@ -169,6 +173,8 @@ class RowWriter(RowReader):
 
     def overwrite(self, row_key: bytes, before: bytes | None, body: bytes) -> None:
         """Write a row whose previous value ``before`` the caller has already read."""
+        if self.feature_level < LEVEL:
+            self.assert_level(body)
         if before is not None:
             self._sum -= record_hash(before)
         hash_number = checksum(row_key, body)
@@ -176,6 +182,15 @@ class RowWriter(RowReader):
         self._put(row_key, stamp + body)
         self._sum += hash_number
         self.trail.append(stamp)
+
+    def assert_level(self, encoded: bytes) -> None:
+        """Assert that a row's body or a result uses nothing above the catalog's feature level.
+
+        A rule that set a later field too early would make this node diverge from the members of an
+        older release, and that release could no longer read the catalog after a downgrade.
+        """
+        level = extended_level(encoded)
+        assert level <= self.feature_level, f"a rule's output needs feature level {level}"
 
     def take(self, row_key: bytes) -> bytes | None:
         """Delete a row and return its value, or None if it was absent."""

@@ -11,7 +11,14 @@ from dataclasses import asdict
 from typing import Final
 
 from sos.base.packing import pack
-from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectLock, ObjectRecord
+from sos.catalog.schema.model import (
+    BucketRecord,
+    EncryptionMode,
+    ObjectLock,
+    ObjectRecord,
+    StoredHeaders,
+)
+from sos.catalog.schema.since import field_defaults, field_levels
 from sos.catalog.store.views import View
 from sos.service.encryption.keys import DataKeys
 from sos.service.ingest.records import parts_of
@@ -19,6 +26,10 @@ from sos.service.mirror.messages import Facts, Inventory
 from sos.service.objects.parts import Segment, stored_crc64, stored_segment
 
 _ROWS_MAX: Final = 500  # The objects and parts of a page, which is read on the event loop.
+# The default of each header that has ``Since``.
+_LATER_HEADERS: Final = {
+    name: field_defaults(StoredHeaders)[name] for name in sorted(field_levels(StoredHeaders))
+}
 
 
 def read_inventory(
@@ -55,13 +66,15 @@ def digest(*values: object) -> bytes:
 def _headers_digest(record: ObjectRecord) -> bytes:
     """Return a digest of the object's headers.
 
-    An unset redirect is left out, so that a site whose release lacks that field computes the same
-    digest.
+    An unset redirect or later field is left out, so that a site whose release lacks that field
+    computes the same digest.
     """
     fields = asdict(record.headers)
     if record.headers.redirect_location is None:
         del fields["redirect_location"]
-    return digest(tuple(fields.values()))
+    later = {name: fields.pop(name) for name in _LATER_HEADERS}
+    set_later = [(name, field) for name, field in later.items() if field != _LATER_HEADERS[name]]
+    return digest(tuple(fields.values()), *set_later)
 
 
 def _facts(view: View, key: str, record: ObjectRecord, keys: DataKeys) -> Facts:

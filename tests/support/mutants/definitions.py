@@ -1249,7 +1249,7 @@ MUTANTS: Final = (
         name="M91",
         bug="Only a key's first change keeps a before-image, despite later snapshots.",
         promises=("P29", "P30"),
-        edits=[Edit("ImageRecorder.keep", "since > newest", "since > 0")],
+        edits=[Edit("ImageRecorder.keep", "since > history.newest", "since > 0")],
         tests={"property": [_HISTORY_MODEL], "sim": [_HISTORY_FAILOVERS]},
     ),
     Mutant(

@@ -22,7 +22,7 @@ from __future__ import annotations
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write
-from sos.catalog.schema.model import BucketRecord, History, ObjectRecord, Window
+from sos.catalog.schema.model import BucketRecord, ObjectRecord, Window
 from sos.catalog.schema.snapshots.history import ImageSpan, LastTags, TimeMark
 from sos.catalog.schema.snapshots.history_tables import IMAGES, LAST_TAGS, TIME_MARKS, key_digest
 from sos.catalog.schema.tables import RUNNING_TASKS
@@ -58,19 +58,23 @@ class ImageRecorder:
         if key in self._keys:
             return False
         self._keys.add(key)
-        snapshot_count, newest, image_count, retained_bytes, window = self.history
+        history = self.history
+        window = history.window
         since = self._view.newest_image(self._bucket.bucket_id, key)
         if record.tags and since:
             self._keep_earlier_tags(key, record, since)
         if window is not None:
             window = self._mark_time(window)
-        elif since > newest:
+        elif since > history.newest:
             return False
         span = ImageSpan(key, since, self._number)
         self.writes.append(AddImage(self._bucket.bucket_id, span, record))
         self._kept_etags[key] = record.etag
-        retained_bytes += record.size_bytes
-        self.history = History(snapshot_count, newest, image_count + 1, retained_bytes, window)
+        self.history = history._replace(
+            image_count=history.image_count + 1,
+            retained_bytes=history.retained_bytes + record.size_bytes,
+            window=window,
+        )
         return True
 
     def keep_tags(self, key: str, record: ObjectRecord) -> None:

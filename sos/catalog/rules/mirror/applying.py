@@ -26,7 +26,6 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     Origin,
     Versioning,
-    Window,
 )
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
 
@@ -99,7 +98,9 @@ def end_round(
     if mirror.base is None and history and window and window.opened >= mirror.mirror_id:
         # The window starts again, because the source did not have the states before this one.
         writes.append(queue_trim(view, bucket.bucket_id, window.floor, number))
-        window = Window(window.keep_s, opened=number, floor=number, since_ms=task.updated_ms)
+        window = window._replace(
+            opened=number, floor=number, since_ms=task.updated_ms, unmarked_s=0
+        )
         bucket = replace(bucket, history=history._replace(window=window))
     ended = replace(mirror, base=mirror.round.state, round=None).without_finding()
     bucket = with_current_epoch(bucket, mirror, ended, position)
