@@ -16,7 +16,13 @@ from sos.catalog.schema.commands import Command
 from sos.catalog.schema.feed.notifications import NotificationRule
 from sos.catalog.schema.later_fields import classes_in
 from sos.catalog.schema.results import Result
-from sos.catalog.schema.since import class_level, field_levels, field_types, is_record_type
+from sos.catalog.schema.since import (
+    class_level,
+    field_defaults,
+    field_levels,
+    field_types,
+    is_record_type,
+)
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
 
 GOLDEN = Path(__file__).parents[2] / "unit" / "golden"
@@ -45,7 +51,10 @@ def _row_types():
 
 
 def describe(cls, level):
-    """Return what a node of this feature level knows about a class."""
+    """Return what a node of this feature level knows about a class.
+
+    An unset later field is not stored, so its default is part of the format.
+    """
     if issubclass(cls, Enum):
         return " ".join(f"{member.name}={member.value}" for member in cls if member.level <= level)
     levels = field_levels(cls)
@@ -55,7 +64,7 @@ def describe(cls, level):
     words = []
     for name in names:
         parts = [part.__name__ for part in _parts(types[name]) if class_level(part) <= level]
-        since = f"@{levels[name]}" if name in levels else ""
+        since = f"@{levels[name]}={field_defaults(cls)[name]!r}" if name in levels else ""
         words.append(name + since + (f"({'|'.join(sorted(parts))})" if parts else ""))
     return " ".join(words)
 

@@ -4,7 +4,7 @@ import importlib
 import json
 import pkgutil
 from enum import Enum
-from typing import Annotated
+from typing import Annotated, get_args, get_origin
 
 import pytest
 
@@ -12,7 +12,10 @@ from sos.base.features import LEVEL
 from sos.base.reporting.level_notice import RELEASE_LEVELS
 from sos.base.values import value
 from sos.catalog import schema
-from sos.catalog.schema.since import Since, StoredEnum, field_levels, is_record_type
+from sos.catalog.schema.commands import Command, Idempotent
+from sos.catalog.schema.fields import Codec
+from sos.catalog.schema.model import BlobBody
+from sos.catalog.schema.since import Since, StoredEnum, field_levels, field_types, is_record_type
 from tests.support.release.schema import PINNED, describe, stored_classes
 
 RELEASED = json.loads(PINNED.read_text())
@@ -55,6 +58,36 @@ def test_every_enum_in_a_command_can_declare_levels():
     assert [cls for cls in enums if not issubclass(cls, StoredEnum)] == []
 
 
+def body_paths(annotation, path):
+    """Yield the path of each field that stores a body in the released form."""
+    if annotation is BlobBody:
+        yield path
+    elif get_origin(annotation) is Annotated:
+        inner, *markers = get_args(annotation)
+        has_own_codec = any(isinstance(marker, Codec) for marker in markers)
+        if not has_own_codec or BlobBody not in (inner, *get_args(inner)):
+            yield from body_paths(inner, path)
+    elif is_record_type(annotation):
+        for name, field_type in field_types(annotation).items():
+            yield from body_paths(field_type, f"{path}.{name}")
+    else:
+        for argument in get_args(annotation):
+            yield from body_paths(argument, path)
+
+
+def test_only_released_fields_use_the_released_form_of_a_body():
+    """That form omits the scheme and the fragments, which a wrapper adds for these fields alone."""
+    commands = [cls for cls in get_args(Command) if cls is not Idempotent]
+
+    assert sorted(path for cls in commands for path in body_paths(cls, cls.__name__)) == [
+        "CopyObject.new.body",
+        "ImportVersion.whole.body",
+        "PutObject.body",
+        "Transact.operations.body",
+        "UploadPart.body",
+    ], "annotate the new body with a Codec that also stores its scheme and fragments"
+
+
 def test_description_shows_only_what_lacks_a_later_level():
     @value()
     class Sample:
@@ -68,5 +101,5 @@ def test_description_shows_only_what_lacks_a_later_level():
         FORGOTTEN = 3
 
     assert describe(Sample, LEVEL - 1) == "old forgotten"
-    assert describe(Sample, LEVEL) == f"old forgotten declared@{LEVEL}"
+    assert describe(Sample, LEVEL) == f"old forgotten declared@{LEVEL}=0"
     assert describe(Color, LEVEL - 1) == "RED=1 FORGOTTEN=3"
