@@ -17,6 +17,7 @@ from sos.base.packing import PackingError, unpack
 from sos.catalog.integrity.identity_audit import IDENTITY_TABLES
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.all_tables import ALL_TABLES, CREDENTIAL_TABLES
+from sos.catalog.schema.later_fields import extended_level
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.environment import (
     begin,
@@ -24,7 +25,7 @@ from sos.catalog.store.environment import (
     open_for_inspection,
 )
 
-NUMBER_AND_BYTES = (keys.REQUEST[0], keys.DIGEST[0])
+NUMBER_AND_BYTES = (keys.REQUEST[0], keys.DIGEST[0], keys.INVOCATION[0])
 SECRET_ROWS = (keys.FORMATION_KEY,)
 BYTES_SHOWN = 48
 
@@ -36,6 +37,8 @@ def plain(value: object, *, hides_bytes: bool = False) -> object:
         return "left out" if hides_bytes else value[:BYTES_SHOWN].hex() + tail
     if isinstance(value, list):
         return [plain(item, hides_bytes=hides_bytes) for item in value]
+    if isinstance(value, dict):
+        return {name: plain(item, hides_bytes=hides_bytes) for name, item in value.items()}
     return value
 
 
@@ -59,9 +62,14 @@ def content(row_key: bytes, value: bytes) -> object:
         return [number, plain(rest)]
     if row_key.startswith(keys.REQUESTS_OF):
         return plain([body[at : at + 16] for at in range(0, len(body), 16)])
+    if not body:  # The row of an index has only a key.
+        return None
     fields = unpack(body)
+    base_form = fields
+    if extended_level(body):
+        base_form = fields[2] = unpack(fields[2])
     if row_key.startswith(keys.ACCESS_KEY):
-        fields[2] = "left out"
+        base_form[2] = "left out"
     return plain(fields, hides_bytes=row_key.startswith(CREDENTIAL_TABLES))
 
 
