@@ -17,7 +17,7 @@ from sos.blob.ids import id_prefix
 from sos.workers.inventory.listing import LocalListing
 from sos.workers.inventory.position import Position, load_position, save_position
 from sos.workers.inventory.sizes import SizeCheck
-from sos.workers.inventory.walk import Incomplete, InventoryWalk, Verify
+from sos.workers.inventory.walk import Incomplete, InventoryWalk, Unreported, Verify
 from sos.workers.repair.messages import Counts
 
 if TYPE_CHECKING:
@@ -142,7 +142,12 @@ class Inventory:
                     if isinstance(outcome, Exception):
                         raise outcome
             except Incomplete as error:
-                log.error("upkeep.failed", why=str(error))
+                # A failed report is no fault of this node's files. But the catalog may still count
+                # a lost replica, so the member's last comparison ends in both cases.
+                if isinstance(error, Unreported):
+                    log.warning("upkeep.paused", why=str(error))
+                else:
+                    log.error("upkeep.failed", why=str(error))
                 self._report_incomplete()
                 self._unfinished = None
                 self._retry_at = self._clock.monotonic() + min(period_s, 6 * collector.sweep_s)

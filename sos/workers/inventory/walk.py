@@ -43,6 +43,10 @@ class Incomplete(Unavailable):
     """A walk has reached its end, but the state of some files is unknown."""
 
 
+class Unreported(Incomplete):
+    """A walk is incomplete only because a report failed, as during an election or a restart."""
+
+
 @dataclass(slots=True, kw_only=True)
 class InventoryWalk:
     """One walk over the files of ``node``, which keeps ``counts`` current.
@@ -64,6 +68,7 @@ class InventoryWalk:
     on_position: Callable[[bytes], Awaitable[None]] | None = None
     _mismatched: list[BlobRecord] = field(default_factory=list, init=False)
     _error: str = field(default="", init=False)
+    _has_report_failed: bool = field(default=False, init=False)
 
     async def run(self, after: bytes, through: bytes) -> None:
         """Compare the ids above ``after`` and up to ``through``. Call this after a read barrier.
@@ -75,6 +80,8 @@ class InventoryWalk:
             after = await self._merge(after, await self.listing.window(after, through, self._step))
         if self._error:
             raise Incomplete(self._error)
+        if self._has_report_failed:
+            raise Unreported("a replica report did not commit")
 
     @asynccontextmanager
     async def _step(self) -> AsyncGenerator[None, None]:
@@ -114,7 +121,7 @@ class InventoryWalk:
             is_due = page_count % _BATCH_PAGES == 0 or after == window.through
             if is_due or len(self._mismatched) >= RESYNC_BATCH_BLOBS:
                 await self._verify_mismatched()
-                if self.on_position and not self._error:
+                if self.on_position and not self._error and not self._has_report_failed:
                     await self.on_position(after)
         return after
 
@@ -164,10 +171,14 @@ class InventoryWalk:
             unanswered = {record.blob: record.size_bytes for record in batch}
             self.counts.blobs_total += len(unanswered)
             self.counts.bytes_total += sum(unanswered.values())
+            has_report_failed = False
             async with aclosing(self.verify([*unanswered])) as pages:
                 async for page in pages:
+                    has_report_failed = page.has_report_failed
                     for blob in unanswered.keys() & {pulled.blob for pulled in page.pulled}:
                         self.counts.blobs_done += 1
                         self.counts.bytes_done += unanswered.pop(blob)
-            if unanswered:  # Continue, so that one unreadable file hides no later losses.
+            if has_report_failed:
+                self._has_report_failed = True
+            elif unanswered:  # Continue, so that one unreadable file hides no later losses.
                 self._error = f"{self.node} returned no result for {len(unanswered)} blobs"

@@ -39,6 +39,8 @@ class Outcomes(NamedTuple):
 
     pulled: list[Pulled]
     begun_bytes: int = 0
+    # The pull ends with this page, because a report failed. This is not sent to another member.
+    has_report_failed: bool = False
 
 
 class LocalPuller(Protocol):

@@ -159,8 +159,9 @@ class Puller:
     ) -> AsyncGenerator[Outcomes, None]:
         """Pull ``blobs``, yielding results as they commit and progress at least once a second.
 
-        The iteration ends early if a report fails to commit. The state of the remaining blobs is
-        then unknown. Without ``download``, only the files that are present are verified.
+        If a report fails to commit, the iteration ends early with a page that says so. The state of
+        the remaining blobs is then unknown. Without ``download``, only the files that are present
+        are verified.
 
         Raises: Unavailable.
         """
@@ -206,6 +207,7 @@ class Puller:
                 await self._drop_deleted(finished, pulling)
                 reported = await self._report(finished, download=download) if finished else finished
                 if reported is None:
+                    yield Outcomes([], pulling.partial_bytes.total(), has_report_failed=True)
                     return
                 yield Outcomes(reported, pulling.partial_bytes.total())
         finally:

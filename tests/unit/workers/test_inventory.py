@@ -5,13 +5,17 @@ import errno
 import os
 import random
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from math import inf
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock, call
 
 import pytest
 
 from sos.base.errors import Unavailable
-from sos.blob.rate_limit import DiskBudget
+from sos.base.reporting.metrics import Metrics
+from sos.blob.rate_limit import DiskBudget, unthrottled
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import blob_path
@@ -22,6 +26,7 @@ from sos.workers.inventory import listing, passes, sizes, walk
 from sos.workers.inventory.position import Position, save_position
 from sos.workers.repair.messages import Counts
 from sos.workers.resync.protocol import Outcomes, Pulled
+from sos.workers.resync.pull import Puller
 from tests.support.clock import ManualClock
 from tests.support.samples.catalog import NODES
 from tests.support.samples.worker_catalog import MODES, worker_catalog
@@ -389,6 +394,55 @@ def test_requested_passes_report_an_unreadable_directory_once(bed):
             await bed.inventory.run_now(Counts())
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_unreadable_file", [False, True])
+def test_failed_report_is_a_warning_but_still_ends_the_kept_comparison(
+    bed, monkeypatch, has_unreadable_file
+):
+    """The catalog still counts the lost replica. Only a file that cannot be read is an error."""
+    bed.catalog.add(*map(blob, range(10, 20)))
+    if has_unreadable_file:
+        bed.catalog.add(blob(2))
+
+    async def lose_core(*_):
+        raise Unavailable("the connection to the core was lost")
+
+    puller = Puller(
+        access=bed.catalog,
+        members=bed.catalog.members,
+        files=bed.files,
+        replicas=None,
+        bundles=SimpleNamespace(sources=lambda _: ()),
+        link=SimpleNamespace(report_holders=lose_core),
+        throttle=unthrottled,
+        metrics=Metrics(),
+        self_id=NODES[0],
+        on_missed=lambda _: None,
+        take_back=None,
+    )
+    verify = partial(puller.pull, download=False)
+    fake_verify = bed.verify
+    bed.unverifiable = {blob(2)}
+    bed.verify = lambda blobs: fake_verify(blobs) if blob(2) in blobs else verify(blobs)
+    bed.restart()
+    reports = []
+    bed.inventory.on_incomplete(lambda: reports.append("incomplete"))
+    log = Mock()
+    monkeypatch.setattr(passes, "log", log)
+
+    async def scenario():
+        async with bed.routine():
+            return await bed.wait(0)
+
+    bed.clock.advance(300)
+    assert (asyncio.run(scenario()), reports) == (0, ["incomplete"])
+    if has_unreadable_file:
+        why = f"{NODES[0]} returned no result for 1 blobs"
+        assert log.mock_calls == [call.error("upkeep.failed", why=why)]
+    else:
+        why = "a replica report did not commit"
+        assert log.mock_calls == [call.warning("upkeep.paused", why=why)]
 
 
 def test_requested_pass_replaces_a_routine_pass_that_waits_for_the_budget(bed):
