@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from sos.admin.authentication import Caller, Credential
 from sos.admin.stores.identities import Identities
 from sos.base.features import LEVEL_TEAMS
 from tests.support.node_sim.cluster import Cluster
@@ -14,13 +15,14 @@ async def register_issuer(machine, shown):
     identities = Identities(
         machine.member, machine.core.access_keys(), None, clock=machine.clock, ids=machine.ids
     )
+    root = Caller(credential=Credential.ROOT_KEY, proof=None, secret="")
     url = f"https://{machine.name}.test"
     for name, arguments in (
         ("CreateOpenIDConnectProvider", {"Url": url, "ClientIDList": ["sos"]}),
         ("GetOpenIDConnectProvider", {"OpenIDConnectProviderArn": url}),
     ):
         step = identities.step(name, arguments, {}, "")
-        reply = await identities.run("root", [step], client="", log_fields={}, title="")
+        reply = await identities.run("root", [step], root, client="", notices=[])
     shown += json.loads(reply.body)["results"]
 
 

@@ -90,7 +90,7 @@ def test_status_shows_an_interrupted_retirement_until_it_is_cancelled_or_done(
 ):
     machine = Machine(tmp_path, 3)
     last = machine.drives[-1]
-    monkeypatch.setattr(command, "_converting", Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr(command, "_pending_conversion", Mock(side_effect=KeyboardInterrupt))
 
     def interrupt():
         target = [f"--data={machine.drives[0]}", f"--admin={machine.variables['SOS_ADMIN']}"]

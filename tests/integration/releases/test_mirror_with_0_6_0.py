@@ -15,7 +15,7 @@ from tests.support.cluster.mirror_commands import (
 )
 from tests.support.cluster.mirror_rights import User
 from tests.support.cluster.mirrors import Sites, listing
-from tests.support.cluster.operator import run_json
+from tests.support.cluster.operator import run_json, s3_client
 from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.faults.site_link import SiteLink
 from tests.support.release.upgrades import site
@@ -28,6 +28,32 @@ BUCKET = "data"
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     return checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("old"))
+
+
+@contextmanager
+def mixed_site(directory, old, *, old_leads):
+    """Start three nodes, one of them with ``old``, and choose which release leads.
+
+    The leader pulls the mirror, so its release decides what the site stores about the source.
+    """
+    with site(directory, old, count=3) as cluster:
+        first, second, last = cluster.nodes
+        leader = last if old_leads else first
+        if cluster.leader() is not leader:
+            # One node misses a write. Of the two that run next, only `leader` can be elected.
+            third = first if old_leads else last
+            cluster.wait_in_sync()
+            cluster.stop_node(second)
+            cluster.leader()
+            s3_client(leader).create_bucket(Bucket="missed")
+            cluster.stop_node(third)
+            cluster.start_node(second)
+            cluster.wait_ready([leader, second])
+            cluster.start_node(third)
+            cluster.wait_ready()
+            cluster.wait_in_sync()
+        assert cluster.leader() is leader
+        yield cluster
 
 
 @contextmanager
@@ -90,11 +116,28 @@ def test_an_upgraded_mirror_keeps_its_access_and_learns_the_protection(tmp_path,
 def test_a_target_with_a_member_of_0_6_0_reports_what_it_cannot_carry(tmp_path, old):
     with (
         site(tmp_path / "a") as source,
-        site(tmp_path / "b", old, count=3) as target,
+        mixed_site(tmp_path / "b", old, old_leads=False) as target,
         mirrored(source, target) as (sites, _, namesake),
     ):
         predicted = differences(sites, "promote", BUCKET, "--dry-run")
         assert promote_without_source(sites, BUCKET) == predicted
         assert ("policy", "more_open") in predicted
+        assert namesake.reads(BUCKET)
+        assert info(target, BUCKET)["lifecycle_paused"]
+
+
+def test_a_target_led_by_0_6_0_reports_what_it_has_not_stored(tmp_path, old):
+    with (
+        site(tmp_path / "a") as source,
+        mixed_site(tmp_path / "b", old, old_leads=True) as target,
+        mirrored(source, target) as (sites, _, namesake),
+    ):
+        # The dry run fetches the source's description, which a leader of 0.6.0 does not store.
+        predicted = differences(sites, "promote", BUCKET, "--dry-run")
+        assert not any("did not say" in text for text in predicted.values())
+        found = promote_without_source(sites, BUCKET)
+        unknown = {aspect for (aspect, _), text in found.items() if "did not say" in text}
+        assert unknown == {"lifecycle_pause", "quota", "encryption", "identities"}
+        assert ("policy", "more_open") in found
         assert namesake.reads(BUCKET)
         assert info(target, BUCKET)["lifecycle_paused"]

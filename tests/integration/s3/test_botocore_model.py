@@ -143,7 +143,13 @@ VOLATILE = re.compile(
     r"walk-\d+|\d{4}-\d\d-\d\dT[\d:.]+Z|\w{3}, \d\d \w{3} \d{4} [\d:]+ GMT"
     r"|<(RequestId|HostId|UploadId|NextUploadIdMarker|VersionId)>[^<]*"
 )
-VOLATILE_HEADERS = {"x-amz-request-id", "x-amz-id-2", "x-sos-index", "x-amz-version-id"}
+VOLATILE_HEADERS = {
+    "x-amz-request-id",
+    "x-amz-id-2",
+    "x-sos-index",
+    "x-amz-version-id",
+    "x-sos-raised-level",
+}
 
 
 def samples(name, shape):
