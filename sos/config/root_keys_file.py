@@ -9,7 +9,7 @@ from typing import Final
 
 from sos.base.text.text_input import decode_text
 from sos.config.environment_file import parse_assignments, unquoted
-from sos.host.filesystem import files
+from sos.host.filesystem.user_files import open_without_atime
 
 FILE_NAME: Final = "root-keys"
 # This marker exists until the file is first written, so that a deletion can be recognized.
@@ -43,6 +43,6 @@ def read_file(directory: str) -> RootPair:
 
     A variable that the file does not set is empty. Raises: OSError, ValueError if it is not text.
     """
-    with open(os.path.join(directory, FILE_NAME), "rb", opener=files.open_file) as stream:
+    with open(os.path.join(directory, FILE_NAME), "rb", opener=open_without_atime) as stream:
         values = parse_assignments(decode_text(stream.read(_FILE_BYTES_MAX)))
     return RootPair(values.get(ACCESS_VARIABLE, ""), values.get(SECRET_VARIABLE, ""))

@@ -97,7 +97,12 @@ def _examine(paths: list[str]) -> list[_Drive]:
 
 
 def _completeness(data: str) -> tuple[bool, ...]:
-    has_keys = os.path.exists(Path(data, ROOT_KEYS_NAME))
+    keys_path = os.path.join(data, ROOT_KEYS_NAME)
+    has_keys = os.path.exists(keys_path)
+    # A hung drive looks complete if its other files are cached. The command reads the keys later
+    # without a time limit, so they are read here first, in a thread that can be abandoned.
+    with suppress(ValueError):
+        read_file(keys_path)
     return bool(read_addresses(data)), bool(cluster_of(data)), has_keys
 
 

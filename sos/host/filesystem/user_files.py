@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from typing import BinaryIO, Final
 
 from sos.base.text.text_input import BYTE_ORDER_MARK, decode_text, trim
 from sos.host.filesystem import files
 
 _FILE_BYTES_MAX: Final = 1 << 20
+_NO_ATIME: Final[int] = getattr(os, "O_NOATIME", 0)
 
 
 def resolve_path(text: str, warn: Callable[[str], None]) -> str:
@@ -37,10 +39,22 @@ def resolve_path(text: str, warn: Callable[[str], None]) -> str:
 def read_file(path: str) -> bytes:
     """The content of a small file. Raises: ValueError that names the cause."""
     try:
-        with open(path, "rb", opener=files.open_file) as stream:
+        with open(path, "rb", opener=open_without_atime) as stream:
             return read_stream(stream)
     except OSError as error:
         raise ValueError(error.strerror) from error
+
+
+def open_without_atime(path: str, flags: int) -> int:
+    """Open a file so that reads leave its access time alone, where the system allows that.
+
+    Commands abandon a thread that reads from a hung drive. The kernel ends a waiting read when the
+    process exits, but not an update of the access time, which waits for the file system's journal.
+    The process could then not exit until the drive responds.
+    """
+    with suppress(PermissionError):  # Only the file's owner and root may use the flag.
+        return files.open_file(path, flags | _NO_ATIME)
+    return files.open_file(path, flags)
 
 
 def read_stream(stream: BinaryIO) -> bytes:
