@@ -198,6 +198,12 @@ class DiskMonitor:
                 task = self._tasks[disk.disk_id] = asyncio.create_task(self.check(disk.disk_id))
                 task.add_done_callback(partial(self._tasks.pop, disk.disk_id))
 
+    async def refresh(self, timeout_s: float) -> None:
+        """Probe each disk in use now. A disk that does not answer in time keeps its old figures."""
+        self.update()
+        if self._tasks:
+            await asyncio.wait(self._tasks.values(), timeout=timeout_s)
+
     async def check_writes(self) -> bool:
         """Return whether a synced write succeeds on each disk in service. This wakes them."""
         in_service = [disk.disk_id for disk in self.record.disks if disk.state.is_read]

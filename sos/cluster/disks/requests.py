@@ -31,6 +31,7 @@ from sos.host.storage.volumes import is_mounted
 
 _T = TypeVar("_T")
 _ANSWER_S: Final = 8.0  # A request waits this long for a disk.
+_REFRESH_S: Final = 1.0  # A drain waits this long for current figures of the disks.
 
 
 class NodeDisks:
@@ -217,6 +218,7 @@ class NodeDisks:
     async def drain(self, path: str) -> DiskRow:
         """Begin to move the disk's blobs to the other disks. Raises: NotFound."""
         async with self._request_lock:
+            await self.monitor.refresh(_REFRESH_S)  # Uploads may have used the room since a probe.
             row = self._row_of(await self._existing(path))
             if row.state in (DiskState.DRAINING, DiskState.DRAINED):
                 return row

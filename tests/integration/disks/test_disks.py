@@ -193,6 +193,28 @@ def test_foreign_and_overlapping_directories_are_refused(tmp_path):
 
 
 @needs("tmpfs")
+def test_drain_counts_the_blobs_that_arrived_after_the_last_probe(tmp_path):
+    one, two, site = tmp_path / "one", tmp_path / "two", tmp_path / "site"
+    site.mkdir()
+    rare_probes = "from sos.cluster.disks import requests; requests.PROBE_S = 1e6"
+    (site / "sitecustomize.py").write_text(rare_probes)
+    search_path = os.pathsep.join(filter(None, [str(site), os.environ.get("PYTHONPATH")]))
+    with ExitStack() as stack:
+        for path in (one, two):
+            path.mkdir()
+            stack.enter_context(tmpfs.small_disk(path, 8 * MIB))
+        cluster = stack.enter_context(Cluster(tmp_path, count=1, flags=disk_flags(one, two)))
+        (node,) = cluster.nodes
+        node.prefix = ("env", f"PYTHONPATH={search_path}")
+        cluster.start()
+        make_bucket(node)
+        for number in range(44):
+            put_ok(node, f"k{number}", content("body", 256 * KIB))
+
+        assert "have room for" in run_disk(cluster, node, "drain", two).stderr
+
+
+@needs("tmpfs")
 def test_small_disks_fill_are_replaced_and_turn_read_only(tmp_path):
     one, two = tmp_path / "one", tmp_path / "two"
     with ExitStack() as stack:
