@@ -182,10 +182,11 @@ class FileJournal:
         self._count_unsynced()
 
     def deleteEntriesTo(self, entryTo: int) -> None:
-        """Drop a few of the oldest whole segments that end before position ``entryTo``.
+        """Drop the oldest whole segments that end before position ``entryTo``.
 
-        The next call continues. At least ``kept_bytes_min`` remains. The entries that ``hold_from``
-        protects also remain while the log is within ``kept_bytes_max`` or ``spare_disk_bytes``.
+        One call drops a bounded size, and the next call continues. At least ``kept_bytes_min``
+        remains. The entries that ``hold_from`` protects also remain while the log is within
+        ``kept_bytes_max`` or ``spare_disk_bytes``.
         """
         self._enqueue("drop", partial(self._drop_before, self._store.first + entryTo))
 

@@ -15,6 +15,7 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, DiskFull, FatalStop
+from sos.base.limits import JOURNAL_SEGMENT_BYTES
 from sos.host.storage.disk_interface import Disk, File
 from sos.raft.log.format import (
     HEADER_BYTES,
@@ -29,8 +30,10 @@ from sos.raft.log.format import (
 from sos.raft.log.load import TEMPORARY_SUFFIX, LoadedLog, Segment, segment_path, stopped
 from sos.raft.steps import Steps
 
-# The most segments dropped per call. Unlinking 64 MiB takes about 10 ms, and calls are frequent.
-_DROPPED_MAX: Final = 2
+# The most bytes dropped per call, because appends wait meanwhile: unlinking 64 MiB takes about
+# 10 ms. A limit on the number of segments would let the writes outrun the compaction on a small
+# disk, whose segments are small.
+_DROPPED_BYTES_MAX: Final = 2 * JOURNAL_SEGMENT_BYTES
 _READ_BYTES: Final = 1024 * 1024  # The size of one read of old entries.
 # Zeros are written ahead of the records. The first write to preallocated space changes the file's
 # extents, which goes through the file system's journal. A sync then takes about 0.33 ms instead of
@@ -280,16 +283,20 @@ class SegmentStore:
         the log exceeds ``kept_bytes_max``.
         """
         self._assert_positions()
-        dropped = []
+        dropped: list[Segment] = []
+        dropped_bytes = 0
         chain = self._chain
         target = min(index, self.stop - 1)  # The last entry always remains.
         total = self.used_bytes
-        for _ in range(min(_DROPPED_MAX, len(chain.segments) - 1)):
+        while len(chain.segments) > 1:
             limit = target
             if hold_from is not None and total <= kept_bytes_max:
                 limit = min(limit, hold_from)
             oldest = chain.segments[0]
             if chain.start_after(oldest) > limit or total - oldest.used_bytes < kept_bytes_min:
+                break
+            dropped_bytes += oldest.used_bytes
+            if dropped and dropped_bytes > _DROPPED_BYTES_MAX:
                 break
             total -= oldest.used_bytes
             dropped.append(oldest)

@@ -56,7 +56,7 @@ def fill(journal: FileJournal, first: int, last: int, term: int = 0, size: int =
 
 
 def compact(journal: FileJournal, position: int) -> None:
-    """Drop everything droppable before ``position``. A single call drops only a few segments."""
+    """Drop everything droppable before ``position``. A single call drops only a bounded size."""
     target = journal.first_index + position
     first = -1
     while first != journal.first_index:
@@ -351,6 +351,32 @@ def test_compaction_drops_whole_segments_and_keeps_the_minimum() -> None:
     assert 6000 <= kept_bytes < 6000 + 2048
     assert journal.first_index > 51
     assert open_small(disk)[:] == journal[:]
+
+
+def test_one_compaction_drops_a_backlog_of_small_segments() -> None:
+    """A small disk has small segments, and its compaction must still keep up with the writes."""
+    disk = make_disk()
+    journal = open_small(disk)
+    fill(journal, 1, 500)
+    assert len(segments(disk)) > 30
+
+    journal.deleteEntriesTo(len(journal))
+
+    assert len(segments(disk)) == 1
+
+
+@pytest.mark.parametrize(("limit_bytes", "dropped_count"), [(2 * 2048, 2), (1, 1)])
+def test_one_compaction_drops_a_bounded_size(monkeypatch, limit_bytes, dropped_count) -> None:
+    """Appends wait for the unlinks. A segment that alone exceeds the limit is still dropped."""
+    monkeypatch.setattr("sos.raft.log.segments._DROPPED_BYTES_MAX", limit_bytes)
+    disk = make_disk()
+    journal = open_small(disk)
+    fill(journal, 1, 100)
+    names = segments(disk)
+
+    journal.deleteEntriesTo(len(journal))
+
+    assert segments(disk) == names[dropped_count:]
 
 
 def test_a_failed_unlink_stops_and_leaves_the_log_consistent() -> None:
