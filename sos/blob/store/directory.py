@@ -37,9 +37,10 @@ from sos.blob.store.quarantine import Quarantine, QuarantinedFile
 from sos.blob.store.reader import BlobFile, OpenedFile
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
-from sos.host.storage.disk import SystemDisk, free_bytes
+from sos.host.storage.disk import SystemDisk, free_bytes, subtract_uncommitted
 from sos.host.storage.disk_interface import Disk, Lock
 from sos.host.storage.io_errors import is_no_space
+from sos.host.storage.volumes import Volume, volume_of
 
 THREADS: Final = 8  # The threads wait for the disk, so there may be more of them than cores.
 BULK_THREADS: Final = 2  # One fsync covers many files, and more threads would delay clients.
@@ -70,6 +71,7 @@ class BlobDirectory:
         self.cached_path: Final = directory if self._cached else ""
         self._ids = ids or SystemIds()
         self._reserve_bytes = reserve_bytes
+        self._volume = volume_of(directory) if isinstance(self._disk, SystemDisk) else Volume()
         self.encoding_room = EncodingRoom()  # As of the start of the latest upload.
         self.room_bytes = 0  # The last result of ``free_bytes``.
         self._threads = new_threads(threads, "blob")
@@ -571,7 +573,7 @@ class BlobDirectory:
 
     def free_bytes(self) -> int:
         """Return the free disk space, excluding the reserve."""
-        self.room_bytes = max(free_bytes(self._directory) - self._reserve_bytes, 0)
+        self.room_bytes = max(self._disk_free_bytes() - self._reserve_bytes, 0)
         return self.room_bytes
 
     async def measure(self) -> None:
@@ -579,7 +581,10 @@ class BlobDirectory:
         await self._threads.submit(self.free_bytes)
 
     async def disk_free_bytes(self) -> int:
-        return await self._threads.submit(free_bytes, self._directory)
+        return await self._threads.submit(self._disk_free_bytes)
+
+    def _disk_free_bytes(self) -> int:
+        return subtract_uncommitted(free_bytes(self._directory), self._volume)
 
     def has_room(self) -> bool:
         """Return whether new blobs are accepted, which requires free space beyond the reserve."""
@@ -598,7 +603,7 @@ class BlobDirectory:
         return Purpose.EXCHANGE if any(self._quarantine_directory.of(blob_id)) else Purpose.REPAIR
 
     def _fits(self, purpose: Purpose, size_bytes: int) -> bool:
-        return free_bytes(self._directory) - size_bytes >= purpose.kept_bytes(self._reserve_bytes)
+        return self._disk_free_bytes() - size_bytes >= purpose.kept_bytes(self._reserve_bytes)
 
     def _check_space(self, blob_id: BlobId | None, claim: Claim, start: int, stop: int) -> None:
         """Raise DiskFull unless a file may grow from ``start`` to ``stop`` bytes."""

@@ -21,7 +21,7 @@ from sos.cluster.disks.enrolment import READ_ONLY, describe, other_owner
 from sos.cluster.disks.lock import IN_USE, DiskLock
 from sos.cluster.disks.ownership import Owner, Ownership
 from sos.host.filesystem import files
-from sos.host.storage.disk import SystemDisk, free_bytes
+from sos.host.storage.disk import SystemDisk, free_bytes, subtract_uncommitted
 from sos.host.storage.disk_usage import DiskState, DiskUsage
 from sos.host.storage.io_errors import is_caused_by_full_disk
 from sos.host.storage.volumes import Volume, volume_of
@@ -80,13 +80,14 @@ def _cached_volume(path: str, _version: tuple[int, int]) -> Volume:
 def measure(path: str, state: DiskState, reserve_bytes: int | None = None) -> DiskUsage:
     """Return the figures of the file system at ``path``. Raises: OSError."""
     total_bytes = files.space(path).total_bytes
+    volume = known_volume(path)
     return DiskUsage(
         path=path,
         state=state,
         total_bytes=total_bytes,
-        free_bytes=free_bytes(path),
+        free_bytes=subtract_uncommitted(free_bytes(path), volume),
         reserve_bytes=reserve_bytes or min(BLOB_RESERVE_BYTES, total_bytes // _RESERVE_SHARE),
-        volume=known_volume(path),
+        volume=volume,
     )
 
 

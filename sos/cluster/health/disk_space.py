@@ -12,7 +12,7 @@ from typing import Final
 from sos.base.errors import is_shortage
 from sos.config.disk_sizes import DiskSizes
 from sos.host.filesystem import files
-from sos.host.storage.disk import free_bytes
+from sos.host.storage.disk import free_bytes, subtract_uncommitted
 from sos.host.storage.disk_usage import DiskState, DiskUsage, one_per_file_system
 from sos.host.storage.volumes import volume_of
 
@@ -26,6 +26,9 @@ class DiskSpaceMonitor:
 
     ``is_low`` means that the node takes no blobs: the data directory is down to its reserve, or no
     blob disk has room. ``free_bytes`` and ``total_bytes`` describe the data directory.
+
+    On Btrfs, ``free_bytes`` excludes uncommitted data. ``room_bytes`` and ``is_full`` decide on log
+    entries, and use the reported figure, so that overwritten catalog pages do not stop deletes.
     """
 
     def __init__(
@@ -40,6 +43,7 @@ class DiskSpaceMonitor:
         self._volume = volume_of(path)
         self._blob_disks = blob_disks
         self._is_data_low = False
+        self._reported_bytes = 0
         self.reserve_bytes: Final = sizes.reserve
         self.floor_bytes: Final = sizes.floor
         self.is_low = False
@@ -54,7 +58,8 @@ class DiskSpaceMonitor:
             _raise_unless_shortage(error)
         factor = _RELEASE_FACTOR if self.is_low else 1.0
         data_factor = _RELEASE_FACTOR if self._is_data_low else 1.0
-        self._is_data_low = self.room_bytes() < self.reserve_bytes * data_factor
+        self.free_bytes = subtract_uncommitted(self.room_bytes(), self._volume)
+        self._is_data_low = self.free_bytes < self.reserve_bytes * data_factor
         disks = self._blob_disks()
         has_room = not disks or any(
             disk.room_bytes > disk.reserve_bytes * (factor - 1) for disk in disks
@@ -120,18 +125,22 @@ class DiskSpaceMonitor:
 
         The node then accepts no log entries and must not lead.
         """
-        return self.free_bytes < self.floor_bytes
+        return self._reported_bytes < self.floor_bytes
 
     def room_bytes(self) -> int:
-        """Return the free bytes.
+        """Return the free bytes that the file system reports.
 
         The value is never cached, because another process can fill a disk in milliseconds.
         """
         try:
-            self.free_bytes = free_bytes(self._path)
+            reported_bytes = free_bytes(self._path)
         except OSError as error:
             _raise_unless_shortage(error)
-        return self.free_bytes
+            return self._reported_bytes
+        if reported_bytes != self._reported_bytes:  # This runs for each append to the log.
+            self._reported_bytes = reported_bytes
+            self.free_bytes = subtract_uncommitted(reported_bytes, self._volume)
+        return reported_bytes
 
 
 def _raise_unless_shortage(error: OSError) -> None:

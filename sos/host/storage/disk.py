@@ -21,11 +21,15 @@ from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
 from sos.host.storage.disk_interface import FileIdentity
 from sos.host.storage.io_errors import as_disk_full, lock_is_held, sync_failed
-from sos.host.storage.volumes import location_if_inodes_change
+from sos.host.storage.volumes import Volume, location_if_inodes_change
 
 _ZEROS_BYTES: Final = 1 << 20
 _SCARCE_INODES: Final = 4096
 _INODE_BYTES: Final = 1 << 20  # A reserve of 512 MiB thus also reserves 512 inodes.
+# Btrfs commits every 30 s by default, so this covers writes of up to 1 GiB/s.
+_UNCOMMITTED_BYTES_MAX: Final = 32 << 30
+# Allocated data, then cached data. In this order, data that is written back never counts twice.
+_BTRFS_COUNTERS: Final = ("allocation/data/bytes_reserved", "allocation/data/bytes_may_use")
 _SYNC_FILE_RANGE_WRITE: Final = 2
 if sys.platform == "linux":
     _LIBC: Final = ctypes.CDLL(None)
@@ -220,6 +224,29 @@ def free_bytes(path: str | os.PathLike[str]) -> int:
     if space.free_inodes is not None and space.free_inodes < _SCARCE_INODES:
         return min(space.free_bytes, space.free_inodes * _INODE_BYTES)
     return space.free_bytes
+
+
+def subtract_uncommitted(reported_bytes: int, volume: Volume) -> int:
+    """Reduce a new result of ``free_bytes`` by the data that Btrfs does not report yet.
+
+    The ``statvfs`` of Btrfs counts data only once its transaction commits, and an fsync rarely
+    commits it. The counters in /sys are current, cover all processes, and never wait for the disk.
+    They are not read while space is ample.
+
+    Overwritten data also counts until the commit, although Btrfs commits early if it needs that
+    space. The result may therefore stop new data, but must not stop deletes.
+    """
+    if not volume.btrfs_directory or reported_bytes > _UNCOMMITTED_BYTES_MAX:
+        return reported_bytes
+    counters = (_read_counter(f"{volume.btrfs_directory}/{name}") for name in _BTRFS_COUNTERS)
+    return max(reported_bytes - sum(counters), 0)
+
+
+def _read_counter(path: str) -> int:
+    """Return the number in a file of /sys, or 0 if a sandbox or a shortage prevents the read."""
+    with suppress(OSError, ValueError), open(path, "rb", buffering=0) as file:
+        return int(file.read(32))
+    return 0
 
 
 class DirectoryMark:

@@ -40,6 +40,7 @@ class Volume:
     has_unknown_disks: bool = False  # No device is visible, so other pools may use the same disks.
     is_halted: bool = False  # ext4 refuses writes after an error, which statvfs does not show.
     is_rotational: bool | None = None  # One of the disks is a hard disk.
+    btrfs_directory: str = ""  # The directory in /sys that describes a Btrfs.
 
 
 def volume_of(path: str) -> Volume:
@@ -51,12 +52,13 @@ def volume_of(path: str) -> Volume:
     if row is None:  # The table omits the mount that contains a chroot.
         pool = os.stat(path).st_dev
         number = f"{os.major(pool)}:{os.minor(pool)}"
-        disks = _disks("", "", number)
+        disks = _disks(_devices("", number))
         return Volume(pool=pool, disks=disks or (f"device {number}",), has_unknown_disks=not disks)
     # See proc_pid_mountinfo(5). Unlike st_dev, this number is equal for all Btrfs subvolumes.
     number, root, point = row[2:5]
     kind, source = row[row.index("-") + 1 :][:2]
     device = printable(_unescape(source))
+    btrfs_directory = ""
     if kind == "zfs":
         name = device.partition("/")[0]
         pool = _NAMED_POOLS + zlib.crc32(name.encode())
@@ -64,7 +66,10 @@ def volume_of(path: str) -> Volume:
     else:
         major, minor = map(int, number.split(":"))
         pool = os.makedev(major, minor)
-        disks = _disks(kind, device, number)
+        devices = _devices(device, number)
+        if kind == "btrfs" and (btrfs_directory := _btrfs_directory(devices)):
+            devices = _entries(Path(btrfs_directory, "devices"))
+        disks = _disks(devices)
     # The records of drives hold both paths as the table spells them, with its escapes.
     point, root = (os.fsencode(text).decode(errors="replace") for text in (point, root))
     return Volume(
@@ -77,6 +82,7 @@ def volume_of(path: str) -> Volume:
         has_unknown_disks=not disks,
         is_halted=not {"emergency_ro", "shutdown"}.isdisjoint(row[-1].split(",")),
         is_rotational=_is_rotational(disks),
+        btrfs_directory=btrfs_directory,
     )
 
 
@@ -97,17 +103,21 @@ def _mount_row(path: str) -> list[str] | None:
     return next((row for row in _rows(_MOUNTS) if row[0] == wanted), None)
 
 
-def _disks(kind: str, source: str, number: str) -> tuple[str, ...]:
+def _devices(source: str, number: str) -> list[Path]:
     known = _entries(_SYS / "class/block")  # Podman hides the index /sys/dev/block.
     devices = [device for device in known if _read(device / "dev") == number]
     if not devices and source.startswith("/dev/"):  # Btrfs reports an anonymous device.
         name = os.path.basename(os.path.realpath(source))
         devices = [device for device in known if name in (device.name, _read(device / "dm/name"))]
-    if kind == "btrfs" and devices:
-        pools = (pool / "devices" for pool in _entries(_SYS / "fs/btrfs"))
-        devices = next(
-            (_entries(pool) for pool in pools if (pool / devices[0].name).exists()), devices
-        )
+    return devices
+
+
+def _btrfs_directory(devices: list[Path]) -> str:
+    pools = _entries(_SYS / "fs/btrfs") if devices else []
+    return next((str(pool) for pool in pools if (pool / "devices" / devices[0].name).exists()), "")
+
+
+def _disks(devices: list[Path]) -> tuple[str, ...]:
     disks = {disk for device in devices for disk in _disks_below(device)}
     return tuple(sorted(disks))
 

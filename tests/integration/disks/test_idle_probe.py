@@ -3,7 +3,7 @@
 import os
 import re
 import subprocess
-from contextlib import chdir, contextmanager
+from contextlib import chdir
 from pathlib import Path
 
 import pytest
@@ -16,18 +16,9 @@ from tests.support.cluster.drives import WAIT_S, Machine, check, write
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.faults.capabilities import needs, run_in_jail
-from tests.support.faults.drives import Condition, drive_supply
+from tests.support.faults.drives import Condition, btrfs_drive, drive_supply
 from tests.support.faults.tmpfs import small_disk
 from tests.support.faults.volumes import run
-
-
-@contextmanager
-def btrfs_drive(path, options="noatime"):
-    with drive_supply(path.with_name("images"), "btrfs") as new_drive:
-        drive = new_drive()
-        drive.mount(path)
-        run("mount", "-o", f"remount,{options}", str(path))
-        yield drive
 
 
 def read_count(drive):

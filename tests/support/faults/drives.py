@@ -120,6 +120,16 @@ def drive_supply(directory, kind):
 
 
 @contextmanager
+def btrfs_drive(path, options="noatime"):
+    """Yield a Btrfs drive that is mounted at ``path``."""
+    with drive_supply(path.with_name("images"), "btrfs") as new_drive:
+        drive = new_drive()
+        drive.mount(path)
+        run("mount", "-o", f"remount,{options}", str(path))
+        yield drive
+
+
+@contextmanager
 def image_supply(directory):
     """Serve ``Images`` in the new ``directory``."""
     directory.mkdir()

@@ -2,7 +2,9 @@
 
 import pytest
 
+from sos.base.limits import GIB
 from sos.host.storage import volumes
+from sos.host.storage.disk import subtract_uncommitted
 
 
 @pytest.fixture
@@ -102,3 +104,27 @@ def test_device_number_is_the_pool_without_a_mount_table(tmp_path, monkeypatch):
     monkeypatch.setattr(volumes, "_MOUNTS", tmp_path / "absent")
 
     assert volumes.volume_of(str(tmp_path)).pool == tmp_path.stat().st_dev
+
+
+@pytest.mark.parametrize(
+    ("kind", "reported_bytes", "free_bytes"),
+    [
+        ("btrfs", 1000, 680),
+        ("btrfs", 100, 0),
+        ("btrfs", 100 * GIB, 100 * GIB),
+        ("ext4", 1000, 1000),
+    ],
+)
+def test_uncommitted_data_of_btrfs_reduces_scarce_space(
+    mounted, tmp_path, kind, reported_bytes, free_bytes
+):
+    counters = tmp_path / "fs/btrfs/uuid/allocation/data"
+    counters.mkdir(parents=True)
+    (counters / "bytes_reserved").write_text("300\n")
+    (counters / "bytes_may_use").write_text("20\n")
+
+    assert subtract_uncommitted(reported_bytes, mounted("0:40", kind, "/dev/nvme0n1")) == free_bytes
+
+
+def test_btrfs_with_hidden_counters_keeps_its_reported_space(mounted):
+    assert subtract_uncommitted(1000, mounted("0:40", "btrfs", "/dev/nvme0n1")) == 1000
