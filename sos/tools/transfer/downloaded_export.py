@@ -9,17 +9,10 @@ import asyncio
 import shutil
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
-from contextlib import (
-    AsyncExitStack,
-    ExitStack,
-    aclosing,
-    asynccontextmanager,
-    contextmanager,
-    suppress,
-)
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
@@ -39,13 +32,9 @@ from sos.tools.transfer.export_client import (
     ExportInfo,
     MissingBody,
     Row,
-    open_export,
     receive_bodies,
     row_of,
 )
-
-_NOT_FOUND: Final = 404
-_NO_SPACE: Final = 507
 
 
 class _DownloadedExport:
@@ -95,25 +84,6 @@ class _DownloadedExport:
             list(rows),
             offset,
         )
-
-
-@asynccontextmanager
-async def open_any_export(client: BulkClient) -> AsyncIterator[Export]:
-    """Like ``open_export``, but download the snapshot if the node lacks the space for it."""
-    async with AsyncExitStack() as stack:
-        export: Export
-        try:
-            export = await stack.enter_async_context(open_export(client))
-        except BulkRefused as no_space:
-            if no_space.status != _NO_SPACE:
-                raise
-            try:
-                export = await stack.enter_async_context(download_export(client))
-            except BulkRefused as error:
-                if error.status == _NOT_FOUND:  # The node runs an older release.
-                    raise no_space from error
-                raise
-        yield export
 
 
 @asynccontextmanager

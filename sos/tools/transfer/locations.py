@@ -10,12 +10,10 @@ from typing import Final
 
 from sos.base.errors import StartRefused
 from sos.base.names.bucket_names import is_s3_url, split_bucket_path
+from sos.host.imports import preload
 from sos.host.storage.volumes import missing_mount
 from sos.tools.transfer.destination import Destination
 from sos.tools.transfer.directory_destination import DirectoryDestination
-from sos.tools.transfer.s3_client import S3Client
-from sos.tools.transfer.s3_destination import S3Destination
-from sos.tools.transfer.s3_settings import settings_from_environment
 
 _PREFIX_BYTES_MAX: Final = 800  # Leaves room for a file's name in a key of 1024 bytes.
 # Other stores allow more names than SOS does.
@@ -61,6 +59,12 @@ async def open_destination(
         raise StartRefused(
             f"the prefix of an S3 location must be text of at most {_PREFIX_BYTES_MAX} bytes"
         )
+    # These modules take 10 MiB, which a backup to a directory may lack in its node's container.
+    preload(["sos.tools.transfer.s3_client"])
+    from sos.tools.transfer.s3_client import S3Client
+    from sos.tools.transfer.s3_destination import S3Destination
+    from sos.tools.transfer.s3_settings import settings_from_environment
+
     settings = settings_from_environment(endpoint, environ, profile_flag=profile)
     async with S3Client(settings) as client:
         yield S3Destination(client, bucket, f"{prefix}/" if prefix else "")

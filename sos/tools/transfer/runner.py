@@ -9,12 +9,15 @@ from typing import Any, Final, TypeVar
 
 from sos.base import failpoints
 from sos.base.errors import StartRefused
+from sos.base.limits import MIB
 from sos.host.memory.allocator import reuse_large_buffers, use_one_arena
+from sos.host.memory.memory_budget import spare_memory_bytes
 from sos.host.process.signals import on_stop_signal
 
 _Result = TypeVar("_Result")
 
 _ITEMS_PER_YIELD: Final = 100
+_REUSE_SPARE_BYTES_MIN: Final = 256 * MIB  # The heap may keep this much when it reuses buffers.
 
 
 class Interrupted(StartRefused):
@@ -48,8 +51,7 @@ def run_until_signal(
         on_stop_signal(cancel)
         return await work
 
-    use_one_arena()  # Otherwise each thread keeps the largest buffers that it has ever held.
-    reuse_large_buffers()
+    _tune_allocator()
     try:
         with asyncio.Runner(loop_factory=loop_factory) as runner:
             return runner.run(run())
@@ -57,6 +59,16 @@ def run_until_signal(
         if not received:
             raise
         raise Interrupted(interrupted, exit_code=128 + received[0]) from None
+
+
+def _tune_allocator() -> None:
+    use_one_arena()  # Otherwise each thread keeps the largest buffers that it has ever held.
+    if spare_memory_bytes() >= _REUSE_SPARE_BYTES_MIN:
+        reuse_large_buffers()
+    else:
+        # A small allocation can split the gap that a large buffer leaves in the heap, which then
+        # grows for the next buffer. Mapping each large buffer is slower, but leaves no gaps.
+        reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=4 * MIB)
 
 
 async def yield_to_signals(items: Iterable[_Result]) -> AsyncIterator[_Result]:

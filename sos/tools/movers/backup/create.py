@@ -7,8 +7,8 @@ changed rows and the missing bodies, confirms the hold and the lock, and writes 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Sequence
-from contextlib import aclosing, closing
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -32,10 +32,9 @@ from sos.tools.movers.backup.manifest import Manifest, Run, next_backup_id
 from sos.tools.movers.backup.repository import Repository, require_empty
 from sos.tools.movers.backup.row_copier import CopiedRows, copy_rows
 from sos.tools.movers.backup.runs import runs_to_extend
-from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkUnreachable
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkRefused, BulkUnreachable
 from sos.tools.transfer.destination import Destination
-from sos.tools.transfer.downloaded_export import open_any_export
-from sos.tools.transfer.export_client import Export, SnapshotGone
+from sos.tools.transfer.export_client import Export, SnapshotGone, open_export
 from sos.tools.transfer.locks import Lock, LockKind, hold_lock
 from sos.tools.transfer.meter import Meter
 
@@ -43,6 +42,8 @@ from sos.tools.transfer.meter import Meter
 _RETRY_S_MAX: Final = 15.0
 _SNAPSHOTS_MAX: Final = 6
 _NAMED_MAX: Final = 1000
+_NOT_FOUND: Final = 404
+_NO_SPACE: Final = 507
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,6 +99,28 @@ async def _open_existing(destination: Destination, passphrase: str | None) -> Re
     except NoBackups:
         await require_empty(destination)
         return None
+
+
+@asynccontextmanager
+async def _open_any_export(client: BulkClient) -> AsyncIterator[Export]:
+    """Like ``open_export``, but download the snapshot if the node lacks the space for it."""
+    async with AsyncExitStack() as stack:
+        export: Export
+        try:
+            export = await stack.enter_async_context(open_export(client))
+        except BulkRefused as no_space:
+            if no_space.status != _NO_SPACE:
+                raise
+            # This module loads the whole catalog store, whose memory other backups do not need.
+            from sos.tools.transfer.downloaded_export import download_export
+
+            try:
+                export = await stack.enter_async_context(download_export(client))
+            except BulkRefused as error:
+                if error.status == _NOT_FOUND:  # The node runs an older release.
+                    raise no_space from error
+                raise
+        yield export
 
 
 class _Backup:
@@ -168,7 +191,7 @@ class _Backup:
         self._meter.begin("taking a snapshot")
         await self._hold.cover_next_snapshot()
         created_ms = SystemClock().wall_ms()
-        async with open_any_export(client) as export:
+        async with _open_any_export(client) as export:
             if export.info.index < self._hold.index:
                 raise BackupError("the snapshot is older than its hold: check --admin")
             if export.info.level >= LEVEL_LARGE_STORES:

@@ -12,7 +12,8 @@ from sos.base.limits import MIB
 from sos.base.text.units import format_bytes
 from sos.host.memory.memory_budget import spare_memory_bytes
 
-# The key derivation takes 64 MiB. Later, the pack being filled and one write need as much together.
+# The key derivation takes 64 MiB. Later, a single task takes about 40 MiB. The rest is for the
+# node, which serves the data, and for the page cache, which holds a pack until it is on disk.
 _NEEDED_BYTES: Final = 72 * MIB
 # A further task takes about half of this, with what the allocator keeps for its threads. The rest
 # is left for the node, which may grow meanwhile.

@@ -30,9 +30,15 @@ class Uploads:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     async def start(self, write: Callable[[], Coroutine[None, None, None]]) -> None:
-        """Start ``write`` as soon as fewer than the maximum number of writes are running."""
+        """Start ``write`` as soon as fewer than the maximum number of writes are running.
+
+        If the memory suffices for only one write, also wait for its end, so that the caller does
+        not prepare the next file beside it.
+        """
         await self._wait_until_at_most(self._running_max - 1)
         self._tasks.add(asyncio.create_task(write()))
+        if self._running_max == 1:
+            await self.drain()
 
     async def drain(self) -> None:
         """Wait for all writes."""
