@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -114,6 +115,24 @@ def test_fast_disk_stays_fast_while_cpu_is_short(node, tmp_path, starved):
 
     assert max(syncs_ms) < CHECKPOINT_SYNC_S * 1000, syncs_ms
     assert "core.catalog.checkpoints" not in node.log_path.read_text()
+
+
+def syncs_ms_during(node, seconds):
+    ends_at = time.monotonic() + seconds
+    syncs_ms = []
+    while time.monotonic() < ends_at:
+        syncs_ms += reported_syncs_ms(node)
+    return syncs_ms
+
+
+def test_fast_disk_stays_fast_when_a_thread_becomes_busy_under_load(node, tmp_path):
+    """The estimate of the wait for the interpreter lock must not lag behind that wait."""
+    syncs_ms_during(node, 1.5)
+
+    with beside_a_busy_thread(node.children()["core"], tmp_path):
+        syncs_ms = syncs_ms_during(node, 2.0)
+
+    assert max(syncs_ms) < CHECKPOINT_SYNC_S * 1000, syncs_ms
 
 
 def test_slow_disk_is_reported_while_cpu_is_short(node, tmp_path):

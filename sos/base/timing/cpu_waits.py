@@ -90,6 +90,10 @@ class CpuWaits:
         """Return how long a thread that wakes up may now have to wait for the interpreter lock."""
         return 0.0
 
+    def latest_lock_wait_s(self) -> float:
+        """Like ``lock_wait_s``, but a single long wait raises it, and it soon falls again."""
+        return 0.0
+
     @asynccontextmanager
     async def running_timeout(self, timeout_s: float) -> AsyncIterator[None]:
         """Like ``asyncio.timeout``, but in running time. For the wait for a disk that may hang."""

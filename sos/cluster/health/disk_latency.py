@@ -92,11 +92,18 @@ class TimedFile(SystemFile):
         That wait follows each sync and can take several milliseconds, so it would make a fast disk
         look like a rotating one. It is too short to count as a pause of the process. It is only an
         estimate, so it is not subtracted from a sync that is fast anyway.
+
+        The estimate lags when another thread becomes busy. For a disk that has been fast, the
+        latest waits therefore count too. They do not count for other disks, because a single long
+        wait would then make a rotating disk look fast.
         """
         waits = self._times.waits
         _, took_s = waits.measure(sync)
         if classify(sync_s=took_s) is not DiskClass.FAST:
-            took_s = max(took_s - waits.cpu.lock_wait_s(), 0.0)
+            lock_wait_s = waits.cpu.lock_wait_s()
+            if self._times.is_fast:
+                lock_wait_s = max(lock_wait_s, waits.cpu.latest_lock_wait_s())
+            took_s = max(took_s - lock_wait_s, 0.0)
         self._times.note(took_s)
 
 

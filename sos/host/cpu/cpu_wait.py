@@ -29,6 +29,8 @@ _SLEEP_S_MAX: Final = 1.0
 _SLEEP_SHARE: Final = 0.25
 _WAKE_UPS_MAX: Final = 16
 _WAKE_UPS_KEPT_S: Final = 10.0
+# One wake-up says little: its wait is short if another thread has already asked for the lock.
+_LATEST_WAKE_UPS: Final = 3
 # CPU time is scarce if wake-ups are often this late. One step of a coarse clock is 16 ms.
 _SHORTAGE_DELAY_S: Final = 0.02
 _SCHEDSTAT_BYTES: Final = 128
@@ -79,6 +81,7 @@ class MeasuredCpuWaits(CpuWaits):
         self._woke_at = -inf
         self._delay_s = 0.0
         self._lock_wait_s = 0.0
+        self._latest_lock_wait_s = 0.0
 
     @property
     def is_short(self) -> bool:
@@ -89,6 +92,9 @@ class MeasuredCpuWaits(CpuWaits):
 
     def lock_wait_s(self) -> float:
         return self._lock_wait_s if self._has_woken_recently() else 0.0
+
+    def latest_lock_wait_s(self) -> float:
+        return self._latest_lock_wait_s if self._has_woken_recently() else 0.0
 
     def _has_woken_recently(self) -> bool:
         return time.monotonic() - self._woke_at < _WAKE_UPS_KEPT_S
@@ -155,6 +161,7 @@ class MeasuredCpuWaits(CpuWaits):
         self._wake_ups.append((now, delay_s, min(max(delay_s - queued_s, 0.0), _SLEEP_S_MIN)))
         recent = [waits for at, *waits in self._wake_ups if now - at < _WAKE_UPS_KEPT_S]
         self._delay_s, self._lock_wait_s = map(_upper_quartile, zip(*recent, strict=True))
+        self._latest_lock_wait_s = max(lock_s for _, lock_s in recent[-_LATEST_WAKE_UPS:])
         self._woke_at = now
 
 

@@ -9,8 +9,10 @@ import pytest
 from sos.base.timing.cpu_waits import PAUSE_RESOLUTION_S, CpuWaits
 from sos.base.timing.slowdown import Slowdown
 from sos.blob.store.disk_threads import DiskThreads
+from sos.cluster.health.disk_latency import SyncTimes, TimedDisk
 from sos.cluster.health.disk_worker import DiskWorker
 from sos.host.cpu.cpu_wait import MeasuredCpuWaits
+from sos.host.storage.disk import SystemFile
 from sos.link.disk_waits import DiskWaits, new_waits_memory
 from tests.support.clock import ManualClock, VirtualLoop
 
@@ -146,3 +148,27 @@ def test_hung_call_is_found_although_every_wake_up_is_a_second_late(monkeypatch)
     assert is_found.wait(30)
     assert 30 < found_at[0] - began_at < 90
     assert waits.cpu.is_short
+
+
+class BusyJustNow(CpuWaits):
+    """The witness has been punctual, except that its last wake-up waited 6 ms for the lock."""
+
+    def latest_lock_wait_s(self):
+        return 0.006
+
+
+@pytest.mark.parametrize(("usual_s", "is_fast"), [(0.0005, True), (0.008, False)])
+def test_one_late_wake_up_changes_the_class_of_no_disk(tmp_path, monkeypatch, usual_s, is_fast):
+    """Syncs of 8 ms are new for the fast disk, and a thread that just became busy explains them."""
+    clock = ManualClock()
+    times = SyncTimes(clock, cpu=BusyJustNow(clock))
+    for _ in range(8):
+        times.note(usual_s)
+    file = TimedDisk(times).create(str(tmp_path / "file"))
+    monkeypatch.setattr(SystemFile, "fsync", lambda _: clock.advance(0.008))
+
+    for _ in range(8):
+        file.fsync()
+
+    file.close()
+    assert times.is_fast == is_fast
