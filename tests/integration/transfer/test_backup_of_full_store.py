@@ -131,19 +131,20 @@ def test_node_takes_its_space_back_from_a_snapshot_and_from_a_stream(tmp_path):
             leave_free(node.data, SIZES.floor * 5 // 4)
         return not file.exists()
 
-    async def read_slowly(call):
-        while await call.receive() is not None:  # noqa: ASYNC110 - a slow client
+    async def read_slowly(call, disk, free_bytes):
+        while await call.receive() is not None:
+            leave_free(disk, free_bytes)  # The node may compact its journal meanwhile.
             await asyncio.sleep(0.1)
 
     async def run(node):
         async with client_of(node.admin_port) as client:
+            half_free_bytes = shutil.disk_usage(node.data).free // 2
             async with client.call("export.stream", []) as call:
                 await call.finish()
                 await call.receive_message()
                 await call.receive()
-                leave_free(node.data, shutil.disk_usage(node.data).free // 2)
                 with pytest.raises(BulkRefused, match="filling up"):
-                    await read_slowly(call)
+                    await read_slowly(call, node.data, half_free_bytes)
             (node.data / "filler").unlink()
 
             async with open_export(client) as export:
