@@ -43,6 +43,7 @@ class DiskSpaceMonitor:
         self._volume = volume_of(path)
         self._blob_disks = blob_disks
         self._is_data_low = False
+        self._is_reported_low = False
         self._reported_bytes = 0
         self.reserve_bytes: Final = sizes.reserve
         self.floor_bytes: Final = sizes.floor
@@ -57,9 +58,12 @@ class DiskSpaceMonitor:
         except OSError as error:
             _raise_unless_shortage(error)
         factor = _RELEASE_FACTOR if self.is_low else 1.0
-        data_factor = _RELEASE_FACTOR if self._is_data_low else 1.0
-        self.free_bytes = subtract_uncommitted(self.room_bytes(), self._volume)
-        self._is_data_low = self.free_bytes < self.reserve_bytes * data_factor
+        data_factor = _RELEASE_FACTOR if self._is_reported_low else 1.0
+        reported_bytes = self.room_bytes()
+        self.free_bytes = subtract_uncommitted(reported_bytes, self._volume)
+        self._is_reported_low = reported_bytes < self.reserve_bytes * data_factor
+        # Uncommitted data gets no hysteresis, because the commit frees what was deleted meanwhile.
+        self._is_data_low = self._is_reported_low or self.free_bytes < self.reserve_bytes
         disks = self._blob_disks()
         has_room = not disks or any(
             disk.room_bytes > disk.reserve_bytes * (factor - 1) for disk in disks

@@ -83,7 +83,8 @@ def test_free_space_and_low_disk_follow_the_writes_of_any_file(tmp_path, syncing
 
 def overwrite_a_file(directory):
     with btrfs_drive(Path(directory, "drive"), RARE_COMMITS) as drive:
-        (drive.path / "other").write_bytes(os.urandom(72 * MIB))
+        other_bytes = committed_free_bytes(drive.path) - SIZES.reserve - 3 * MIB
+        (drive.path / "other").write_bytes(os.urandom(other_bytes))
         free_bytes = committed_free_bytes(drive.path)
         monitor = DiskSpaceMonitor(str(drive.path), sizes=SIZES)
         with (drive.path / "catalog").open("wb", buffering=0) as file:
@@ -92,8 +93,12 @@ def overwrite_a_file(directory):
                 os.fsync(file.fileno())
                 monitor.look()
                 assert not monitor.is_full
+        assert monitor.is_low
+        committed_free_bytes(drive.path)
+        monitor.look()
+        assert not monitor.is_low
 
 
-def test_overwritten_pages_do_not_stop_log_entries(tmp_path):
+def test_overwritten_pages_stop_no_log_entries_and_uploads_only_until_the_commit(tmp_path):
     """Deletes overwrite catalog pages, whose old versions take space until the next commit."""
     run_in_jail(overwrite_a_file, tmp_path)
