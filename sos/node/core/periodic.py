@@ -11,6 +11,7 @@ from sos import __version__
 from sos.base import features
 from sos.base.disk_health import stretches_deadlines
 from sos.base.errors import FatalStop
+from sos.base.free_space import Purpose
 from sos.base.reporting.level_notice import last_release_lost
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
@@ -247,6 +248,18 @@ class Reporter:
                 member.raft.send_app(leader, messages.Storage(storage).encode())
             if (progress := member.storage.snapshots.progress()) is not None:
                 member.raft.send_app(leader, messages.SnapshotDownload(*progress).encode())
+
+
+def check_disk_space_early(member: LocalMember, gateway_state: GatewayState) -> None:
+    """Stop new writes at once if half of the reserve is gone. Raises: FatalStop.
+
+    Blob files check the free space themselves, but inline objects stop only once the disk counts
+    as low. On a small disk, a second's worth of them can use up the reserve that deletes need.
+    """
+    disk = member.storage.disk
+    if not disk.is_low and disk.free_bytes < Purpose.EXCHANGE.kept_bytes(disk.reserve_bytes):
+        _check_disk_space(member, gateway_state)
+        _compact_log(member)
 
 
 def _check_disk_space(member: LocalMember, gateway_state: GatewayState) -> None:

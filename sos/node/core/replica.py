@@ -24,7 +24,7 @@ from sos.node.core.first_readiness import FirstReadiness
 from sos.node.core.gateway_state import GatewayState
 from sos.node.core.leader_tasks import LeaderTasks
 from sos.node.core.member_list_watcher import MemberListWatcher
-from sos.node.core.periodic import PeriodicTask, Reporter
+from sos.node.core.periodic import PeriodicTask, Reporter, check_disk_space_early
 from sos.node.core.position_publisher import PositionPublisher
 
 _TRANSFER_POLL_S: Final = 0.1
@@ -126,6 +126,7 @@ class Replica:
         leader = raft.leader
         if leader != self._leader or raft.is_leader != self._is_leader:
             self._on_leader_change(leader)
+        check_disk_space_early(member, self.gateway_state)
         return raft.idle_s()
 
     def _on_leader_change(self, leader: str | None) -> None:

@@ -178,6 +178,19 @@ def test_store_emptied_under_history_takes_uploads_again(tmp_path):
         until(lambda: put(node, "large", body) == 200, "the catalog has shrunk", 60)
 
 
+def test_inline_objects_stop_before_they_use_up_the_reserve(tmp_path):
+    """They pass no check of their own, and a second's worth can exceed a small disk's reserve."""
+    with small_cluster(tmp_path, nodes=1, disk_bytes=DRIVE_BYTES) as cluster:
+        (node,) = cluster.nodes
+        free_bytes = 7 * MIB  # Just under half of the reserve.
+        (node.data / "other").write_bytes(bytes(shutil.disk_usage(node.data).free - free_bytes))
+
+        stored = fill(node, 15_000)
+
+        assert len(stored) <= 2
+        delete_ok(node, "fill-0")
+
+
 def test_doctor_names_what_holds_the_space(tmp_path):
     with small_cluster(tmp_path, nodes=1) as cluster:
         (node,) = cluster.nodes
