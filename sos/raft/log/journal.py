@@ -71,6 +71,7 @@ PROGRESS_NAME: Final = "progress"
 CACHE_BYTES: Final = 8 * MIB  # Two Raft batches, which is enough for a peer that keeps up.
 _FETCHED_BYTES: Final = 4 * MIB  # The size of one queued read of old entries.
 _FETCHED_RUNS_MAX: Final = 4
+_GIVEN_UP_SEGMENTS: Final = 2  # How much of its minimum the log gives up at a time to a full disk.
 _CACHED_OVERHEAD_BYTES: Final = 200  # The size of the Python objects around a cached command.
 
 
@@ -100,8 +101,8 @@ class FileJournal:
         self._progress_file = progress_file
         self._kept_bytes_min = kept_bytes_min
         self._kept_bytes_max = kept_bytes_max
-        # While set, compaction ignores ``kept_bytes_min``. That minimum only lets a lagging member
-        # catch up without a snapshot.
+        # While set, each compaction gives up a part of ``kept_bytes_min``. That minimum only lets a
+        # lagging member catch up without a snapshot.
         self.is_space_needed = False
         self.spare_disk_bytes = 0  # The disk's free space above its reserve.
         self._cache_bytes_max = cache_bytes
@@ -425,10 +426,13 @@ class FileJournal:
     def _drop_before(self, stop: int) -> Steps[None]:
         self._assert_indexes()
         store = self._store
+        kept_bytes_min = self._kept_bytes_min
+        if self.is_space_needed:
+            kept_bytes_min = min(kept_bytes_min, store.bytes_without_oldest(_GIVEN_UP_SEGMENTS))
         dropped = store.drop_before(
             stop,
             hold_from=self._hold_from,
-            kept_bytes_min=0 if self.is_space_needed else self._kept_bytes_min,
+            kept_bytes_min=kept_bytes_min,
             kept_bytes_max=max(self._kept_bytes_max, self.spare_disk_bytes),
         )
         if dropped:

@@ -81,6 +81,10 @@ class SegmentStore:
         """The size of all segments, including their headers but not their unused space."""
         return sum(segment.used_bytes for segment in self._chain.segments)
 
+    def bytes_without_oldest(self, count: int) -> int:
+        """Return what ``used_bytes`` would be without the oldest ``count`` segments."""
+        return sum(segment.used_bytes for segment in self._chain.segments[count:])
+
     def removed_path(self) -> str | None:
         """Return the path of the first live segment whose file no longer exists, if any."""
         paths = (segment.path for segment in self._chain.live)

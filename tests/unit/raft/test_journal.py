@@ -379,6 +379,22 @@ def test_one_compaction_drops_a_bounded_size(monkeypatch, limit_bytes, dropped_c
     assert segments(disk) == names[dropped_count:]
 
 
+def test_a_need_for_space_gives_up_the_minimum_in_small_steps() -> None:
+    """The need may end after a step, and the rest still saves a lagging member a snapshot."""
+    disk = make_disk()
+    journal = open_small(disk, kept_bytes_min=20_000)
+    fill(journal, 1, 500)
+    journal.deleteEntriesTo(len(journal))
+    names = segments(disk)
+
+    journal.is_space_needed = True
+    journal.deleteEntriesTo(len(journal))
+
+    assert segments(disk) == names[2:]
+    compact(journal, len(journal))
+    assert segments(disk) == names[-1:]
+
+
 def test_a_failed_unlink_stops_and_leaves_the_log_consistent() -> None:
     """P19: segments unlinked before the error stay gone, and a restart finds all the others."""
     disk = make_disk()
