@@ -634,16 +634,19 @@ def test_corrupt_boundary_file_of_an_old_snapshot_is_ignored(tmp_path: Path) -> 
     assert _recover(tmp_path, is_sure=False).salvage is None
 
 
+@pytest.mark.parametrize("can_fork", [True, False])
 def test_failed_fork_for_the_probe_is_a_resource_shortage(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, can_fork: bool
 ) -> None:
     """If the process limit prevents the catalog probe, the exit code reports a shortage."""
     _member(tmp_path)
 
-    def fork() -> int:
+    def refuse(*_: object, **__: object) -> int:
         raise OSError(errno.EAGAIN, "Resource temporarily unavailable")
 
-    monkeypatch.setattr(os, "fork", fork)
+    # Whether the probe forks or spawns would otherwise depend on the threads of earlier tests.
+    monkeypatch.setattr("sos.cluster.recovery.directory_checks.can_fork", lambda: can_fork)
+    monkeypatch.setattr("os.fork" if can_fork else "subprocess.Popen", refuse)
     with pytest.raises(StartRefused) as refused:
         _recover(tmp_path)
 
