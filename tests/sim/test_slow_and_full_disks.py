@@ -31,6 +31,7 @@ from tests.support.node_sim.workloads.clients import Body, body_of
 _BLOB_BYTES: Final = 20_000
 _INLINE_BYTES: Final = 16_000
 _LOW_BYTES: Final = 512 * KIB
+_NEARLY_LOW_BYTES: Final = 1200 * KIB
 _FULL_BYTES: Final = 200 * KIB
 _STALLED_S: Final = (0.2, 0.2)
 
@@ -166,6 +167,22 @@ def test_below_the_reserve_only_new_writes_are_refused(
     for run.asked in machines:
         _put_s(run, f"after-{run.asked.name}")
     assert [machine.life for machine in machines] == lives
+
+
+def test_writes_resume_just_above_the_reserve_after_a_dip(
+    run: Run, free_bytes: dict[str, int]
+) -> None:
+    """Encoding uses the reserve for a moment. Status counts all space above it as usable."""
+    world, machines = run.cluster.world, run.roles()
+    free_bytes |= {machine.name: _LOW_BYTES for machine in machines[:2]}
+    world.run_for(2.0)
+    assert isinstance(run.put("refused", _BLOB_BYTES), Unavailable)
+
+    free_bytes |= dict.fromkeys(free_bytes, _NEARLY_LOW_BYTES)
+    world.run_for(15.0)
+
+    for run.asked in machines:
+        _put_s(run, f"after-{run.asked.name}")
 
 
 @pytest.mark.parametrize("full", [2, 3])

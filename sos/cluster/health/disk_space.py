@@ -7,17 +7,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final
 
 from sos.base.errors import is_shortage
+from sos.base.timing.clock import Clock
 from sos.config.disk_sizes import DiskSizes
 from sos.host.filesystem import files
 from sos.host.storage.disk import free_bytes, subtract_uncommitted
 from sos.host.storage.disk_usage import DiskState, DiskUsage, one_per_file_system
 from sos.host.storage.volumes import volume_of
 
-# Hysteresis: the disk stays low until it is clearly above the reserve.
+# Hysteresis: the disk stays low until it is clearly above the reserve, or has stayed above it for
+# some time. Encoding uses the reserve briefly, and status counts all space above it as usable.
 _RELEASE_FACTOR: Final = 1.25
+_RELEASE_S: Final = 10.0
 _TIGHT_FACTOR: Final = 2.0
 
 
@@ -36,14 +40,18 @@ class DiskSpaceMonitor:
         path: str,
         *,
         sizes: DiskSizes,
+        clock: Clock,
         blob_disks: Callable[[], Sequence[DiskUsage]] = tuple,
     ) -> None:
         """``blob_disks`` returns nothing for a node that has only its data directory."""
         self._path = path
         self._volume = volume_of(path)
+        self._clock = clock
         self._blob_disks = blob_disks
         self._is_data_low = False
-        self._is_reported_low = False
+        self._lacks_margin = False  # From a drop below the reserve until clearly above it.
+        self._data_held_until = -inf
+        self._blobs_held_until = -inf
         self._reported_bytes = 0
         self.reserve_bytes: Final = sizes.reserve
         self.floor_bytes: Final = sizes.floor
@@ -57,20 +65,34 @@ class DiskSpaceMonitor:
             self.total_bytes = files.space(self._path).total_bytes
         except OSError as error:
             _raise_unless_shortage(error)
-        factor = _RELEASE_FACTOR if self.is_low else 1.0
-        data_factor = _RELEASE_FACTOR if self._is_reported_low else 1.0
-        reported_bytes = self.room_bytes()
-        self.free_bytes = subtract_uncommitted(reported_bytes, self._volume)
-        self._is_reported_low = reported_bytes < self.reserve_bytes * data_factor
-        # Uncommitted data gets no hysteresis, because the commit frees what was deleted meanwhile.
-        self._is_data_low = self._is_reported_low or self.free_bytes < self.reserve_bytes
-        disks = self._blob_disks()
-        has_room = not disks or any(
-            disk.room_bytes > disk.reserve_bytes * (factor - 1) for disk in disks
-        )
         was_low = self.is_low
+        now = self._clock.monotonic()
+        self._look_at_data(now)
+        has_room = self._look_at_blob_disks(now)
         self.is_low = self._is_data_low or not has_room
         return was_low != self.is_low
+
+    def _look_at_data(self, now: float) -> None:
+        reported_bytes = self.room_bytes()
+        self.free_bytes = subtract_uncommitted(reported_bytes, self._volume)
+        if reported_bytes < self.reserve_bytes:
+            self._lacks_margin = True
+            self._data_held_until = now + _RELEASE_S
+        elif reported_bytes >= self.reserve_bytes * _RELEASE_FACTOR:
+            self._lacks_margin = False
+        is_held = self._lacks_margin and now < self._data_held_until
+        # Uncommitted data gets no hysteresis, because the commit frees what was deleted meanwhile.
+        self._is_data_low = is_held or self.free_bytes < self.reserve_bytes
+
+    def _look_at_blob_disks(self, now: float) -> bool:
+        """Return whether a blob disk has room, or the node has only its data directory."""
+        if not (disks := self._blob_disks()):
+            return True
+        if not any(disk.room_bytes for disk in disks):
+            self._blobs_held_until = now + _RELEASE_S
+        elif any(disk.room_bytes > disk.reserve_bytes * (_RELEASE_FACTOR - 1) for disk in disks):
+            self._blobs_held_until = -inf
+        return now >= self._blobs_held_until
 
     def disks(self) -> Sequence[DiskUsage]:
         """Return every blob directory of this node, as last measured."""
@@ -104,7 +126,8 @@ class DiskSpaceMonitor:
 
     def is_relieved_by(self, more_bytes: int) -> bool:
         """Return whether freeing ``more_bytes`` is useful and ends ``is_low`` or ``is_tight``."""
-        if not self._is_data_low:  # Small writes still succeed, and a compaction would delay them.
+        # A compaction delays small writes, so a disk that has kept its reserve must gain more.
+        if not (self._is_data_low or self._lacks_margin):
             return more_bytes >= self.reserve_bytes * _TIGHT_FACTOR
         is_enough = self.free_bytes + more_bytes >= self.reserve_bytes * _RELEASE_FACTOR
         return is_enough and self._is_significant(more_bytes)

@@ -154,7 +154,7 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
     assert isinstance(formation, Formed)
     jobs = Jobs(given.link)
     disk_space = DiskSpaceMonitor(
-        config.node.data, sizes=disk_sizes(config), blob_disks=given.blob_disks
+        config.node.data, sizes=disk_sizes(config), clock=given.clock, blob_disks=given.blob_disks
     )
     consensus = _build_consensus(given, events, formation, disk_space.floor_bytes)
     replication = _build_replication(given, jobs, consensus)

@@ -12,6 +12,7 @@ import pytest
 from sos.base.errors import DiskFull
 from sos.base.free_space import Claim, Purpose
 from sos.base.limits import MIB
+from sos.base.timing.clock import SystemClock
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.cluster.disks.probe import measure
 from sos.cluster.health.disk_space import DiskSpaceMonitor
@@ -64,7 +65,7 @@ def test_blobs_of_two_gateways_stop_at_their_part_of_the_reserve(tmp_path, purpo
 
 def grow_a_file(directory, syncing):
     with btrfs_drive(Path(directory, "drive"), RARE_COMMITS) as drive:
-        monitor = DiskSpaceMonitor(str(drive.path), sizes=SIZES)
+        monitor = DiskSpaceMonitor(str(drive.path), sizes=SIZES, clock=SystemClock())
         with (drive.path / "file").open("wb", buffering=0) as file:
             while not monitor.look():
                 file.write(os.urandom(MIB))
@@ -86,7 +87,7 @@ def overwrite_a_file(directory):
         other_bytes = committed_free_bytes(drive.path) - SIZES.reserve - 3 * MIB
         (drive.path / "other").write_bytes(os.urandom(other_bytes))
         free_bytes = committed_free_bytes(drive.path)
-        monitor = DiskSpaceMonitor(str(drive.path), sizes=SIZES)
+        monitor = DiskSpaceMonitor(str(drive.path), sizes=SIZES, clock=SystemClock())
         with (drive.path / "catalog").open("wb", buffering=0) as file:
             for _ in range(free_bytes // MIB - 2):
                 os.pwrite(file.fileno(), os.urandom(MIB), 0)

@@ -22,6 +22,7 @@ from sos.cluster.peers.messages import Disk, InvalidMessage
 from sos.cluster.reporting.metrics import directory_bytes
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
+from sos.host.storage.disk_usage import DiskState, DiskUsage
 from tests.support.clock import ManualClock
 
 N2, N3 = NodeId("n2@0000000000000002"), NodeId("n3@0000000000000003")
@@ -201,8 +202,10 @@ def test_timed_disk_records_every_sync(tmp_path: Path) -> None:
 def test_a_disk_is_low_below_its_reserve_and_full_below_its_floor(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A disk stays low until it is clearly above the reserve, and free space is never cached."""
-    watch = DiskSpaceMonitor(str(tmp_path), sizes=sizes_for(100 * GIB, TestConfig()))
+    """A disk recovers at once only clearly above the reserve, and free space is never cached."""
+    watch = DiskSpaceMonitor(
+        str(tmp_path), sizes=sizes_for(100 * GIB, TestConfig()), clock=ManualClock()
+    )
     free = 600 * MIB
 
     class Space:
@@ -228,6 +231,62 @@ def test_a_disk_is_low_below_its_reserve_and_full_below_its_floor(
     free = 79 * MIB
     assert watch.room_bytes() == 79 * MIB
     assert watch.is_full
+
+
+class _WatchedDisk:
+    """A data directory or a blob disk with a reserve of 512 MiB, and its monitor."""
+
+    def __init__(self, path, monkeypatch, *, is_blob_disk=False):
+        self._free_bytes = 0
+        self._clock = ManualClock()
+        usage = DiskUsage(
+            path="blobs", state=DiskState.ACTIVE, total_bytes=GIB, reserve_bytes=512 * MIB
+        )
+        monkeypatch.setattr(
+            "sos.cluster.health.disk_space.free_bytes",
+            lambda _: GIB if is_blob_disk else self._free_bytes,
+        )
+        self.monitor = DiskSpaceMonitor(
+            str(path),
+            sizes=sizes_for(100 * GIB, TestConfig()),
+            clock=self._clock,
+            blob_disks=lambda: (
+                [replace(usage, free_bytes=self._free_bytes)] if is_blob_disk else []
+            ),
+        )
+
+    def low_states(self, free_mib):
+        """Measure one figure a second, and return ``is_low`` after each."""
+        states = []
+        for size_mib in free_mib:
+            self._free_bytes = size_mib * MIB
+            self._clock.advance(1.0)
+            self.monitor.look()
+            states.append(self.monitor.is_low)
+        return states
+
+
+@pytest.mark.parametrize("is_blob_disk", [False, True])
+def test_low_disk_recovers_after_ten_seconds_above_its_reserve(tmp_path, monkeypatch, is_blob_disk):
+    disk = _WatchedDisk(tmp_path, monkeypatch, is_blob_disk=is_blob_disk)
+    assert disk.low_states([500] + [520] * 20) == [True] * 10 + [False] * 11
+    assert disk.low_states([500, 700, 520]) == [True, False, False]
+
+
+@pytest.mark.parametrize("is_blob_disk", [False, True])
+def test_disk_that_keeps_crossing_its_reserve_stays_low(tmp_path, monkeypatch, is_blob_disk):
+    disk = _WatchedDisk(tmp_path, monkeypatch, is_blob_disk=is_blob_disk)
+    assert all(disk.low_states(([500] + [520] * 8) * 5))
+
+
+def test_compaction_stays_due_until_the_disk_is_clearly_above_its_reserve(tmp_path, monkeypatch):
+    disk = _WatchedDisk(tmp_path, monkeypatch)
+    disk.low_states([520])
+    assert not disk.monitor.is_relieved_by(200 * MIB)
+    disk.low_states([500] + [520] * 20)
+    assert disk.monitor.is_relieved_by(200 * MIB)
+    disk.low_states([700])
+    assert not disk.monitor.is_relieved_by(200 * MIB)
 
 
 def test_sizes_scale_with_the_disk_unless_overridden() -> None:

@@ -34,7 +34,10 @@ def test_catalog_is_compacted_near_the_reserve(
     them.
     """
     monkeypatch.setattr("sos.cluster.health.disk_space.free_bytes", lambda _: int(free_mib * MIB))
-    disk, log = DiskSpaceMonitor(str(tmp_path), sizes=sizes_for(8 * MIB, Settings())), Log()
+    disk = DiskSpaceMonitor(
+        str(tmp_path), sizes=sizes_for(8 * MIB, Settings()), clock=ManualClock()
+    )
+    log = Log()
     disk.look()
     with closing(CatalogStore.create(tmp_path / "catalog", formation())) as store:
         store.apply([log.entry(create_bucket())])
@@ -63,7 +66,9 @@ def test_copy_that_an_upload_crowded_out_is_retried_with_back_off(
     tmp_path, monkeypatch, crowded_copies, expected_s
 ):
     monkeypatch.setattr("sos.cluster.health.disk_space.free_bytes", lambda _: int(1.3 * MIB))
-    disk = DiskSpaceMonitor(str(tmp_path), sizes=sizes_for(8 * MIB, Settings()))
+    disk = DiskSpaceMonitor(
+        str(tmp_path), sizes=sizes_for(8 * MIB, Settings()), clock=ManualClock()
+    )
     disk.look()
     log = Log()
     clock = ManualClock()

@@ -29,7 +29,7 @@ class Member:
         bodies = [put(f"k{n}", inline_body(n + 1, bytes(15 * KIB))) for n in range(140)]
         self.store.apply([self.log.entry(command) for command in bodies])
         self.store.apply([self.log.entry(delete(f"k{n}")) for n in range(140)])
-        disk = DiskSpaceMonitor(str(directory), sizes=sizes_for(8 * MIB, Settings()))
+        disk = DiskSpaceMonitor(str(directory), sizes=sizes_for(8 * MIB, Settings()), clock=clock)
         self.compaction = Compaction(
             store=self.store, disk=disk, clock=clock, on_swapped=lambda: None
         )
