@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import os
 import uuid
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import boto3
 import pytest
 from botocore.config import Config
 from playwright.sync_api import expect
 
-from sos.admin.client import request_json
-from sos.net.address import Address
-from tests.support.browser import TIMEOUT_MS, Visitor, find_chromium, launch_chromium
+from tests.support.browser import TIMEOUT_MS, Visitor, call_admin, find_chromium, launch_chromium
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 
 expect.set_options(timeout=TIMEOUT_MS)
@@ -61,15 +59,7 @@ def s3(node):
 @pytest.fixture(scope="module")
 def admin(node):
     """Calls an admin route as root: ``admin("POST", "/keys", {"access": "read"})``."""
-
-    def call(method, path, body=None):
-        address = Address(host="127.0.0.1", port=node.admin_port)
-        options = {"body": body, "root_secret_key": ROOT_SECRET_KEY}
-        # The client runs an event loop, and Playwright occupies this thread's.
-        with ThreadPoolExecutor(1) as thread:
-            return thread.submit(request_json, address, method, path, **options).result()
-
-    return call
+    return partial(call_admin, node.admin_port, ROOT_SECRET_KEY)
 
 
 @pytest.fixture

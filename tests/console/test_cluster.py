@@ -6,12 +6,13 @@ import json
 import re
 import urllib.request
 
+import boto3
 import pytest
 from playwright.sync_api import expect
 
 from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.doctor.runbooks import Runbook
-from tests.support.browser import visit
+from tests.support.browser import call_admin, visit
 from tests.support.demo import running_demo
 from tests.support.samples.drive_status import DOWN, REBUILDING, drive_status
 
@@ -47,7 +48,6 @@ def watch_from_a_follower(open_console, demo):
 
 def test_single_node_shows_its_traffic_and_runs_a_scrub(page, node, s3, bucket):
     visit(page, "/cluster")
-    expect(card(page, "Node n1")).to_contain_text("Leader")
     expect(card(page, "Node n1")).to_contain_text("free")
     expect(page.get_by_role("button", name="Kill")).to_have_count(0)
     s3.put_object(Bucket=bucket, Key="a", Body=bytes(1 << 20))
@@ -59,6 +59,36 @@ def test_single_node_shows_its_traffic_and_runs_a_scrub(page, node, s3, bucket):
         page.get_by_role("button", name="Start scrub").click()
     assert started.value.json()["request"]
     expect(card(page, "Scrub")).to_contain_text("Finished")
+
+
+def test_single_node_shows_nothing_about_peers(page, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="a", Body=b"small enough for the catalog")
+    visit(page, "/overview")
+    expect(figure(page, "Health")).to_contain_text("A single node")
+    expect(card(page, "Status")).to_contain_text("a failed disk can lose data")
+    expect(card(page, "Node n1")).to_contain_text(re.compile("Catalog .*, journal .*, reserves"))
+    words = re.compile("leader|between nodes|blob|replica|peer|in sync", re.IGNORECASE)
+    expect(page.get_by_role("main")).not_to_contain_text(words, use_inner_text=True)
+
+
+def test_healthy_drives_show_nothing_about_peers(page):
+    changed = {"status": drive_status({}, {}, health="healthy"), "findings": []}
+    page.route("**/api/cluster", lambda route: route.fulfill(json=route.fetch().json() | changed))
+    visit(page, "/overview")
+    expect(figure(page, "Under-replicated")).to_contain_text("None")
+    words = re.compile("leader|between nodes|blob|peer", re.IGNORECASE)
+    expect(page.get_by_role("main")).not_to_contain_text(words, use_inner_text=True)
+
+
+@pytest.mark.parametrize("width", [320, 390])
+def test_whole_menu_is_visible_on_a_phone(open_console, width):
+    page = open_console(viewport={"width": width, "height": 740})
+    visit(page, "/overview")
+    links = page.get_by_role("navigation", name="Main").get_by_role("link")
+    expect(links).to_have_count(7)
+    for link in links.all():
+        expect(link).to_be_in_viewport(ratio=1)
+        assert link.evaluate("link => link.scrollWidth <= link.clientWidth")
 
 
 def test_resync_progress_and_findings_show_as_text(page):
@@ -108,19 +138,6 @@ def test_node_shows_a_disk_that_is_not_checked(page):
     expect(card(page, "Node n1")).to_contain_text(re.compile("B free.*Not checked"))
 
 
-def test_capacity_follows_the_number_of_replicas(page, admin, s3, bucket):
-    s3.put_object(Bucket=bucket, Key="a", Body=bytes(1 << 20))
-    visit(page, "/cluster")
-    expect(figure(page, "Replicas")).to_contain_text("All nodes")
-    expect(figure(page, "Raw capacity")).to_contain_text(re.compile(r"iB.*B in use"))
-    expect(card(page, "Node n1")).to_contain_text(re.compile("Catalog .*, journal .*, reserves"))
-    admin("POST", "/cluster/replicas", {"replicas": 1, "confirm": True})
-    expect(figure(page, "Replicas")).to_contain_text("Replicas1")
-    expect(figure(page, "Under-replicated")).to_contain_text("0 blobs")
-    expect(figure(page, "Redundancy")).to_contain_text("NoneOne node's failure can")
-    expect(card(page, "Node n1")).to_contain_text("At its share")
-
-
 def test_repair_and_a_failed_disk_show_as_text(page):
     def with_repair(route):
         overview = route.fetch().json()
@@ -147,6 +164,7 @@ def test_repair_and_a_failed_disk_show_as_text(page):
     expect(card(page, "Node n1")).to_contain_text(f"{MARKUP}failedcause {MARKUP}")
     expect(card(page, "Node n1")).to_contain_text("/mnt/a: nearly full")
     expect(card(page, "Capacity and replication")).to_contain_text("one disk can lose data")
+    expect(figure(page, "Redundancy")).to_contain_text("NoneOne node's failure can")
     expect(page.locator("main img")).to_have_count(0)
 
 
@@ -208,3 +226,26 @@ def test_last_backup_is_shown(page, admin):
     expect(figure(page, "Last backup")).to_contain_text("1 backup running")
     admin("POST", "/backup/end", {"hold": hold, "index": 5, "size_bytes": 2048})
     expect(figure(page, "Last backup")).to_contain_text("Just now2 KiB")
+
+
+def test_capacity_follows_the_number_of_replicas(open_console, demo):
+    page, own, leader = watch_from_a_follower(open_console, demo)
+    expect(card(page, f"Node {leader}")).to_contain_text("Leader")
+    expect(figure(page, "Traffic between nodes")).to_contain_text("Encrypted")
+    expect(figure(page, "Replicas")).to_contain_text("All nodes")
+    expect(figure(page, "Raw capacity")).to_contain_text(re.compile(r"iB.*B in use"))
+    expect(figure(page, "Redundancy")).to_contain_text("1 nodecan fail")
+    s3 = boto3.client(
+        "s3",
+        endpoint_url=f"http://127.0.0.1:{demo.s3_port}",
+        aws_access_key_id=demo.keys[0],
+        aws_secret_access_key=demo.keys[1],
+        region_name="us-east-1",
+    )
+    s3.create_bucket(Bucket="placed")
+    s3.put_object(Bucket="placed", Key="a", Body=bytes(1 << 20))
+    body = {"replicas": 2, "confirm": True}
+    call_admin(demo.admin_port, demo.keys[1], "POST", "/cluster/replicas", body)
+    expect(figure(page, "Replicas")).to_contain_text("Replicas2")
+    expect(figure(page, "Under-replicated")).to_contain_text("None")
+    expect(card(page, f"Node {own}")).to_contain_text("its share")

@@ -46,7 +46,7 @@ def test_administrator_manages_a_bucket_and_opens_every_page(administrator, s3):
     page = administrator
     visit(page, "/buckets")
     expect(sections(page)).to_have_text(
-        ["Buckets", "Connect", "My keys", "Users", "Keys", "Webhooks", "Mirrors", "Cluster"]
+        ["Overview", "Buckets", "Connect", "My keys", "Users", "Keys", "Webhooks", "Mirrors"]
     )
     submit(page, "Create bucket", "Create", {"Name": "team"})
     page.get_by_role("link", name="Settings of team").click()
@@ -82,7 +82,7 @@ def test_navigation_follows_a_single_action(page, open_console, admin):
     key = admin("POST", "/iam", {"actions": [step]})["results"][0]["AccessKey"]
     page = open_console((key["AccessKeyId"], key["SecretAccessKey"]))
     visit(page, "/keys")
-    expect(sections(page)).to_have_text(["Buckets", "Connect", "My keys", "Mirrors", "Cluster"])
+    expect(sections(page)).to_have_text(["Overview", "Buckets", "Connect", "My keys", "Mirrors"])
     expect(page.get_by_text("This needs sos:AdminIdentities")).to_be_visible()
 
 

@@ -5,11 +5,15 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from playwright.sync_api import Browser, Page, Request, sync_playwright
+
+from sos.admin.client import request_json
+from sos.net.address import Address
 
 TIMEOUT_MS: Final = 30_000  # Several test runs may share two cores.
 DESKTOP: Final = {"width": 1280, "height": 800}
@@ -92,6 +96,15 @@ class Visitor:
 def visit(page: Page, route: str) -> None:
     """Open a route of the console, such as ``/buckets``."""
     page.goto(f"/console/#{route}")
+
+
+def call_admin(port: int, root_secret_key: str, method: str, path: str, body: Any = None) -> Any:
+    """Call an admin route as root while a browser runs."""
+    address = Address(host="127.0.0.1", port=port)
+    options = {"body": body, "root_secret_key": root_secret_key}
+    # The client runs an event loop, and Playwright occupies this thread's.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(request_json, address, method, path, **options).result()
 
 
 def overflows_sideways(page: Page) -> bool:

@@ -8,6 +8,7 @@ import { iconButton } from "./lib/ui.js";
 import { uploadPanel } from "./uploads/panel.js";
 
 const SECTIONS = [
+  { name: "overview", label: "Overview", icon: "chart", isShown: maySeeCluster },
   { name: "buckets", label: "Buckets", icon: "bucket" },
   { name: "connect", label: "Connect", icon: "globe" },
   { name: "my-keys", label: "My keys", icon: "lock", isShown: ownsKeys },
@@ -15,7 +16,6 @@ const SECTIONS = [
   { name: "keys", label: "Keys", icon: "key", isShown: () => administers(ADMIN.identities) },
   { name: "webhooks", label: "Webhooks", icon: "link", isShown: () => administers(ADMIN.buckets) },
   { name: "mirrors", label: "Mirrors", icon: "copy", isShown: () => administers(ADMIN.mirrors) },
-  { name: "cluster", label: "Cluster", icon: "cluster", isShown: maySeeCluster },
 ];
 
 function maySeeCluster() {

@@ -9,12 +9,12 @@ const FOLDER = "M3 6a1 1 0 0 1 1-1h5l2 3h9a1 1 0 0 1 1 1v9a1 1 0 0 1-1 1H4a1 1 0
 const PATHS = {
   alert: "M12 4 2.5 20h19zM12 10v4M12 17v.1",
   bucket: "M4 6.5a8 2.5 0 1 0 16 0a8 2.5 0 1 0-16 0M4 6.5 6 19c1 2.5 11 2.5 12 0l2-12.5",
+  chart: "M4 4v16h16M8 15l4-5 3 3 5-6",
   check: "m5 12.5 4.5 4.5L19 7.5",
   "chevron-down": "m6 9 6 6 6-6",
   "chevron-left": "m15 6-6 6 6 6",
   "chevron-right": "m9 6 6 6-6 6",
   close: "M6 6l12 12M18 6 6 18",
-  cluster: "M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1",
   copy: "M9 9h11v11H9zM5 15H4V4h11v1",
   download: "M12 4v11M7 10.5l5 5 5-5M4 17v3h16v-3",
   edit: "M4 20v-4L16 4l4 4L8 20zM13 7l4 4",

@@ -13,7 +13,7 @@ const ROUTES = [
   { pattern: /^\/my-keys$/, page: "own-keys", section: "my-keys" },
   { pattern: /^\/webhooks$/, page: "webhooks", section: "webhooks" },
   { pattern: /^\/mirrors$/, page: "mirrors", section: "mirrors" },
-  { pattern: /^\/cluster$/, page: "cluster", section: "cluster" },
+  { pattern: /^\/(?:overview|cluster)$/, page: "cluster", section: "overview" },
 ];
 
 /** Returns {page, section, params} for the address bar, or null. `params` includes named groups. */

@@ -48,7 +48,7 @@ export function render(container, _params, signal) {
   }
 
   const description = `Live, as node ${session.node} sees it.`;
-  fill(container, pageHeader("Cluster", { description }), outage, panels);
+  fill(container, pageHeader("Overview", { description }), outage, panels);
   const request = (limited) => api("GET", "cluster", { signal: limited });
   poll(request, OVERVIEW_INTERVAL_MS, signal, show, showOutage);
 }

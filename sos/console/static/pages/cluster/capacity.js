@@ -4,6 +4,7 @@ import { h } from "../../lib/dom.js";
 import { formatBytes, formatCount, plural } from "../../lib/format.js";
 import { card, notice } from "../../lib/ui.js";
 import { meter, stat, timeLeft } from "../shared/widgets.js";
+import { isSingleNode } from "./layout.js";
 import { refill } from "./poll.js";
 
 const PHASES = {
@@ -20,8 +21,9 @@ export function capacityCard() {
 
   function update({ status }) {
     const { replication } = status;
-    element.hidden = !replication;
-    if (!replication) return;
+    // The card of a single node shows its space, and the verdict says that it has no redundancy.
+    element.hidden = !replication || (isSingleNode(status) && !hasWork(replication));
+    if (element.hidden) return;
     const unit = status.drives.length > 0 ? "drive" : "node";
     refill(
       figures,
@@ -44,6 +46,10 @@ export function capacityCard() {
   return { element, update };
 }
 
+function hasWork(replication) {
+  return Boolean(replication.progress) || replication.under_replicated_blobs > 0;
+}
+
 function isOnUnknownDisks({ storage }) {
   return storage?.is_drive && storage.disks[0].has_unknown_disks;
 }
@@ -62,7 +68,7 @@ function erasure({ erasure: scheme, encoded_blobs: blobs, ...rest }) {
   if (scheme === "off" && !blobs) return null;
   const stored = `${bytes(rest.encoded_bytes)} in ${bytes(rest.fragment_bytes)} of fragments`;
   const facts = [
-    blobs === null ? "Not counted yet" : stored,
+    blobs === null ? "Not counted yet" : blobs > 0 ? stored : "Nothing is encoded yet",
     rest.blobs_to_encode > 0 && `${plural(rest.blobs_to_encode, "blob")} to encode`,
     rest.blobs_to_convert > 0 && `${plural(rest.blobs_to_convert, "blob")} to convert`,
     rest.encodes_on_arrival && "encodes on arrival",
@@ -83,7 +89,7 @@ function underReplicated(replication) {
   const detail =
     (shortOfZones > 0 && `${formatCount(shortOfZones)} in too few zones`) ||
     (surplus > 0 && `${formatCount(surplus)} with surplus replicas`);
-  return stat("Under-replicated", plural(blobs, "blob"), detail);
+  return stat("Under-replicated", blobs > 0 ? plural(blobs, "blob") : "None", detail);
 }
 
 function tolerance({ blobs, catalog, zones }, unit) {

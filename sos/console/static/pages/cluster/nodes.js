@@ -8,6 +8,7 @@ import { badge, facts } from "../../lib/ui.js";
 import { meter, timeLeft, withCode } from "../shared/widgets.js";
 import { demoButton } from "./demo.js";
 import { NOT_CHECKED } from "./drives.js";
+import { isSingleNode } from "./layout.js";
 import { refill } from "./poll.js";
 
 const FREE_SHARE_MIN = 0.1; // As in `sos doctor`.
@@ -44,7 +45,7 @@ function nodeCard(name) {
     const [role, tone] = roleOf(member, status);
     const light = !member.reachable ? "danger" : member.in_sync ? "ok" : "warning";
     element.dataset.role = role;
-    refill(heading, h("h2", { class: `light ${light}` }, name), badge(role, tone));
+    refill(heading, h("h2", { class: `light ${light}` }, name), role && badge(role, tone));
     refill(body, details(member, status));
     control?.update(member, status.members);
   }
@@ -54,6 +55,7 @@ function nodeCard(name) {
 
 function roleOf(member, status) {
   if (!member.reachable) return ["Down", "danger"];
+  if (isSingleNode(status)) return ["", ""];
   if (member.is_waiting) return ["Waiting to be added", "warning"];
   if (member.node === status.leader) return ["Leader", "accent"];
   if (member.leaving) return ["Leaving", "warning"];
@@ -63,16 +65,17 @@ function roleOf(member, status) {
 
 function details(member, status) {
   const { resync, catalog_copy: snapshot, storage } = member;
-  const pairs = [
+  const amongPeers = [
     ["Data", dataState(member)],
     ["Replicas", Number.isFinite(member.replica_bytes) && formatBytes(member.replica_bytes)],
     ["Balance", status.replication?.replicas !== "all" && balance(member.balance)],
     ["Zone", member.zone],
     ["Peer address", member.address],
-    ["Version", member.version ?? "Unknown"],
   ];
+  const alone = [["Data", !member.in_sync && dataState(member)]];
+  const pairs = isSingleNode(status) ? alone : amongPeers;
   return [
-    facts(pairs),
+    facts([...pairs, ["Version", member.version ?? "Unknown"]]),
     storage ? storage.disks.map((disk) => blobDisk(disk, member)) : diskMeter(member, status),
     storage && h("p", { class: "hint" }, overhead(storage)),
     snapshot && transfer("Catalog snapshot", snapshot, ""),

@@ -25,7 +25,7 @@ export function scrubCard() {
         toast("Every reachable node is now verifying its replicas.");
       }),
   });
-  const description = "Verifies and repairs every replica.";
+  const description = "Verifies the stored data, and repairs it where there is redundancy.";
   const actions = disable(start, adminDenial(ADMIN.cluster));
   const update = ({ scrub, status }) => {
     const shown = scrub.nodes.map((row) => scrubRow(row, memberLabel(status, row.name)));

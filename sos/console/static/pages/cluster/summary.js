@@ -3,6 +3,7 @@
 import { h } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatTime, plural } from "../../lib/format.js";
 import { stat } from "../shared/widgets.js";
+import { hasSeveralNodes, isSingleNode } from "./layout.js";
 import { refill } from "./poll.js";
 
 const HEALTH = {
@@ -18,8 +19,8 @@ export function summaryPanel() {
     refill(health, stat("Health", h("span", { class: `light ${tone}` }, word), detail));
 
   function update({ status }) {
-    const hasNodes = status.drives.length === 0;
-    showHealth(HEALTH[status.health], hasNodes ? nodesUp(status) : drivesOk(status));
+    const hasNodes = hasSeveralNodes(status);
+    showHealth(HEALTH[status.health], status.drives.length > 0 ? drivesOk(status) : nodesUp(status));
     const format = (value, formatter) => (Number.isFinite(value) ? formatter(value) : "–");
     refill(
       figures,
@@ -42,7 +43,9 @@ export function summaryPanel() {
   return { element: tiles, update, showUnknown };
 }
 
-function nodesUp({ members }) {
+function nodesUp(status) {
+  if (isSingleNode(status)) return "A single node";
+  const { members } = status;
   return `${members.filter((one) => one.reachable).length} of ${plural(members.length, "node")} up`;
 }
 
