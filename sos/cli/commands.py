@@ -156,15 +156,13 @@ class _Commands(Verbs):
     """Imports a command's module on first use, so that `sos serve` and `sos --help` start fast."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted([*super().list_commands(ctx), *_LAZY])
+        return sorted({*self.commands, *_LAZY})
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in _LAZY:
-            return super().get_command(ctx, cmd_name)
-        lazy = _LAZY[cmd_name]
-        preload([module := f"sos.cli.{lazy.module}"])
-        command: click.Command = getattr(import_module(module), lazy.attribute)
-        return command
+        if cmd_name not in self.commands and (lazy := _LAZY.get(cmd_name)):
+            preload([module := f"sos.cli.{lazy.module}"])
+            self.add_command(getattr(import_module(module), lazy.attribute), cmd_name)
+        return super().get_command(ctx, cmd_name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.list_commands(ctx)))
@@ -178,7 +176,7 @@ class _Commands(Verbs):
         return [*(CompletionItem(name, help=self._summary(name)) for name in names), *flags]
 
     def _summary(self, name: str) -> str:
-        return _LAZY[name].summary if name in _LAZY else self.commands[name].get_short_help_str(200)
+        return _LAZY[name].summary if name in _LAZY else self.commands[name].get_short_help_str()
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})

@@ -19,7 +19,7 @@ from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
 from sos.base.errors import ConfigProblems, StartRefused
 from sos.cli.minio.variables import Variables, root_login
-from sos.cli.options import DIRECTORY, CommandFailed, fail
+from sos.cli.options import DIRECTORY, CommandFailed, connection_option, fail
 from sos.cli.target.directories import default_directory, node_directory
 from sos.cli.target.profile import ProfileKey, may_use_aws_variables, own_profile_flag, profile_flag
 from sos.config import root_keys_file
@@ -36,7 +36,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 def data_option(function: Function) -> Function:
     """Add ``--data DIR``, the data directory of a node on this machine."""
-    return click.option(
+    return connection_option(
         "--data",
         metavar="DIR",
         type=DIRECTORY,

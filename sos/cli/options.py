@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Mapping
+from functools import partial
 from importlib import import_module
 from typing import Any, NoReturn, TypeVar, cast
 
@@ -42,6 +43,13 @@ class _Trimmed(click.ParamType[str]):
 DIRECTORY = UserPath(readable=False)
 TRIMMED = _Trimmed()
 FILE = UserPath(readable=False)
+
+
+class ConnectionOption(click.Option):
+    """A shared flag that selects the cluster or the key. The help lists these flags last."""
+
+
+connection_option = partial(click.option, cls=ConnectionOption)
 
 
 class NodeCommand(click.Command):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import sys
 from difflib import get_close_matches
 from functools import partial
 from typing import Final
 
 import click
 from click.exceptions import NoSuchCommand
+
+from sos.cli.options import ConnectionOption
 
 # The released words that the help no longer shows, and their present spellings.
 RELEASED: Final = {
@@ -54,18 +57,61 @@ _ELSEWHERE: Final = {
     "lifecycle list": "bucket expiry show",
     "lifecycle set": "bucket expiry set",
     "snapshot fork": "bucket fork",
+    "sos du": "bucket list",
     "sos expiry": "bucket expiry",
     "sos ls": "bucket list",
+    "sos mb": "bucket create BUCKET",
+    "sos rb": "bucket delete BUCKET",
+    "sos stat": "bucket show BUCKET",
     "sos versioning": "bucket versioning",
 }
+# Guesses from mc and the AWS CLI that act on objects: the task, and the arguments of `aws`.
+_FOR_S3_CLIENT: Final = {
+    "sos cat": ("print an object", "s3 cp s3://BUCKET/KEY -"),
+    "sos cp": ("copy files", "s3 cp FILE s3://BUCKET/KEY"),
+    "sos du": ("measure a prefix", "s3 ls s3://BUCKET/PREFIX --recursive --summarize"),
+    "sos get": ("download an object", "s3 cp s3://BUCKET/KEY FILE"),
+    "sos ls": ("list objects", "s3 ls s3://BUCKET/"),
+    "sos mv": ("move an object", "s3 mv s3://BUCKET/KEY s3://BUCKET/NEW"),
+    "sos pipe": ("upload standard input", "s3 cp - s3://BUCKET/KEY"),
+    "sos presign": ("get a temporary link", "s3 presign s3://BUCKET/KEY"),
+    "sos put": ("upload a file", "s3 cp FILE s3://BUCKET/KEY"),
+    "sos rm": ("delete an object", "s3 rm s3://BUCKET/KEY"),
+    "sos s3": ("work with objects", "s3 ls s3://BUCKET/"),
+    "sos share": ("get a temporary link", "s3 presign s3://BUCKET/KEY"),
+    "sos stat": ("describe an object", "s3api head-object --bucket BUCKET --key KEY"),
+    "sos sync": ("copy a directory", "s3 sync DIR s3://BUCKET/PREFIX"),
+}
+_COMMON_FLAGS: Final = ("--json", "--yes")
 
 
 def _present_spelling(command: click.Command, word: str) -> str:
     return RELEASED.get(command.name or "", {}).get(word.lower(), word)
 
 
+def _pointer(guess: str) -> str:
+    """Name the command of another group or program that does what ``guess`` means, or return ""."""
+    text = f" Did you mean `sos {_ELSEWHERE[guess]}`?" if guess in _ELSEWHERE else ""
+    if guess in _FOR_S3_CLIENT:
+        task, arguments = _FOR_S3_CLIENT[guess]
+        # Without an endpoint, the AWS CLI would send the request to Amazon.
+        text += f" To {task}, use an S3 client: `aws --endpoint-url URL {arguments}`"
+    return text
+
+
+def _arrange_help(command: click.Command) -> None:
+    """Keep the command's summary whole at any width, and list its own flags first."""
+    command.short_help = command.get_short_help_str(sys.maxsize)
+    command.params.sort(
+        key=lambda param: (isinstance(param, ConnectionOption), param.opts[0] in _COMMON_FLAGS)
+    )
+
+
 class Verbs(click.Group):
-    """A group that accepts its released verbs. A guess gets a hint, and is never run."""
+    """The class of every group. It accepts released verbs, and arranges its commands' help.
+
+    A guess gets a hint, and is never run.
+    """
 
     group_class = type
 
@@ -75,6 +121,7 @@ class Verbs(click.Group):
     def add_command(self, cmd: click.Command, name: str | None = None) -> None:
         if not isinstance(cmd, click.Group):
             cmd.context_settings["token_normalize_func"] = partial(_present_spelling, cmd)
+        _arrange_help(cmd)
         super().add_command(cmd, name)
 
     def resolve_command(
@@ -89,8 +136,8 @@ class Verbs(click.Group):
             ) from None
 
     def _hint(self, ctx: click.Context, guess: str) -> str:
-        if command := _ELSEWHERE.get(f"{self.name} {guess}"):
-            return f" Did you mean `sos {command}`?"
+        if pointer := _pointer(f"{self.name} {guess}"):
+            return pointer
         names = self.list_commands(ctx)
         similar = [word for words in _SIMILAR if guess in words for word in words if word in names]
         # A looser match would offer another action, such as create for rotate.

@@ -15,12 +15,13 @@ from sos.cli.minio.volumes import (
     directories_argument,
     given_request,
 )
+from sos.cli.verbs import Verbs
 from sos.host.platform import require_linux
 
 _Callback = Callable[..., None]
 
 
-class _GoFlags(click.Group):
+class _GoFlags(Verbs):
     """Also accepts long flags with one dash, and flags before the command, as MinIO does."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any, Final, cast
 import click
 
 from sos.cli.credentials import data_option
-from sos.cli.options import FILE, TRIMMED, Function
+from sos.cli.options import FILE, TRIMMED, Function, connection_option
 from sos.cli.target.effects import effect_of
 from sos.cli.target.profile import may_use_aws_variables, own_profile_flag, profile_option
 from sos.cli.target.resolver import Target
@@ -35,7 +35,7 @@ def restore_admin_option(function: Function) -> Function:
 
 def endpoint_options(function: Function) -> Function:
     """Add the flags of a command that calls the S3 port, for which it uses ``s3_settings``."""
-    return click.option(
+    return connection_option(
         "--endpoint",
         metavar="URL",
         type=TRIMMED,
@@ -51,14 +51,14 @@ def _with_target(
     name = parameter or "admin"
     is_repeatable = parameter == "admins"
 
-    @click.option(
+    @connection_option(
         "--admin",
         name,
         metavar="[https://]HOST:PORT",
         multiple=is_repeatable,
         help=f"The admin address of any node. {more_help}",
     )
-    @click.option(
+    @connection_option(
         "--admin-ca",
         metavar="FILE",
         type=FILE,
@@ -66,7 +66,7 @@ def _with_target(
         help="Use HTTPS, and trust these PEM certificates instead of the system's. "
         "[default: SOS_ADMIN_CA]",
     )
-    @click.option(
+    @connection_option(
         "--admin-token-file",
         metavar="FILE",
         type=FILE,

@@ -14,7 +14,7 @@ import click
 
 from sos.admin.signing import signer_headers
 from sos.base.errors import StartRefused
-from sos.cli.options import TRIMMED, Function
+from sos.cli.options import TRIMMED, Function, connection_option
 from sos.host.imports import preload
 from sos.tools.transfer.s3_profiles import chosen_profile, has_key_variables, read_profile
 
@@ -35,7 +35,7 @@ def profile_option(function: Function) -> Function:
             raise click.UsageError("--profile is empty: give --profile NAME, or leave it out")
         context.meta[_FLAG] = name
 
-    return click.option(
+    return connection_option(
         "--profile",
         metavar="NAME",
         type=TRIMMED,

@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from sos.cli.commands import run, sos
 from sos.cli.options import NodeCommand, with_switch_values
+from tests.support.cluster.command_cases import visible
 from tests.support.manual import find_pages, read_blocks
 
 
@@ -23,6 +24,35 @@ def test_help_lists_each_command_once_with_the_first_sentence_of_its_own_help():
         (name, sos.get_command(context, name).get_short_help_str(200))
         for name in sos.list_commands(context)
     ]
+
+
+@pytest.mark.parametrize("width", [30, 50, 80, 200])
+def test_no_group_cuts_a_description(width):
+    for path, group in visible():
+        if not isinstance(group, click.Group):
+            continue
+        text = CliRunner().invoke(sos, [*path.split(), "--help"], terminal_width=width).output
+        shown = "".join(text.split())
+        for name in group.list_commands(click.Context(group)):
+            summary = group.get_command(click.Context(group), name).get_short_help_str(1000)
+            assert summary.endswith("."), (path, name)
+            assert not summary.endswith("..."), (path, name)
+            assert name + "".join(summary.split()) in shown, (path, name)
+
+
+def test_help_lists_own_flags_before_the_connection_flags():
+    shared = {"--admin", "--admin-ca", "--admin-token-file", "--data", "--endpoint", "--profile"}
+    # These flags name the directory to fill, and the store that holds the backups.
+    own = {"restore": {"--data", "--endpoint"}, "backup create": {"--endpoint"}}
+    checked = 0
+    for path, _ in visible():
+        options = output(*path.split(), "--help").partition("\nOptions:")[2]
+        flags = re.findall(r"^  (--(?!help)[\w-]+)", options, re.M)
+        if "--admin-token-file" in flags and "--admin-ca" in flags:
+            last = shared.intersection(flags) - own.get(path, set())
+            assert set(flags[-len(last) :]) == last, path
+            checked += 1
+    assert checked > 140
 
 
 def test_help_and_version_are_also_commands():

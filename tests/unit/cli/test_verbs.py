@@ -39,7 +39,7 @@ def test_the_help_shows_no_synonym():
     for path, command in commands.items():
         flags = {flag for each in command.params for flag in each.opts}
         assert not flags & {"--on", "--off", "--clear"}, path
-        if isinstance(command, click.Group) and path != "minio":
+        if isinstance(command, click.Group):
             assert isinstance(command, Verbs), path
 
 
@@ -64,6 +64,12 @@ def test_no_message_or_page_advises_a_hidden_spelling():
         ("bucket lifecycle", "mean 'expiry'?"),
         ("lifecycle set", "mean `sos bucket expiry set`?"),
         ("backup restore", "mean `sos restore`?"),
+        ("mb s3://photos --region x", "mean `sos bucket create BUCKET`?"),
+        ("du -h photos", "mean `sos bucket list`?"),
+        ("cp --recursive . s3://photos", "`aws --endpoint-url URL s3 cp FILE s3://BUCKET/KEY`"),
+        ("share download --expire 1h a/b", "s3 presign s3://BUCKET/KEY`"),
+        ("cp --help", "s3 cp FILE"),
+        ("help cp", "s3 cp FILE"),
         ("account rotate", "The commands are: create, list"),
     ],
 )
