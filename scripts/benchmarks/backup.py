@@ -28,7 +28,8 @@ from benchmarks.figures import Figures, Options
 from benchmarks.usage import anonymous_mib
 from sos.base.limits import KIB, MIB
 from sos.net.address import Address
-from sos.service.ingest.messages import CHANGES_MAX, NewBucket, NewVersion, origin_of
+from sos.service.ingest.messages import CHANGES_MAX, NewBucket, NewVersion
+from sos.shared.origins import origin_of
 from sos.tools.transfer.bulk_client import BulkClient
 from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster import backups

@@ -21,7 +21,7 @@ from benchmarks.encoded_store import EncodedStore, Ingest
 from benchmarks.figures import Figures, Options
 from benchmarks.local_store import BUCKET, POLL_S, WAIT_S, Layout, LocalStore
 from sos.base.limits import MIB
-from sos.catalog.schema.model import Scheme
+from sos.shared.redundancy import Scheme
 from sos.testing._clients import new_client
 from sos.tools.checkers.bench.bucket import run_all
 from sos.tools.checkers.bench.client import Body, Client, RequestFailed, WrongResponse, make_bodies

@@ -11,7 +11,6 @@ from typing import Final
 
 from sos.catalog.rules.view import AddInline, AddVersionRow, PutBucket, PutObjectRow
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.store.blob_writer import BlobRowWriter
@@ -24,6 +23,7 @@ from sos.catalog.store.environment import (
 )
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
+from sos.shared.lifecycle_rule import DAY_MS
 
 KEYS_PER_PREFIX: Final = 1000
 _ROWS_PER_COMMIT: Final = 500_000  # A transaction keeps its pages in memory.

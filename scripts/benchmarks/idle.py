@@ -21,7 +21,7 @@ from benchmarks import lineup, usage
 from benchmarks.figures import Figures, Options
 from benchmarks.local_store import Layout, LocalStore
 from sos.base.limits import KIB
-from sos.catalog.schema.model import Scheme
+from sos.shared.redundancy import Scheme
 from sos.tools.checkers.bench.client import Client, make_bodies
 
 _SETTLE_S: Final = 10.0  # For the work that follows a start or a write.

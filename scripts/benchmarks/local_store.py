@@ -16,9 +16,9 @@ from typing import Any, Final, NamedTuple
 
 from benchmarks.usage import process_tree
 from sos.admin.client import send_request
-from sos.catalog.schema.model import Scheme
 from sos.host.process.child import die_with_parent
 from sos.net.address import Address
+from sos.shared.redundancy import Scheme
 from sos.tools.checkers.bench.client import Client, RequestFailed, make_bodies
 from sos.tools.checkers.bench.plan import Store
 from sos.tools.checkers.prove.client import Credentials

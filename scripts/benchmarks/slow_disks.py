@@ -29,8 +29,8 @@ from benchmarks.slow_store import SlowStore, enter_mount_namespace, started
 from benchmarks.usage import cpu_s
 from sos.admin.client import AdminUnreachable
 from sos.base.limits import KIB, MIB
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
+from sos.shared.redundancy import Scheme
 from sos.tools.checkers.bench.client import RequestFailed
 from sos.tools.checkers.prove.client import Connection, ConnectionLost, HttpResponse
 from tests.support.faults.hard_disk import FLUSH_S

@@ -16,7 +16,7 @@ from sos.base.errors import Unavailable
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
+from sos.shared.mirrors import ALL_BUCKETS
 
 _POLL_GAP_S_MAX: Final = 10.0
 _NAMES_MAX: Final = 100  # Each costs catalog lookups on the core's event loop.

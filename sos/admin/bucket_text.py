@@ -6,8 +6,8 @@ from sos.admin.operations.buckets import BucketRow, FeedRow, SettingRow
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
-from sos.catalog.schema.buckets.differences import describe_readable
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule
+from sos.shared.differences import describe_readable
+from sos.shared.lifecycle_rule import LifecycleRule
 
 _ENCRYPTION = {
     None: "no default",

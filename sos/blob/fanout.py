@@ -21,7 +21,8 @@ from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
-from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+from sos.catalog.schema.model import BlobId, Fragment, NodeId
+from sos.shared.redundancy import Scheme
 
 _LAG_GRACE_S: Final = 0.25
 _LAG_GRACE_SHARE: Final = 0.2

@@ -13,9 +13,10 @@ from msgspec import Struct
 
 from sos.base.names.node_id import name_of
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.schema.model import NodeId, Scheme
+from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
+from sos.shared.redundancy import Scheme
 
 
 class CensusMember(Struct, frozen=True, kw_only=True):

@@ -20,7 +20,8 @@ from typing import Final, NamedTuple
 
 from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import BlobId, Member, NodeId
-from sos.catalog.schema.replicas.placement import PlacementPolicy, write_quorum
+from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.shared.redundancy import write_quorum
 
 _MASK: Final = (1 << 64) - 1
 # Fragments follow one of this many rankings. That bounds the number of holder sets, which would

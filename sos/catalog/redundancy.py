@@ -11,8 +11,9 @@ from collections.abc import Collection, Iterable, Sequence
 from itertools import accumulate
 
 from sos.base.names.node_id import name_of
-from sos.catalog.schema.model import NodeId, Scheme
-from sos.catalog.schema.replicas.placement import ListedMember, PlacementPolicy, write_quorum
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.shared.redundancy import ListedMember, Scheme, write_quorum
 
 Holders = Collection[NodeId]
 

@@ -18,7 +18,7 @@ from sos.admin.client import request_json
 from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
 from sos.base.errors import ConfigProblems, StartRefused
-from sos.cli.minio.variables import Variables, root_login
+from sos.cli.minio_variables import Variables, root_login
 from sos.cli.options import DIRECTORY, CommandFailed, connection_option, fail
 from sos.cli.target.directories import default_directory, node_directory
 from sos.cli.target.profile import ProfileKey, may_use_aws_variables, own_profile_flag, profile_flag

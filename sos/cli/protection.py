@@ -11,7 +11,7 @@ from sos.admin.client import for_terminal
 from sos.cli.options import fail
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.buckets.differences import ProtectionDifference
+    from sos.shared.differences import ProtectionDifference
 
 strict_option = click.option(
     "--strict", is_flag=True, help="Exit with 1 if a bucket's protection differs from its original."

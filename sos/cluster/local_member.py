@@ -21,7 +21,6 @@ from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.disk_latency import SyncTimes
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.local_master_keys import LocalMasterKeys
 from sos.cluster.inventory.state import InventoryState
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -61,6 +60,7 @@ from sos.raft.api import BarrierDone
 from sos.raft.log.journal import FileJournal
 from sos.raft.node import RaftNode
 from sos.raft.transport.node_transport import NodeTransport
+from sos.status.drive_types import DriveStatus
 
 # A barrier that takes longer means that no leader answered, or that this node is far behind.
 _BARRIER_S_MAX: Final = READ_BARRIER_S_MAX + 1.0

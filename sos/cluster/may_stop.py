@@ -25,11 +25,11 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.timing.shared_runs import SharedRuns
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.drive_types import DriveState
-from sos.cluster.health.status_types import MemberStatus, parse_status
-from sos.cluster.health.stop_check import is_down, reasons_not_to_stop
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.write_checks import CHECK_PAUSE_S
+from sos.status.drive_types import DriveState
+from sos.status.status_types import MemberStatus, parse_status
+from sos.status.stop_check import is_down, reasons_not_to_stop
 
 _STATUS_PAUSE_S: Final = 0.1  # A status is built on Raft's event loop.
 _NO_CHANGE: Final = RaiseGcWatermark(watermark_index=0)

@@ -15,7 +15,7 @@ from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature, signer_headers
 from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 
 
 class AdminClient:

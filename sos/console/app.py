@@ -43,8 +43,8 @@ from sos.console.uploads import UploadTracker
 from sos.console.zip_download import ZipDownloads
 from sos.host.filesystem.user_files import read_file
 from sos.host.kernel_clock import node_clock
-from sos.s3.auth.signer import Signer
 from sos.s3.http.proxies import Origin
+from sos.shared.signer import Signer
 
 _ROOT: Final = "/console/"
 _API: Final = "/console/api/"

@@ -26,9 +26,9 @@ from sos.s3.access import publishing
 from sos.s3.access.bucket_settings import OPEN, block_of, parse_block, render_block
 from sos.s3.access.policy.parser import split_bindings
 from sos.s3.access.policy.text import normalize_policy
-from sos.s3.auth.signer import Query
 from sos.s3.errors import S3Error
 from sos.s3.probes import UNCOUNTED_HEADER
+from sos.shared.signer import Query
 
 _CONCURRENT_CHECKS_MAX: Final = 8
 _POLICY: Final = (("policy", ""),)

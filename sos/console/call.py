@@ -15,7 +15,7 @@ from sos.base.text.validation import in_words
 from sos.console.origin import Browser
 from sos.console.responses import ConsoleError
 from sos.console.sessions import Session
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 
 Body = TypeVar("Body")
 

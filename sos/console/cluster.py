@@ -23,14 +23,14 @@ from sos.base.errors import Unavailable
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import text_form
 from sos.base.timing.clock import Clock
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding
 from sos.config.model import Config
 from sos.console.admin_client import AdminClient
 from sos.console.call import Call, read_json
 from sos.console.demo_control import control_node, is_demo
 from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, NodeUnavailable, respond, respond_json
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Finding
 
 SAMPLE_INTERVAL_S: Final = 1.5
 _GAP_S_MAX: Final = 90.0  # browsers run the timers of a hidden tab once a minute

@@ -22,8 +22,8 @@ from sos.console.origin import Browser
 from sos.console.responses import ConsoleError, NodeUnavailable, NotSignedIn
 from sos.console.s3_client import S3Client, S3Request
 from sos.console.sessions import Session, Sessions, SignInLimit
-from sos.s3.auth.signer import Credentials
 from sos.s3.probes import UNCOUNTED_HEADER
+from sos.shared.signer import Credentials
 
 _COOKIE: Final = "sos_console"
 _COOKIE_PATH: Final = "/console/api/"

@@ -24,8 +24,8 @@ from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable
 from sos.net.listener import adopt
 from sos.net.private_socket import PrivateAddress, connect_now
-from sos.s3.auth.signer import Query, Signer, encode_query, object_path
-from sos.s3.auth.sigv4 import UNSIGNED_PAYLOAD
+from sos.shared.signer import Query, Signer, encode_query, object_path
+from sos.shared.signing_keys import UNSIGNED_PAYLOAD
 
 _SILENCE_S_MAX: Final = 900.0  # a large server-side copy sends nothing until it is complete
 _RESPONSE_HEADERS_MAX: Final = 4096  # each pair of user metadata is a header

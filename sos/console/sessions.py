@@ -12,7 +12,7 @@ from typing import Final
 from sos.admin.console_messages import SESSION_S_MAX
 from sos.base.timing.clock import Clock
 from sos.console.responses import ConsoleError
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 
 SESSION_IDLE_S_MAX: Final = 2 * 3600
 SESSIONS_MAX: Final = 1024

@@ -18,9 +18,9 @@ from sos.console.origin import DEFAULT_PORTS, Browser, authority, is_loopback_ho
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
 from sos.net.address import ANY_HOSTS
-from sos.s3.auth.signer import Signer, object_path
 from sos.s3.auth.sigv4 import EXPIRES_S_MAX
-from sos.s3.protocol.dates import format_iso
+from sos.shared.dates import format_iso
+from sos.shared.signer import Signer, object_path
 
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=1024)]
 

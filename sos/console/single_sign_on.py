@@ -34,7 +34,7 @@ from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
 from sos.s3.access.policy.context import context_of_session_tags, context_of_web_session
 from sos.s3.auth.session_endings import context_of_user_info, ending_names
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 
 ATTEMPT_S_MAX: Final = 600
 _COOKIE: Final = "sos_sign_in"

@@ -12,9 +12,9 @@ from msgspec import Meta
 
 from sos.base.names.bucket_names import is_bucket_name
 from sos.iam.errors import InvalidInput
-from sos.iam.shapes import Text
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.patterns import escape_pattern
+from sos.shared.iam_shapes import Text
 
 Access = Literal["read", "write", "deploy"]
 Names = Annotated[tuple[Annotated[Text, Meta(min_length=1)], ...], Meta(max_length=100)]

@@ -18,9 +18,9 @@ from typing import Any, Final, cast, get_args
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.errors import InvalidInput
-from sos.iam.results import ALL_BUCKETS, BucketGrant
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.patterns import unescape_pattern
+from sos.shared.iam_results import ALL_BUCKETS, BucketGrant
 
 POLICY_NAME: Final = "bucket-access"
 _VERSION: Final = "2012-10-17"

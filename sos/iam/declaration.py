@@ -19,8 +19,8 @@ from msgspec import NODEFAULT, Struct, defstruct, field, structs
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.iam.actors import SignedCaller
 from sos.iam.scope import Scope, noun
-from sos.iam.shapes import Paging, Shape, wire_name
 from sos.s3.errors import AccessDenied
+from sos.shared.iam_shapes import Paging, Shape, wire_name
 
 Function = TypeVar("Function", bound=Callable[..., Struct | None])
 

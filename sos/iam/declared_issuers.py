@@ -9,13 +9,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings, issuer_url
+from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.config.model import ISSUER_TAG, DeclaredIssuer
 from sos.iam.actions import minio, providers
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import Scope
 from sos.s3.access.sign_on_groups import EVERYONE
+from sos.shared.oidc import issuer_url
 
 _NO_CLAIM: Final = "(none)"
 _URL_BYTES_MAX: Final = 255

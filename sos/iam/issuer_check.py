@@ -11,21 +11,15 @@ from typing import Final, Literal
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccountId
-from sos.catalog.schema.security.identities import (
-    IdentityKind,
-    IdentityRecord,
-    ProviderRecord,
-    issuer_url,
-)
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, ProviderRecord
 from sos.catalog.store.views import View
 from sos.iam.directory import Catalog
 from sos.iam.oidc import issuers, tokens
 from sos.iam.oidc.code_flow import requested_scopes
 from sos.iam.oidc.grants import claim_values, granted_policies
-from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, Jwk
+from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable
 from sos.iam.oidc.session_tags import token_tags
 from sos.iam.oidc.tokens import TokenRefused, UnverifiedToken, WebIdentity
-from sos.iam.results import IssuerFinding
 from sos.iam.sts.messages import AssumeRoleWithWebIdentity
 from sos.iam.sts.rules import SessionRules
 from sos.iam.sts.service import registered_provider
@@ -34,6 +28,8 @@ from sos.s3.access.principal import principal_of
 from sos.s3.access.sign_on_groups import policy_names
 from sos.s3.auth.session_endings import ENDING_CLAIMS
 from sos.s3.errors import S3Error
+from sos.shared.iam_results import IssuerFinding
+from sos.shared.oidc import Jwk, issuer_url
 
 _REFUSALS: Final = (TokenRefused, IssuerUnavailable, S3Error)
 _Result = Literal["ok", "note", "granted", "denied", "failed"]

@@ -14,11 +14,11 @@ from sos.iam.actions import ACTIONS
 from sos.iam.actors import SignedCaller
 from sos.iam.declaration import Action, Step
 from sos.iam.scope import Scope
-from sos.iam.shapes import Page, Paging
 from sos.iam.sign_in_credentials import authorize_credentials, issue_credentials
 from sos.s3.access.decisions import decide
 from sos.s3.auth.session_token import SessionKind
 from sos.s3.errors import AccessDenied
+from sos.shared.iam_shapes import Page, Paging
 
 _PERMISSIONS: Final = {
     "ListAccessKeys": ("iam:ListAccessKeys", "admin:ListServiceAccounts"),

@@ -20,7 +20,6 @@ from sos.catalog.schema.security.identities import (
     PolicyRecord,
     PolicyVersion,
     ProviderRecord,
-    issuer_url,
 )
 from sos.iam.actors import Actor, Operator, SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded, MalformedPolicyDocument, NoSuchEntity
@@ -29,6 +28,7 @@ from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
+from sos.shared.oidc import issuer_url
 
 if TYPE_CHECKING:
     from sos.catalog.store.views import View

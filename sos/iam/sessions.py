@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import IdSource
     from sos.catalog.store.views import View
     from sos.iam.directory import Catalog
-    from sos.s3.auth.signer import Credentials
+    from sos.shared.signer import Credentials
 
 _SEAL_BYTES: Final = 32
 _ATTEMPTS_MAX: Final = 4

@@ -16,14 +16,14 @@ from sos.iam.access_levels import Access, Names
 from sos.iam.actions.keys import expiry_ms, narrowing_policy, require_deployer
 from sos.iam.actors import SignedCaller
 from sos.iam.errors import InvalidInput, LimitExceeded
-from sos.iam.results import AccessKey
 from sos.iam.scope import Scope, policy_errors
-from sos.iam.shapes import Single, date_of, single
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, TokenTooLarge, seal_token
 from sos.s3.errors import AccessDenied
+from sos.shared.iam_results import AccessKey
+from sos.shared.iam_shapes import Single, date_of, single
 
 # Policies for one's own keys name `user/${aws:username}`. No real user can have this name.
 _USER_NAME: Final = "(signed-in)"

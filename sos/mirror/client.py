@@ -29,8 +29,6 @@ from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.store.views import View
 from sos.net.http_client import cause_of, open_session
 from sos.net.trust import context_trusting
-from sos.s3.auth.signer import Credentials, Signer, encode_query, object_path
-from sos.s3.auth.sigv4 import EMPTY_SHA256
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import (
     CONTENT_TYPE,
@@ -39,6 +37,8 @@ from sos.service.mirror.messages import (
     Buckets,
     sealing_key,
 )
+from sos.shared.signer import Credentials, Signer, encode_query, object_path
+from sos.shared.signing_keys import EMPTY_SHA256
 
 _T = TypeVar("_T")
 Arguments = Mapping[str, str | int | None]  # Query arguments. A value of None is not sent.

@@ -18,10 +18,11 @@ from sos.mirror.client import MirrorError, SourceClient
 from sos.service.encryption.key_requests import CustomerKeyError
 from sos.service.ingest.messages import encode
 from sos.service.mirror.inventory import digest, read_inventory, stored_segments
-from sos.service.mirror.messages import Comparison, Facts, Inventory, Mismatch
+from sos.service.mirror.messages import Facts, Inventory
 from sos.service.objects.parts import PartsStream, Segment
 from sos.service.objects.requests import FoundObject
 from sos.service.services import Services
+from sos.shared.mirrors import Comparison, Mismatch
 
 _T = TypeVar("_T")
 _REQUESTS_MAX: Final = 32

@@ -15,13 +15,13 @@ from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.iam.access_levels import Access
 from sos.iam.bucket_grants import POLICY_NAME, covers, stored_grants, write_grants
-from sos.iam.results import ALL_BUCKETS, BucketGrant
 from sos.mirror.rule_comparison import RuleComparison
 from sos.s3.access.holders import IdentityHolder
 from sos.s3.access.policy.model import Effect
 from sos.s3.access.policy.patterns import WILDCARD
 from sos.s3.access.sign_on_groups import policy_names
 from sos.service.mirror.messages import Layers
+from sos.shared.iam_results import ALL_BUCKETS, BucketGrant
 
 _PREFIXES_MAX: Final = 8
 _LEVELS: Final[tuple[Access, ...]] = ("write", "deploy", "read")

@@ -9,14 +9,10 @@ from typing import Final
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.schema.mirroring.mirrors import (
-    ALL_BUCKETS,
-    MirrorRecord,
-    MirrorSource,
-    RecordMirrorContact,
-)
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource, RecordMirrorContact
 from sos.mirror.link import Link, Target
 from sos.mirror.puller import Puller
+from sos.shared.mirrors import ALL_BUCKETS
 
 _SCAN_PERIOD_S: Final = 0.2
 _SCAN_PERIOD_S_PER_MIRROR: Final = 0.002

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.base.names.kms_key import KmsKey
-from sos.catalog.schema.buckets.differences import AspectDifference, Consequence
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.s3.protection.kms import identity_statements, policy_statements, requiring_other_key
 from sos.s3.protection.mirrors import MirrorProtection
+from sos.shared.differences import AspectDifference, Consequence
 
 _NAME_CHARS_MAX: Final = 300
 

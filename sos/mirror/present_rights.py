@@ -17,12 +17,6 @@ from sos.base.features import LEVEL
 from sos.base.limits import MIB
 from sos.base.text.durations import approximate_duration
 from sos.base.timing.clock import Clock
-from sos.catalog.schema.buckets.differences import (
-    OUTDATED_RIGHTS,
-    RIGHTS_NOTE,
-    AspectDifference,
-    Consequence,
-)
 from sos.catalog.schema.mirroring.mirrors import (
     MirrorRecord,
     MirrorSource,
@@ -35,6 +29,12 @@ from sos.mirror.source_state import state_of
 from sos.s3.protection.mirrors import description_of
 from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import Round
+from sos.shared.differences import (
+    OUTDATED_RIGHTS,
+    RIGHTS_NOTE,
+    AspectDifference,
+    Consequence,
+)
 
 _FETCH_S_MAX: Final = 5.0  # The deadline for all mirrors of one request together.
 _REQUESTS_MAX: Final = 4  # Concurrent requests to one source.

@@ -11,12 +11,6 @@ from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.leading_slash import identities_deny_slash, promotion_slash_obstacle
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
-from sos.catalog.schema.buckets.differences import (
-    AspectDifference,
-    Consequence,
-    ProtectionDifference,
-    in_bucket,
-)
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketSetting
@@ -38,6 +32,12 @@ from sos.s3.protection.mirrors import (
     source_drops_leading_slash,
 )
 from sos.s3.protection.shared_denies import shared_denies
+from sos.shared.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 
 _NO_SETTINGS: Final = ("policy", Consequence.OTHER, "The source has not sent its settings yet.")
 _OMITTED: Final = (

@@ -23,7 +23,6 @@ from sos.base.timing.backoff import Backoff
 from sos.catalog.rules.mirror.reads import is_applying, mirrors
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import (
-    ALL_BUCKETS,
     MIRRORS_MAX,
     AddMirror,
     BeginRound,
@@ -45,6 +44,7 @@ from sos.mirror.transfer import Transfer
 from sos.s3.protection.mirrors import description_of
 from sos.service.mirror.messages import WAIT_S_MAX, Page, Round
 from sos.service.mirror.source import cluster_name
+from sos.shared.mirrors import ALL_BUCKETS
 
 _ROUND_PERIOD_S: Final = 0.5  # Bounds the snapshots and log entries that a busy bucket causes.
 _DISCOVERY_PERIOD_S: Final = 2.0

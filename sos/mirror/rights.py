@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, assert_never
 
-from sos.catalog.schema.buckets.differences import AspectDifference
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import SourceState
 from sos.catalog.schema.model import AccountId, BucketSetting
@@ -20,6 +19,7 @@ from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, holde
 from sos.s3.access.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
 from sos.service.mirror.messages import Layers
+from sos.shared.differences import AspectDifference
 
 # Each correction takes several comparisons, which run on Raft's event loop.
 _CORRECTIONS_MAX: Final = 50

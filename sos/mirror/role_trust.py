@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.buckets.differences import AspectDifference
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.identity_tables import holder_digest
 from sos.mirror.client import quoted
@@ -25,6 +24,7 @@ from sos.s3.protection.session_rights import (
     trustee_label,
 )
 from sos.service.mirror.messages import Layers, RoleTrust
+from sos.shared.differences import AspectDifference
 
 
 def trust_differences(

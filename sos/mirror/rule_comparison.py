@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from sos.catalog.schema.buckets.differences import RIGHTS_NOTE, AspectDifference, Consequence
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import SourceState
 from sos.catalog.schema.model import NOBODY, BucketSetting
@@ -36,6 +35,7 @@ from sos.s3.protection.mirrors import (
 )
 from sos.s3.routing.operations import MIRROR_BUCKET
 from sos.service.mirror.messages import Layers, Rule, SourceRights
+from sos.shared.differences import RIGHTS_NOTE, AspectDifference, Consequence
 
 NO_SESSIONS: Final = (
     "A site ran a release before 0.9.0, or the mirror's key may not list the source's issuers"

@@ -11,7 +11,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.buckets.differences import AspectDifference
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.security.identities import ProviderRecord
 from sos.catalog.schema.security.identity_tables import issuer_digest
@@ -26,6 +25,7 @@ from sos.s3.access.stored_principals import managed_policies
 from sos.s3.protection.identity_rights import make_rule
 from sos.s3.protection.session_rights import may_sign_in
 from sos.service.mirror.messages import Layers, SignOnRights
+from sos.shared.differences import AspectDifference
 
 
 def sign_on_differences(

@@ -14,10 +14,10 @@ from sos.base.values import value
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord, SourceState
 from sos.catalog.store.views import View
-from sos.cluster.health.mirror_types import SkippedBucket
 from sos.mirror.client import quoted
 from sos.service.ingest.messages import decode, encode
 from sos.service.mirror.messages import Buckets
+from sos.status.mirror_types import SkippedBucket
 
 # These limits keep the list small enough for one command.
 _STORED_MAX: Final = 1000

@@ -40,7 +40,6 @@ from sos.s3.http.proxies import TrustedProxies
 from sos.s3.http.request_body import QUEUE_BYTES_MAX, ClientGone, ClientTimeout
 from sos.s3.http.response import ResponseSender
 from sos.s3.probes import PROBE_PATHS, UNCOUNTED_HEADER, Probes
-from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.encryption import customer_key_error
 from sos.s3.protocol.retries import attempt_number
 from sos.s3.protocol.xml import render_error
@@ -50,6 +49,7 @@ from sos.s3.routing.target import Target, parse_target
 from sos.s3.tracer import Tracer
 from sos.s3.upload_health import UploadHealth
 from sos.service.encryption.key_requests import CustomerKeyError
+from sos.shared.dates import format_http_date
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence

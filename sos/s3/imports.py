@@ -23,7 +23,7 @@ from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.buckets.website import with_own_pin
 from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.feed.notifications import unpack_notifications
-from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, check_checksum_type
+from sos.catalog.schema.fields import NO_HEADERS, check_checksum_type
 from sos.catalog.schema.model import (
     CANONICAL_ID,
     NOBODY,
@@ -58,6 +58,7 @@ from sos.service.ingest.messages import (
 )
 from sos.service.ingest.outcomes import DONE, UNCHANGED, outcome_of
 from sos.service.ingest.records import settings_of
+from sos.shared.origins import ORIGIN_BYTES
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock

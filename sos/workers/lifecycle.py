@@ -19,7 +19,7 @@ from sos.base.reporting.telemetry import log
 from sos.base.timing.batch_size import batch_sizes
 from sos.catalog.rules.lifecycle import EXPIRED_MAX, must_wait
 from sos.catalog.rules.versions import lifecycle
-from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, is_due, pack_rules
+from sos.catalog.schema.buckets.lifecycle import is_due, pack_rules
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.commands import DueUpload, DueVersion, Expire, SetLifecycleProgress
 from sos.catalog.schema.model import BucketSetting
@@ -27,6 +27,7 @@ from sos.catalog.schema.results import Rejection, VersionPosition
 from sos.catalog.schema.tables import LIFECYCLE_SCANS
 from sos.link.jobs import Job
 from sos.service.ingest.uploads import abort_idle_uploads
+from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Iterable, Iterator

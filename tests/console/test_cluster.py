@@ -10,8 +10,8 @@ import boto3
 import pytest
 from playwright.sync_api import expect
 
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.runbooks import Runbook
 from tests.support.browser import call_admin, visit
 from tests.support.demo import running_demo
 from tests.support.samples.drive_status import DOWN, REBUILDING, drive_status

@@ -15,7 +15,7 @@ from sos.base.features import LEVEL
 from sos.base.packing import PackingError
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.buckets.website import DeployWebsite, Pin, SetWebsite, Website
@@ -79,7 +79,6 @@ from sos.catalog.schema.commands import (
     WholeContent,
 )
 from sos.catalog.schema.feed.changes import (
-    KEEP_MAX_S,
     EndFeedLease,
     EventPosition,
     RenewFeedLease,
@@ -115,7 +114,6 @@ from sos.catalog.schema.model import (
     ObjectLock,
     Quota,
     RequestId,
-    Scheme,
     StoredHeaders,
     UploadId,
     Versioning,
@@ -172,6 +170,10 @@ from sos.catalog.schema.snapshots.history import (
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
 from sos.catalog.schema.trusted_time import ClockJump, RecordTime, TrustedTime, WrongDates
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.shared.events import KEEP_MAX_S
+from sos.shared.lifecycle_rule import LifecycleRule
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import NODES, ROOT, Entry, Log, blob_body, formation, put, run
 from tests.support.samples.erasure import encoded_body
 from tests.support.samples.identities import KEY, POLICY, PROVIDER, SEAL, identity
@@ -832,7 +834,7 @@ erasure_commands = st.one_of(
 )
 
 positions = st.integers(2, 9).map(lambda index: index << 16)
-of_mirror = {"bucket": buckets | st.just(mirrors.ALL_BUCKETS)}
+of_mirror = {"bucket": buckets | st.just(ALL_BUCKETS)}
 sources = st.sampled_from([SOURCE, None])
 accesses = st.sampled_from([None, *mirrors.MirrorAccess])
 source_states = st.builds(

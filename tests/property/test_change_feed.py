@@ -7,7 +7,7 @@ from tempfile import TemporaryDirectory
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.commands import (
     DeleteEntry,
     DeleteImported,
@@ -23,6 +23,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.model import NULL_VERSION, BucketSetting, Versioning
 from sos.catalog.schema.transaction import CopyKey, DeleteKey
+from sos.shared.lifecycle_rule import LifecycleRule
 from tests.support.samples.catalog import MD5, ROOT, copy, move_key, put, put_key, transact
 from tests.support.samples.feed import read, set_feed, timed_delete
 from tests.support.samples.uploads import CRC, NOW, open_catalog

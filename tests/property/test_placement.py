@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 
 from sos.catalog.placement import Placement
 from sos.catalog.schema.model import Member
-from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy, write_quorum
+from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
+from sos.shared.redundancy import write_quorum
 
 # Real ids share their first bytes, and differ in few others.
 BLOBS = [bytes(8) + random.Random(number).randbytes(8) for number in range(6000)]

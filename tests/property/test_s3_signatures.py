@@ -13,9 +13,10 @@ from urllib.parse import quote
 
 import pytest
 
-from sos.s3.auth.sigv4 import Claim, SigningKeys, parse_authorization, verify
+from sos.s3.auth.sigv4 import Claim, parse_authorization, verify
 from sos.s3.errors import S3Error
 from sos.s3.http.head import RequestHead
+from sos.shared.signing_keys import SigningKeys
 from tests.support.s3.requests import ACCESS_KEY, HOST, REGION, SECRET_KEY, now_ms, sign
 from tests.support.seeds import seed_of
 

@@ -14,9 +14,10 @@ from sos.s3.documents.listing_xml import encode_url
 from sos.s3.errors import S3Error
 from sos.s3.http.parser import WireError
 from sos.s3.protocol.metadata import encode_words, normalise_value
-from sos.s3.protocol.xml import escape, parse_delete
+from sos.s3.protocol.xml import parse_delete
 from sos.s3.routing.target import parse_target
 from sos.s3.settings import S3Settings
+from sos.shared.xml_text import escape
 from tests.support.s3.requests import sent_head
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=60)

@@ -3,9 +3,9 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.trusted_time import TOLERANCE_MS
+from sos.shared.lifecycle_rule import DAY_MS
 from tests.support.models.clocked_store import (
     EXPIRY_DAYS,
     HOUR_MS,

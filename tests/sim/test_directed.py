@@ -21,11 +21,11 @@ from sos.blob.store.layout import blob_path
 from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
 from sos.catalog.schema.results import Digests
 from sos.catalog.store.views import View
-from sos.cluster.doctor.diagnosis import diagnose
 from sos.cluster.reporting.status import formed_status
 from sos.raft.api import Applied, ProposeOutcome
 from sos.service.objects.requests import CopyRequest, FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
+from sos.status.doctor.diagnosis import diagnose
 from tests.support.crash.calls import PATHS, Run
 from tests.support.crash.uploads import upload
 from tests.support.node_sim import schedule

@@ -12,8 +12,8 @@ import pytest
 from sos.base.errors import Unavailable
 from sos.base.limits import MIB
 from sos.blob.replica_pull import ReplicaPuller
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Severity
 from sos.workers.resync.pull import Puller
 from tests.support.crash.calls import Run
 from tests.support.node_sim.loop import SimLoop

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from sos.base.limits import SCRUB_START_S
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasureAge
 from sos.config import model
+from sos.shared.redundancy import Scheme
 from tests.support.node_sim.blob_disks import simulating_blob_disks
 from tests.support.node_sim.erasure_scenario import Coded
 from tests.support.node_sim.scenario import KEY

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.cluster.doctor.diagnosis import diagnose
+from sos.status.doctor.diagnosis import diagnose
 from tests.support.crash.calls import Run
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import status

@@ -17,11 +17,11 @@ from sos.blob.store.layout import PINS
 from sos.catalog.schema.model import Stored, StoredHeaders, WriteCondition
 from sos.catalog.store import catalog_store, upload_writer
 from sos.catalog.store.environment import read_pointer
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
 from sos.cluster.reporting.member_status import member_views
 from sos.service.objects.requests import CreateUploadRequest
 from sos.service.services import Services
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Severity
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.faults.calls import failing
 from tests.support.node_sim.machine import SYNC_S, Machine

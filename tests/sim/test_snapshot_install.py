@@ -20,8 +20,8 @@ from sos.blob.rpc.exchange import PeerExchange
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.environment import generation_directory
 from sos.catalog.store.reader import CatalogReader
-from sos.cluster.doctor.diagnosis import diagnose
 from sos.service.services import Services
+from sos.status.doctor.diagnosis import diagnose
 from sos.workers.resync.snapshot_transfer import ROUTE as SNAPSHOT_ROUTE
 from tests.support.crash.calls import Run, _read, _target
 from tests.support.node_sim.status import status, warnings

@@ -6,9 +6,9 @@ import pytest
 
 from sos.base.disk_health import HUNG_S
 from sos.catalog.schema.replicas.placement import SetAwayTime
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
 from sos.cluster.may_stop import StopChecks
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Severity
 from tests.support.node_sim.scenario import Scenario, filled, followers
 from tests.support.node_sim.status import ONE_SPARE, ask_core, status
 

@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from sos.cluster.doctor.diagnosis import diagnose
+from sos.status.doctor.diagnosis import diagnose
 from tests.support.node_sim.blob_disks import simulating_blob_disks
 from tests.support.node_sim.scenario import Scenario, filled, followers
 from tests.support.node_sim.status import ONE_SPARE, status

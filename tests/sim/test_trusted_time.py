@@ -2,8 +2,8 @@
 
 import pytest
 
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.runbooks import Runbook
 from tests.support.node_sim.status import status
 
 DAY_S = 86_400

@@ -22,7 +22,7 @@ from sos.admin.operations.resources import (
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import text_form
 from sos.base.values import value
-from sos.catalog.schema.feed.changes import KEEP_MAX_S
+from sos.shared.events import KEEP_MAX_S
 
 _Name = Annotated[str, Meta(min_length=1, max_length=63, description="The name of the bucket.")]
 _Limit = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]

@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, NoArguments, Operation
 from sos.base.names.admin_actions import Admin
-from sos.cluster.health.capacity_types import DiskRow
+from sos.status.capacity_types import DiskRow
 
 # The list helps to diagnose a cluster that has no leader.
 _LOCAL = AuthPolicy(barrier=Barrier.BEST_EFFORT)

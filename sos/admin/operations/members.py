@@ -18,7 +18,7 @@ from sos.admin.operations.declaration import (
 )
 from sos.base.names.admin_actions import Admin
 from sos.base.values import value
-from sos.catalog.schema.replicas.placement import AWAY_MAX_S, ERASURE_AFTER_DEFAULT_S
+from sos.shared.redundancy import AWAY_MAX_S, ERASURE_AFTER_DEFAULT_S
 
 
 class NewReplicas(Struct, frozen=True, forbid_unknown_fields=True):

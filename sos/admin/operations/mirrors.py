@@ -13,7 +13,7 @@ from sos.admin.operations.resources import DELETE_OBJECTS, PUT_POLICY, Lookup, O
 from sos.base.names.admin_actions import Admin
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.text.validation import text_form
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, CA_CHARS_MAX
+from sos.shared.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 
 MirrorAccess = Literal["source", "own"]
 PreviewedCommand = Literal["add", "verify", "promote", "remove"]

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
 from sos.base.names.admin_actions import Admin
-from sos.cluster.doctor.findings import FindingRow
+from sos.status.doctor.findings import FindingRow
 
 
 class FindingList(Struct, frozen=True):

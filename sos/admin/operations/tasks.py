@@ -11,7 +11,7 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, Operation
 from sos.admin.operations.resources import Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
-from sos.cluster.health.status_types import Pending
+from sos.status.status_types import Pending
 
 
 class TaskId(Struct, frozen=True, forbid_unknown_fields=True):

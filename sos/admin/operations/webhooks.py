@@ -15,8 +15,8 @@ from sos.admin.operations.declaration import Audit, NoArguments, Operation
 from sos.admin.operations.resources import PUT_NOTIFICATION, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.values import value
-from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WEBHOOK_NAME
 from sos.net.queue_urls import QUEUE_SCHEMES, broker_of, parse_queue_url, public_url
+from sos.shared.events import SECRET_PREFIX, WEBHOOK_NAME
 
 _HTTP_PREFIXES: Final = ("http://", "https://")
 _URL_CHARS_MAX: Final = 2048

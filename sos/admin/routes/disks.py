@@ -6,7 +6,7 @@ from sos.admin.operations import disks as ops
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.cluster.health.capacity_types import DiskRow
+from sos.status.capacity_types import DiskRow
 
 
 @ROUTES.serves(ops.LIST_DISKS)

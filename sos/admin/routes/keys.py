@@ -17,7 +17,7 @@ from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.keys import KeyChange, KeyLimits, KeyPair, KeyRow
 from sos.base.errors import Conflict, NotFound
-from sos.s3.protocol.dates import format_iso_ms
+from sos.shared.dates import format_iso_ms
 
 # Signature Version 4 separates the fields of a credential with the characters that are left out.
 _IMPORTED_ID: Final = re.compile(r"[A-Za-z0-9._@+:~-]{3,128}")

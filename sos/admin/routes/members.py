@@ -8,9 +8,9 @@ from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.stores.clock import accept_clock
-from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cluster.root_key_sync import DIRECTORY_SIGNER
 from sos.host.platform import needs_supervisor
+from sos.shared.redundancy import parse_scheme
 
 
 @ROUTES.serves(ops.CHANGE_MEMBERS)

@@ -22,7 +22,7 @@ from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.cluster.local_member import LocalMember
-from sos.s3.protocol.dates import format_iso_ms
+from sos.shared.dates import format_iso_ms
 
 _PAGE_ROWS: Final = 1000
 _UPGRADE_ADVICE: Final = (

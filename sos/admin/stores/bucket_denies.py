@@ -12,10 +12,10 @@ from sos.admin.stores.webhooks import uses_by_webhook
 from sos.base.errors import Refusal
 from sos.base.names.bucket_names import is_bucket_name
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.catalog.schema.model import BucketRecord
 from sos.s3.access.administration import Login, bucket_denial
 from sos.s3.access.rules_cache import RulesCache, read_rules
+from sos.shared.mirrors import ALL_BUCKETS
 
 if TYPE_CHECKING:
     from sos.catalog.store.views import View

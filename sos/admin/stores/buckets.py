@@ -66,9 +66,9 @@ from sos.s3.documents.create_bucket import initial_settings
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import has_same_statements, unconfirmed_names
 from sos.s3.protection.description import describe
-from sos.s3.protocol.dates import format_iso_ms
 from sos.s3.settings import S3Settings
 from sos.service.catalog_access.session import conflict_attempts
+from sos.shared.dates import format_iso_ms
 
 _PAGE_ROWS: Final = 50  # Each row may need a policy to be parsed.
 # After an upgrade, a byte limit must wait until the uploaded parts are counted.

@@ -15,11 +15,11 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.tables import CONVERSIONS
 from sos.catalog.store.views import View
-from sos.cluster.doctor.findings import Finding, strict_note
-from sos.cluster.doctor.runbooks import Runbook
 from sos.cluster.local_member import LocalMember
 from sos.config.drive_paths import CONVERSION_LOSSES
 from sos.config.model import OverlookedAuthority
+from sos.status.doctor.findings import Finding, strict_note
+from sos.status.doctor.runbooks import Runbook
 
 _SHOWN_MAX: Final = 100
 

@@ -10,11 +10,11 @@ from sos.base.errors import Conflict, Unavailable
 from sos.base.features import LEVEL_ERASURE
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
-from sos.cluster.health.status_types import Pending
 from sos.cluster.local_member import LocalMember
 from sos.cluster.schedulers.jobs import JobSlot
 from sos.link.jobs import JobFailed
 from sos.service.buckets.erasure_exemption import MarkBlobs
+from sos.status.status_types import Pending
 
 _WAIT_S: Final = 2.0  # A large bucket takes longer than a request may.
 

@@ -17,11 +17,9 @@ from sos.base.reporting.log_text import printable
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.stored_policies import StoredPolicy, bucket_policies, identity_policies
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, MirrorAccess
+from sos.catalog.schema.mirroring.mirrors import MirrorAccess
 from sos.catalog.schema.model import account_number
 from sos.catalog.store.views import View
-from sos.cluster.doctor.findings import Finding, Severity, strict_note
-from sos.cluster.doctor.runbooks import Runbook
 from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
 from sos.s3.access.policy.model import PolicyKind
@@ -29,6 +27,9 @@ from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import open_to_other_customers
 from sos.s3.protection.kms import listing_other_keys
 from sos.s3.protection.mistyped_denies import mistyped_denies
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.status.doctor.findings import Finding, Severity, strict_note
+from sos.status.doctor.runbooks import Runbook
 
 _Check = Callable[[View], Iterator[Finding]]
 _SHOWN_MAX: Final = 10  # For each runbook.

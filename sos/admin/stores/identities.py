@@ -39,14 +39,14 @@ from sos.iam.declaration import Step
 from sos.iam.directory import Directory, RecordChange, is_existing_name
 from sos.iam.issuer_check import IssuerCheck
 from sos.iam.own_keys import own_denials, own_step
-from sos.iam.results import IssuerFinding
-from sos.iam.shapes import Paging
 from sos.s3.access.administration import Login
 from sos.s3.access.explain import Explanation, explain
 from sos.s3.access.policy.context import global_keys
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.callers import Callers
 from sos.s3.errors import S3Error
+from sos.shared.iam_results import IssuerFinding
+from sos.shared.iam_shapes import Paging
 
 T = TypeVar("T")
 

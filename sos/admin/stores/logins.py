@@ -48,8 +48,8 @@ from sos.s3.auth.caller import Caller
 from sos.s3.auth.callers import Callers
 from sos.s3.auth.session_endings import last_ended_ms
 from sos.s3.auth.session_token import SessionClaims, SessionKind, TokenTooLarge, decode_token
-from sos.s3.auth.signer import Credentials
 from sos.s3.errors import S3Error
+from sos.shared.signer import Credentials
 
 if TYPE_CHECKING:
     from sos.iam.directory import Catalog

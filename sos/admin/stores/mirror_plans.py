@@ -10,9 +10,8 @@ from sos.base.errors import Conflict
 from sos.base.features import LEVEL_TEAMS
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.mirror.settings import names_identities
-from sos.catalog.schema.buckets.differences import in_bucket
 from sos.catalog.schema.commands import PutBucketSetting
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, Handover, MirrorRecord, SourceState
+from sos.catalog.schema.mirroring.mirrors import Handover, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
@@ -23,6 +22,8 @@ from sos.mirror.present_rights import Fetched, age_difference
 from sos.s3.protection.comparison import missing_statements
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirrors import MirrorProtection, keeps_own_grants
+from sos.shared.differences import in_bucket
+from sos.shared.mirrors import ALL_BUCKETS
 
 
 def plan_for(

@@ -29,7 +29,6 @@ from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import PauseLifecycle
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import (
-    ALL_BUCKETS,
     MIRRORS_MAX,
     AddMirror,
     ChangeMirror,
@@ -51,6 +50,7 @@ from sos.mirror.skipped import discovered_state, refusal_of, skipped_buckets
 from sos.net.trust import context_trusting
 from sos.service.mirror.messages import Buckets
 from sos.service.mirror.source import cluster_name, has_objects
+from sos.shared.mirrors import ALL_BUCKETS
 
 _CHECK_S_MAX: Final = 10.0  # Below the time for which a command waits for its response.
 _RELEASE_S_MAX: Final = 3.0

@@ -16,24 +16,23 @@ from sos.base.features import LEVEL, LEVEL_ENCODED_BODIES, LEVEL_ERASURE
 from sos.blob.erasure.codec import CodecMissing, load_library
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.commands import RaiseLevel
-from sos.catalog.schema.model import Member, NodeId, Scheme
+from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS
 from sos.catalog.schema.replicas.placement import (
-    ERASURE_AFTER_DEFAULT_S,
     PlacementPolicy,
     SetAwayTime,
     SetReplicas,
     SetRetiring,
-    write_quorum,
 )
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
-from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.conversion import Conversion, EncodedSpace
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.status import leader_rows
 from sos.cluster.schedulers.capacities import changed_capacities
+from sos.shared.redundancy import ERASURE_AFTER_DEFAULT_S, Scheme, write_quorum
+from sos.status.capacity_types import StorageReport
 
 _PAGE_SETS: Final = 128  # The holder sets that are decoded between two yields to Raft.
 

@@ -12,9 +12,9 @@ from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.store.views import View
-from sos.cluster.doctor.findings import Finding, Severity
-from sos.cluster.doctor.runbooks import Runbook
-from sos.cluster.health.status_types import MemberStatus
+from sos.status.doctor.findings import Finding, Severity
+from sos.status.doctor.runbooks import Runbook
+from sos.status.status_types import MemberStatus
 
 _SHOWN_MAX: Final = 5
 _PAGE: Final = 200  # The buckets are read on Raft's event loop.

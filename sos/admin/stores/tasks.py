@@ -12,8 +12,8 @@ from sos.catalog.schema.model import ANONYMOUS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, CancelTask, TaskKind
 from sos.catalog.store.views import View
-from sos.cluster.health.status_types import Pending
 from sos.cluster.local_member import LocalMember
+from sos.status.status_types import Pending
 
 
 def task_named(view: View, name: str) -> BucketTask | None:

@@ -19,7 +19,6 @@ from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.feed.minio_rules import never_fires
 from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.feed.webhooks import (
-    SECRET_PREFIX,
     WEBHOOKS_MAX,
     PutWebhook,
     RemoveWebhook,
@@ -34,7 +33,8 @@ from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.net.queue_libraries import LIBRARIES, brokers_without_library
 from sos.net.queue_urls import broker_of, delivery_warning
-from sos.s3.protocol.dates import format_iso_ms
+from sos.shared.dates import format_iso_ms
+from sos.shared.events import SECRET_PREFIX
 from sos.workers.webhooks.attempts import Message
 from sos.workers.webhooks.sender import WebhookSender
 

@@ -13,7 +13,8 @@ from sos.base.names.node_id import name_of
 from sos.base.timing.slowdown import Slowdown
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.store.writer import QUEUED_BYTES_MAX
-from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+from sos.catalog.schema.model import BlobId, Fragment, NodeId
+from sos.shared.redundancy import Scheme
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock

@@ -9,7 +9,7 @@ from typing import Final
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.keys import is_pointer
 from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS, MIRRORS
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, destination_of, is_staging
+from sos.catalog.schema.mirroring.mirrors import destination_of, is_staging
 from sos.catalog.schema.model import BucketRecord, History, ObjectRecord
 from sos.catalog.schema.snapshots import history_tables
 from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
@@ -22,6 +22,7 @@ from sos.catalog.schema.snapshots.history_tables import (
 )
 from sos.catalog.schema.tables import RUNNING_TASKS
 from sos.catalog.store.row_reader import RowReader
+from sos.shared.mirrors import ALL_BUCKETS
 
 _MIRROR_TABLES: Final = (MIRRORS.prefix, LEFTOVERS.prefix)
 HISTORY_INDEXES: Final = (

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.errors import Corruption
-from sos.catalog.schema.model import BlobRecord, NodeId, Scheme
+from sos.catalog.schema.model import BlobRecord, NodeId
 from sos.catalog.schema.replicas.holder_sets import (
     BLOBS_BY_HOLDERS,
     HOLDER_INDEX,
@@ -18,6 +18,7 @@ from sos.catalog.schema.replicas.holder_sets import (
 )
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
+from sos.shared.redundancy import Scheme
 
 HOLDER_TABLES: Final = frozenset({HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS})
 _Set = tuple[tuple[NodeId, ...], Scheme | None]

@@ -38,14 +38,13 @@ from sos.catalog.schema.model import (
     Body,
     InlineBody,
     ObjectRecord,
-    Scheme,
     UploadId,
 )
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
-from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption import plain_size
 from sos.catalog.schema.tables import MANIFEST_REFERENCES, ManifestReferences
+from sos.shared.redundancy import Scheme, write_quorum
 
 
 def scheme_on_arrival(view: CatalogView, bucket: str) -> Scheme | None:

@@ -50,9 +50,9 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.signers import operator_account
-from sos.catalog.schema.since import field_levels
 from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RUNNING_TASKS
+from sos.shared.since import field_levels
 
 _LATER_FIELDS: Final = tuple(field_levels(BucketRecord))
 

@@ -27,7 +27,7 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.model import BlobRecord, Fragment, NodeId, Scheme
+from sos.catalog.schema.model import BlobRecord, Fragment, NodeId
 from sos.catalog.schema.replicas.drop_tables import DROPPED, Dropped
 from sos.catalog.schema.replicas.erasure import (
     AbandonFragments,
@@ -47,6 +47,7 @@ from sos.catalog.schema.replicas.erasure_tables import (
 )
 from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS
 from sos.catalog.schema.results import Done, Rejection
+from sos.shared.redundancy import Scheme
 
 _UNCHANGED = Decision(Done(existed=False))
 _SMALLEST_SCHEME = Scheme(2, 1)

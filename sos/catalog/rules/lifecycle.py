@@ -30,7 +30,7 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.backups import PauseReason
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule, is_due
+from sos.catalog.schema.buckets.lifecycle import is_due
 from sos.catalog.schema.buckets.object_lock import is_locked
 from sos.catalog.schema.commands import (
     DueVersion,
@@ -44,6 +44,7 @@ from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.model import BucketRecord, FinishedUpload, UploadId, UploadRecord
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, LIFECYCLE_SCANS, WHOLE_CLUSTER
+from sos.shared.lifecycle_rule import LifecycleRule
 
 EXPIRED_MAX: Final = 250  # The limit per command, which takes a few milliseconds to apply.
 

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.keys import first_index_of
-from sos.catalog.schema.model import BlobId, BlobRecord, Fragment, Scheme
+from sos.catalog.schema.model import BlobId, BlobRecord, Fragment
 from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX
 from sos.catalog.schema.results import Rejection
+from sos.shared.redundancy import Scheme
 
 
 def id_refusal(view: CatalogView, blob: BlobId) -> Rejection | None:

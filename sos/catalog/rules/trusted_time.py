@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow, Rows
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import ObjectLock, ObjectRecord
@@ -25,6 +24,7 @@ from sos.catalog.schema.trusted_time import (
     TrustedTime,
     WrongDates,
 )
+from sos.shared.lifecycle_rule import DAY_MS
 
 
 @rule_for(RecordTime)

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 
 from sos.base.values import value
 from sos.catalog.schema.fields import ID_BYTES, fixed_bytes
-from sos.catalog.schema.since import StoredEnum
+from sos.shared.since import StoredEnum
 
 HOLDS_MAX: Final = 64
 

@@ -24,9 +24,9 @@ from sos.catalog.schema.mirroring.mirrors import RecordMirrorContact
 from sos.catalog.schema.released import wrappers  # noqa: F401 - it completes COMMAND_FORMS
 from sos.catalog.schema.released.commands import COMMAND_FORMS
 from sos.catalog.schema.released.versions import Registry, Version
-from sos.catalog.schema.since import FROZEN_LEVEL, class_level
 from sos.catalog.schema.snapshots.history import RepairMarks
 from sos.catalog.schema.trusted_time import RecordTime
+from sos.shared.since import FROZEN_LEVEL, class_level
 
 _Command = TypeVar("_Command")
 

@@ -27,7 +27,6 @@ from sos.catalog.schema.model import (
 )
 
 ID_BYTES: Final = 16  # The length of blob, request and upload ids.
-ORIGIN_BYTES: Final = 16  # The length of the digest that identifies the source of an import.
 
 # These bounds protect LMDB keys (511 bytes) and headers. The S3 handlers enforce S3's own limits.
 _TEXT_MAX: Final = 64 * 1024

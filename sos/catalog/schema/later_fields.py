@@ -38,7 +38,7 @@ from sos.base import features
 from sos.base.packing import PackingError, pack, unpack
 from sos.catalog.schema.fields import Codec, items, number, refuse
 from sos.catalog.schema.layout import base_codec
-from sos.catalog.schema.since import (
+from sos.shared.since import (
     FROZEN_LEVEL,
     Since,
     StoredEnum,

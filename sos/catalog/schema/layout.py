@@ -27,7 +27,7 @@ from sos.base.packing import PackingError, unpack
 from sos.catalog.schema.fields import Codec, items, number, refuse
 from sos.catalog.schema.released.appended import APPENDED
 from sos.catalog.schema.released.values import CODECS
-from sos.catalog.schema.since import field_defaults, field_levels, field_types, is_record_type
+from sos.shared.since import field_defaults, field_levels, field_types, is_record_type
 
 _Decoded = TypeVar("_Decoded")
 _Getter = Callable[[Any], object]

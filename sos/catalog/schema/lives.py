@@ -17,7 +17,7 @@ from sos.catalog.schema.buckets.bucket_aspects import (
     carried,
     omitted,
 )
-from sos.catalog.schema.buckets.differences import Consequence
+from sos.shared.differences import Consequence
 
 
 class Life(NamedTuple):

@@ -13,7 +13,8 @@ from sos.base.names.leading_slash import without_leading_slash
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.values import value
-from sos.catalog.schema.since import Since, StoredEnum
+from sos.shared.redundancy import Scheme
+from sos.shared.since import Since, StoredEnum
 
 # 16 bytes: the applied index when the upload began (8, big-endian), then 8 more. See
 # ``sos.blob.ids``.
@@ -348,27 +349,6 @@ class BucketRecord:
         """Whether the bucket has a snapshot or a window."""
         history = self.history
         return history is not None and (history.snapshot_count > 0 or history.window is not None)
-
-
-FRAGMENTS_MAX: Final = 32  # Of one blob.
-
-
-class Scheme(NamedTuple):
-    """An erasure code. Any ``data`` of a blob's ``total`` fragments restore the blob."""
-
-    data: int
-    parity: int
-
-    @property
-    def total(self) -> int:
-        return self.data + self.parity
-
-    @property
-    def is_valid(self) -> bool:
-        return self.data >= 2 and self.parity >= 1 and self.total <= FRAGMENTS_MAX
-
-    def __str__(self) -> str:
-        return f"{self.data}+{self.parity}"
 
 
 class Fragment(NamedTuple):

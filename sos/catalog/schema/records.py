@@ -30,7 +30,6 @@ from sos.catalog.schema.model import (
     NodeId,
     ObjectRecord,
     Removal,
-    Scheme,
 )
 from sos.catalog.schema.released import records as released
 from sos.catalog.schema.released.records import PLAIN_BUCKET as PLAIN_BUCKET
@@ -48,6 +47,7 @@ from sos.catalog.schema.rows import record_hash as record_hash
 from sos.catalog.schema.rows import seal as seal
 from sos.catalog.schema.rows import unseal as unseal
 from sos.catalog.schema.rows import unseal_fields as unseal_fields
+from sos.shared.redundancy import Scheme
 
 _U64: Final = struct.Struct(">Q")
 

@@ -11,7 +11,7 @@ from typing import Annotated, Final, NamedTuple
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.fields import Codec, number
-from sos.catalog.schema.since import Since
+from sos.shared.since import Since
 
 # Times that differ by no more than this agree. A smaller jump of the clock goes unnoticed.
 TOLERANCE_MS: Final = 60_000

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_TRANSACTIONS
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, Scheme
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.holder_sets import (
     HOLDER_INDEX,
     HOLDER_SETS,
@@ -32,6 +32,7 @@ from sos.catalog.schema.replicas.holder_sets import (
     set_key,
 )
 from sos.catalog.store.writer import RowWriter
+from sos.shared.redundancy import Scheme
 
 # The backfill's budget for one log entry. All members must use the same value, or their digests
 # would differ.

@@ -20,7 +20,6 @@ from sos.catalog.schema.model import (
     BlobId,
     BlobRecord,
     NodeId,
-    Scheme,
     Switch,
     UploadId,
 )
@@ -51,6 +50,7 @@ from sos.catalog.store.list_objects import list_keys
 from sos.catalog.store.list_uploads import list_uploads
 from sos.catalog.store.list_versions import list_versions
 from sos.catalog.store.row_reader import RowReader
+from sos.shared.redundancy import Scheme
 
 _ID_BYTES: Final = 16
 

@@ -15,8 +15,8 @@ from sos.cli.buckets.snapshot_api import SnapshotApi
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import warn
 from sos.cli.verbs import Verbs
-from sos.s3.documents.leading_slash import DROP, ROOT, SELECTOR, render_leading_slash
 from sos.s3.errors import NoSuchLeadingSlashConfiguration
+from sos.shared.leading_slash import DROP, ROOT, SELECTOR, render_leading_slash
 from sos.tools.transfer.s3_replies import S3Refused
 
 

@@ -25,8 +25,8 @@ from sos.base.errors import SosError
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
 from sos.cli.replies import ask
-from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
+from sos.status.mirror_types import RemoteMirror
 
 _NAMES_MAX: Final = 10  # on one line
 _OLDER_NODE: Final = "not shown: the node runs an older release"

@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from sos.admin.bucket_text import describe_actions, describe_scope
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule, Rules
+from sos.catalog.schema.buckets.lifecycle import Rules
 from sos.cli.buckets.snapshot import Output, on_bucket, one_prefix_option
 from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line
 from sos.cli.confirmation import confirm, yes_option
@@ -18,8 +18,10 @@ from sos.cli.quantities import DAYS
 from sos.cli.repetition import one_value_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.s3.documents.lifecycle import PAUSED_HEADER, parse_lifecycle, render_lifecycle
-from sos.s3.protocol.xml import document, element
+from sos.s3.documents.lifecycle import parse_lifecycle
+from sos.shared.lifecycle_document import PAUSED_HEADER, render_lifecycle
+from sos.shared.lifecycle_rule import LifecycleRule
+from sos.shared.xml_text import document, element
 from sos.tools.transfer.s3_replies import S3Refused
 
 _VERSIONING: Final = "VersioningConfiguration"

@@ -18,7 +18,6 @@ from sos.base.names.prefix_advice import prefix_advice
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
-from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.cli.buckets import losses
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
 from sos.cli.buckets.snapshot_api import SnapshotApi, command_line, connect, describe_task
@@ -32,6 +31,7 @@ from sos.cli.target.flags import endpoint_options
 from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
+from sos.shared.differences import ProtectionDifference
 from sos.tools.transfer.s3_replies import S3Refused
 
 

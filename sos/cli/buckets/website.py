@@ -15,7 +15,7 @@ from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import fail
 from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE, columns, read_text
-from sos.s3.protocol.xml import document, escape
+from sos.shared.xml_text import document, escape
 from sos.tools.transfer.s3_replies import S3Refused
 
 _ROOT: Final = "WebsiteConfiguration"

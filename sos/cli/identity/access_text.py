@@ -10,7 +10,7 @@ from sos.admin.messages import JsonObject
 from sos.cli.identity.client import names, policy_lines
 from sos.cli.rights import rights_text
 from sos.cli.text import columns
-from sos.iam.results import ALL_BUCKETS, AccessChange, BucketGrant
+from sos.shared.iam_results import ALL_BUCKETS, AccessChange, BucketGrant
 
 
 def change_lines(change: AccessChange, rights: JsonObject | None) -> list[str]:

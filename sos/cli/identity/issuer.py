@@ -13,7 +13,6 @@ from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.identities import CHECK_ISSUER, IssuerQuestion
 from sos.base.text.text_input import trim
-from sos.catalog.schema.security.identities import issuer_url
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
@@ -22,9 +21,8 @@ from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
 from sos.host.filesystem.user_files import clean_pem
-from sos.iam.oidc.issuers import parse_keys
-from sos.iam.oidc.tokens import TOKEN_CHARS_MAX
-from sos.iam.results import MappingEffect, NewProvider, Options, Provider
+from sos.shared.iam_results import MappingEffect, NewProvider, Options, Provider
+from sos.shared.oidc import TOKEN_CHARS_MAX, issuer_url, parse_keys
 
 _SECRET_VARIABLE: Final = "SOS_OIDC_CLIENT_SECRET"  # noqa: S105 - a name
 

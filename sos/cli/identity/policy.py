@@ -24,8 +24,8 @@ from sos.cli.identity.shared_commands import GROUP, ROLE, USER
 from sos.cli.options import TRIMMED
 from sos.cli.text import TEXT_FILE, columns
 from sos.cli.verbs import Verbs
-from sos.iam.results import Holder, Policy, Version
-from sos.iam.shapes import named
+from sos.shared.iam_results import Holder, Policy, Version
+from sos.shared.iam_shapes import named
 
 
 @click.group(cls=Verbs)

@@ -29,8 +29,8 @@ from sos.cli.quantities import DURATION_S
 from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE
 from sos.cli.verbs import Verbs
-from sos.iam.results import Identity
-from sos.iam.shapes import named
+from sos.shared.iam_results import Identity
+from sos.shared.iam_shapes import named
 
 
 def _check_max_session(_: click.Context, __: click.Parameter, seconds: int | None) -> int | None:

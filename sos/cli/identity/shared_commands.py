@@ -34,8 +34,8 @@ from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.repetition import one_value_option
 from sos.cli.rights import list_rights, rights_text
 from sos.cli.text import TEXT_FILE, columns
-from sos.iam.results import AccessChange, Description, Identity
-from sos.iam.shapes import named
+from sos.shared.iam_results import AccessChange, Description, Identity
+from sos.shared.iam_shapes import named
 
 
 @dataclass(frozen=True, slots=True)

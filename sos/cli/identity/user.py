@@ -37,7 +37,7 @@ from sos.cli.rights import fetch_rights, rights_text
 from sos.cli.security.key import ONE_LEVEL_PER_KEY, import_options, print_pair, sealed_import
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.iam.results import AccessKey
+from sos.shared.iam_results import AccessKey
 
 
 @click.group(cls=Verbs)

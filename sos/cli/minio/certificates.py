@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.limits import KIB
-from sos.cli.minio.variables import Variables
+from sos.cli.minio_variables import Variables
 
 # Compose files mount certificates in root's home, because MinIO's image runs as root.
 _DEFAULTS: Final = ("~/.minio/certs", "/root/.minio/certs")

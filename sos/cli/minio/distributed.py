@@ -14,7 +14,7 @@ from typing import Final
 from sos.base.errors import ConfigProblems
 from sos.cli.minio.host_urls import S3_PORT_DEFAULT, drives_by_host
 from sos.cli.minio.translation import ServerFlags, translate
-from sos.cli.minio.variables import Variables
+from sos.cli.minio_variables import Variables
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.blob_dirs import home_directory
 from sos.config.drive_paths import STORE_NAME

@@ -11,9 +11,9 @@ from sos.admin.operations.webhooks import NewWebhook
 from sos.base.text.text_input import split_list
 from sos.catalog.schema.feed.webhooks import minio_webhook_name
 from sos.cli.minio.resources import encoded_url
-from sos.cli.minio.variables import Variables
+from sos.cli.minio_variables import Variables
+from sos.config.minio_settings import ADDRESS_KEYS, Target, is_unset, parse_switch
 from sos.config.model import DeclaredWebhook
-from sos.minio.settings import ADDRESS_KEYS, Target, is_unset, parse_switch
 from sos.net.queue_libraries import brokers_without_library, describe_missing
 from sos.net.queue_urls import (
     Broker,

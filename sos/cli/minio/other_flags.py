@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import click
 
-from sos.cli.minio.variables import Variables
+from sos.cli.minio_variables import Variables
 
 _SWITCHES: Final = ("compat", "no-compat", "log-compress")
 _IGNORED: Final = (

@@ -12,7 +12,7 @@ from urllib.parse import quote
 
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.text.text_input import split_list
-from sos.cli.minio.variables import Variables
+from sos.cli.minio_variables import Variables
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.drive_paths import has_store
 from sos.config.model import DeclaredIssuer

@@ -19,8 +19,8 @@ from sos.base.errors import ConfigProblems
 from sos.cli.minio import other_flags
 from sos.cli.minio.distributed import HostList
 from sos.cli.minio.translation import ServerFlags, data_directories, translate
-from sos.cli.minio.variables import Variables
 from sos.cli.minio.volumes import SWITCHES, are_urls, make_request, named_volumes, with_options
+from sos.cli.minio_variables import Variables
 from sos.config.drive_paths import has_store
 from sos.config.model import Config, OverlookedAuthority
 from sos.host.imports import preload

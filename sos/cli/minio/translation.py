@@ -14,12 +14,12 @@ from sos.base.values import value
 from sos.cli.minio import certificates, resources
 from sos.cli.minio.addresses import listen_address, moved_defaults
 from sos.cli.minio.event_targets import declared_targets
-from sos.cli.minio.variables import Variables, master_keys, root_login
+from sos.cli.minio_variables import Variables, master_keys, root_login
 from sos.config import parsers
 from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load_draft
+from sos.config.minio_settings import REGION_VARIABLES, protection_advice
 from sos.config.model import Config, Provisioning
-from sos.minio.settings import REGION_VARIABLES, protection_advice
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}
 # How messages name the source of a translated setting.

@@ -28,18 +28,18 @@ from sos.admin.operations.mirrors import (
 )
 from sos.base.text.durations import approximate_duration
 from sos.base.timing.backoff import Backoff
-from sos.catalog.schema.buckets.differences import (
+from sos.cli.options import fail
+from sos.cli.progress import LiveLine
+from sos.cli.replies import ask, checked
+from sos.net.address import Address
+from sos.shared.differences import (
     OUTDATED_RIGHTS,
     RIGHTS_NOTE,
     Consequence,
     ProtectionDifference,
 )
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
-from sos.cli.options import fail
-from sos.cli.progress import LiveLine
-from sos.cli.replies import ask, checked
-from sos.cluster.health.mirror_types import MirrorStatus
-from sos.net.address import Address
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.status.mirror_types import MirrorStatus
 
 _T = TypeVar("_T")
 _POLL_S_MIN: Final = 0.05

@@ -34,8 +34,6 @@ from sos.base.text.durations import approximate_duration
 from sos.base.text.text_input import trim
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
-from sos.catalog.schema.buckets.differences import ProtectionDifference
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, CA_CHARS_MAX
 from sos.cli.buckets.arguments import BUCKET
 from sos.cli.confirmation import confirm
 from sos.cli.credentials import (
@@ -56,8 +54,10 @@ from sos.cli.replies import ask, checked
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
-from sos.cluster.health.mirror_types import RemoteMirror
 from sos.net.address import Address
+from sos.shared.differences import ProtectionDifference
+from sos.shared.mirrors import ALL_BUCKETS, CA_CHARS_MAX
+from sos.status.mirror_types import RemoteMirror
 
 _REFRESH_S_MAX: Final = 10
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

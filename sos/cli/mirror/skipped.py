@@ -8,9 +8,9 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.operations.mirrors import MirrorRow
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cli.options import fail, warn
-from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE, SkippedBucket
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.status.mirror_types import OTHER_ACCOUNTS_NOTE, SkippedBucket
 
 _HAS_SKIPPED: Final = "sos.mirror.has_skipped"
 _UNKNOWN: Final = {"bucket": "", "reason": "this node runs a release that does not name them"}

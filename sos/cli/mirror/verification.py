@@ -13,7 +13,7 @@ from sos.cli.mirror.client import MirrorClient, describe
 from sos.cli.progress import LiveLine
 from sos.cli.tool_runner import run_tool
 from sos.service.ingest.messages import decode
-from sos.service.mirror.messages import Comparison, Mismatch
+from sos.shared.mirrors import Comparison, Mismatch
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkRefused
 
 _RECHECKS: Final = 3

@@ -27,13 +27,13 @@ from sos.admin.operations.members import (
 from sos.base.text.durations import format_duration
 from sos.base.text.text_input import trim
 from sos.base.text.units import format_bytes
-from sos.catalog.schema.replicas.erasure import parse_scheme
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option
 from sos.cli.quantities import UP_TO_A_YEAR_S, parse_count
 from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
+from sos.shared.redundancy import parse_scheme
 
 _UNCHANGED: Final = "The cluster already had this setting, so nothing was changed."
 _DRY_RUN: Final = "This was a dry run, so nothing was changed."

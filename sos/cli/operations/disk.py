@@ -31,9 +31,9 @@ from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.cluster.health.capacity_types import DiskRow
-from sos.cluster.health.status_types import parse_status
 from sos.net.address import Address
+from sos.status.capacity_types import DiskRow
+from sos.status.status_types import parse_status
 
 _POLL_S: Final = 0.5
 _json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

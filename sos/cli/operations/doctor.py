@@ -10,19 +10,19 @@ from rich.console import Console
 from sos.admin.client import AdminRefused, AdminUnreachable, Converting, WaitingForDiskSpace
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.cli.credentials import data_option, signing_profile
 from sos.cli.operations.status import fetch, tolerance_lines
 from sos.cli.options import CommandFailed, fail
 from sos.cli.replies import ask
 from sos.cli.target.directories import is_missing
 from sos.cli.target.flags import admin_option
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding, Severity, strict_note
-from sos.cluster.doctor.runbooks import Runbook
-from sos.cluster.health.mirror_types import OTHER_ACCOUNTS_NOTE
-from sos.cluster.health.status_types import ClusterStatus, parse_status
 from sos.net.address import Address
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Finding, Severity, strict_note
+from sos.status.doctor.runbooks import Runbook
+from sos.status.mirror_types import OTHER_ACCOUNTS_NOTE
+from sos.status.status_types import ClusterStatus, parse_status
 
 
 @click.command(short_help="Say what is wrong, and what to do about it.")

@@ -12,8 +12,8 @@ from sos.admin.messages import JsonObject
 from sos.base.reporting.log_text import printable
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
-from sos.cluster.health.capacity_types import BlobDisk
-from sos.cluster.health.drive_types import DriveState, DriveStatus
+from sos.status.capacity_types import BlobDisk
+from sos.status.drive_types import DriveState, DriveStatus
 
 
 def drive_table(drives: Sequence[DriveStatus]) -> Table:

@@ -50,10 +50,10 @@ from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
-from sos.cluster.health.status_types import MemberStatus, UnformedStatus, parse_status
-from sos.cluster.health.stop_check import reasons_not_to_stop
-from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.net.address import Address
+from sos.status.status_types import MemberStatus, UnformedStatus, parse_status
+from sos.status.stop_check import reasons_not_to_stop
+from sos.status.terms import ROLES_NEED_UPGRADE
 
 _POLL_INTERVAL_S: Final = 0.5
 _UNREACHABLE_S_MAX: Final = 20.0  # enough for the contacted node to restart

@@ -27,11 +27,11 @@ from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.progress import LiveLine
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
-from sos.cluster.health.drive_types import DriveState, DriveStatus
-from sos.cluster.health.retirement import Retirement, plan_retirement
-from sos.cluster.health.status_types import ClusterStatus, MemberStatus, parse_status
-from sos.cluster.health.terms import Terms
 from sos.net.address import Address
+from sos.status.drive_types import DriveState, DriveStatus
+from sos.status.retirement import Retirement, plan_retirement
+from sos.status.status_types import ClusterStatus, MemberStatus, parse_status
+from sos.status.terms import Terms
 
 _POLL_S: Final = 0.5
 _PATIENCE_S: Final = 60

@@ -27,22 +27,22 @@ from sos.cli.quantities import Timespan
 from sos.cli.target.directories import is_admin_port
 from sos.cli.target.flags import admin_option
 from sos.cli.target.resolver import current_target
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding, Severity
-from sos.cluster.doctor.runbooks import Runbook
-from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus
-from sos.cluster.health.drive_plan import growth_note
-from sos.cluster.health.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
-from sos.cluster.health.status_types import (
+from sos.net.address import Address, parse_address, reachable_address
+from sos.status.capacity_types import BlobDisk, ReplicationStatus
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Finding, Severity
+from sos.status.doctor.runbooks import Runbook
+from sos.status.drive_plan import growth_note
+from sos.status.mirror_types import MIRRORS_SHOWN_MAX, MirrorStatus
+from sos.status.status_types import (
     ClusterStatus,
     MemberStatus,
     ResyncProgress,
     UnformedStatus,
     parse_status,
 )
-from sos.cluster.health.summary import health_of
-from sos.cluster.health.tolerance import describe_disk_loss
-from sos.net.address import Address, parse_address, reachable_address
+from sos.status.summary import health_of
+from sos.status.tolerance import describe_disk_loss
 
 _HEALTH_STYLES: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
 _FINDINGS_SHOWN_MAX: Final = 5

@@ -19,8 +19,8 @@ from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import s3_settings
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.cluster.health.status_types import Pending
 from sos.net.address import Address
+from sos.status.status_types import Pending
 
 _POLL_S: Final = 0.2
 _COLUMNS: Final = ("id", "kind", "bucket", "target", "state")

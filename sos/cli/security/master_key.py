@@ -22,7 +22,7 @@ from sos.cli.progress import LiveLine
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
-from sos.cluster.health.status_types import ClusterStatus, MasterKeyStatus, parse_status
+from sos.status.status_types import ClusterStatus, MasterKeyStatus, parse_status
 
 _POLL_S: Final = 0.2
 _UNREACHABLE_S_MAX: Final = 30.0  # This allows for a restart of the node.

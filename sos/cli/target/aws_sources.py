@@ -27,9 +27,9 @@ from sos.cli.target.sources import (
     get_anonymously,
     unverifying_context,
 )
-from sos.service.cluster_names import name_in_host_id
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import Buckets
+from sos.shared.cluster_names import name_in_host_id
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, has_key_variables
 from sos.tools.transfer.s3_replies import S3Refused

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import trim
-from sos.cli.minio.variables import Variables
+from sos.cli.minio_variables import Variables
 from sos.config.addresses_file import FILE_NAME as ADDRESSES_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.drive_paths import RECORD_NAME, expand_paths, store_of

@@ -30,7 +30,7 @@ from sos.cli.target.resolver import (
 from sos.cli.target.sources import Cluster, Finding, Source
 from sos.config.root_keys_file import RootPair
 from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_address
-from sos.service.cluster_names import public_name
+from sos.shared.cluster_names import public_name
 from sos.tools.transfer.s3_client import RetryPolicy
 from sos.tools.transfer.s3_profiles import NamedEndpoint
 from sos.tools.transfer.s3_replies import S3Unreachable

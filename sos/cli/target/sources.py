@@ -32,7 +32,7 @@ from sos.admin.client import (
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.public import STATUS_PATH
 from sos.cli.target.directories import cluster_of
-from sos.service.cluster_names import public_name
+from sos.shared.cluster_names import public_name
 
 _CONNECT_S_MAX: Final = 1.0
 _BODY_BYTES_MAX: Final = 4096

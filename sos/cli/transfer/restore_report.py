@@ -14,9 +14,9 @@ from sos.base.features import LEVEL_SNAPSHOTS
 from sos.base.names.snapshot_names import history_note
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes, format_count
-from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.host.shell import join_words, with_variables
+from sos.shared.differences import ProtectionDifference
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.restore.bucket import RestoredBucket
 from sos.tools.movers.restore.missing import RestoredBlobs

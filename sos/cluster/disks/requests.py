@@ -22,12 +22,12 @@ from sos.cluster.disks.moves import DiskMoves, count_blobs
 from sos.cluster.disks.ownership import Ownership
 from sos.cluster.disks.probe import TAKEN_OVER, in_thread
 from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
-from sos.cluster.health.capacity_types import DiskRow, DrainRow
 from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.schedulers.jobs import Jobs
 from sos.config.blob_dirs import BLOB_DIRS_MAX, is_same_path
 from sos.host.storage.disk_usage import DiskState, DiskUsage, one_per_file_system
 from sos.host.storage.volumes import is_mounted
+from sos.status.capacity_types import DiskRow, DrainRow
 
 _T = TypeVar("_T")
 _ANSWER_S: Final = 8.0  # A request waits this long for a disk.

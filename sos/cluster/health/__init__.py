@@ -1,4 +1,1 @@
-"""The status document, the conclusions that are drawn from it, and disk measurements.
-
-Read ``status_types`` first: it defines the document that ``GET /status`` returns.
-"""
+"""What a node measures about itself: its disks, its master keys and its fitness to lead."""

@@ -6,8 +6,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from sos.catalog.schema.model import NodeId, Scheme
+from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.holder_sets import HolderSet
+from sos.shared.redundancy import Scheme
 
 
 class Conversion(NamedTuple):

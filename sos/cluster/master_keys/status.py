@@ -5,8 +5,8 @@ from __future__ import annotations
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.security.master_keys import MasterKeyState, with_plain_secret
-from sos.cluster.health.status_types import MasterKeyStatus, MemberKeys
 from sos.cluster.local_member import LocalMember
+from sos.status.status_types import MasterKeyStatus, MemberKeys
 
 
 def member_keys(member: LocalMember) -> list[MemberKeys]:

@@ -13,9 +13,6 @@ from sos.config.parsers import NAME_PATTERN
 from sos.net.address import ANY_HOSTS, parse_address
 
 _TEXT_CHARS_MAX: Final = 300
-ROLES_NEED_UPGRADE: Final = (
-    "roles need feature level 9: upgrade every member to sos 0.5.0 or later, and start it"
-)
 
 
 class Action(Enum):

@@ -23,7 +23,6 @@ from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.membership.own_address import OwnAddress
 from sos.cluster.membership.promotion import Absent
 from sos.cluster.peers import messages
@@ -36,6 +35,7 @@ from sos.peer.refusals import RefusalCode
 from sos.raft.node import RaftNode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
+from sos.status.status_types import LeaderTable
 
 # Handshake refusals that a retry cannot fix.
 _PERMANENT_REFUSALS: Final = frozenset(

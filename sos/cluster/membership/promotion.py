@@ -28,14 +28,14 @@ from sos.base.names.roles import Role
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.values import value
 from sos.catalog.census import Census
-from sos.catalog.schema.model import Member, NodeId, Removal, Scheme
-from sos.catalog.schema.replicas.placement import write_quorum
-from sos.cluster.health.capacity_types import MoveProgress
-from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
+from sos.catalog.schema.model import Member, NodeId, Removal
 from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.net.address import ANY_HOSTS, is_loopback, parse_address
 from sos.raft.member_list import MemberList
 from sos.raft.messages import MEMBERS_MAX
+from sos.shared.redundancy import Scheme, write_quorum
+from sos.status.capacity_types import MoveProgress
+from sos.status.terms import ROLES_NEED_UPGRADE
 
 # The leader checks a learner on every Raft tick once it is at most this many entries behind.
 _NEAR_ENTRIES: Final = 1000

@@ -21,7 +21,6 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.rebalancing import current_pass, has_passes
-from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.membership import promotion
 from sos.cluster.membership.addresses import follow, misplaced
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -36,6 +35,7 @@ from sos.cluster.schedulers.resync import MemberView, ResyncScheduler
 from sos.raft.api import Applied, ProposeOutcome
 from sos.raft.messages import encode_members
 from sos.raft.node import RaftNode
+from sos.status.capacity_types import MoveProgress
 
 # The pause between transfer attempts. Each one blocks writes for up to one election.
 _TRANSFER_INTERVAL_S: Final = 3.0

@@ -26,7 +26,6 @@ from typing import Final
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import Member, NodeId
-from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.membership.change_types import Change
 from sos.cluster.membership.promotion import (
     LeaderView,
@@ -53,6 +52,7 @@ from sos.cluster.membership.verdicts import (
 )
 from sos.cluster.time.clocks import unchecked_clocks
 from sos.raft.member_list import MemberList
+from sos.shared.redundancy import write_quorum
 
 _NEAR_ENTRIES: Final = 1000
 

@@ -12,7 +12,6 @@ from sos.base.features import LEVEL, LEVEL_TRANSACTIONS
 from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.change_types import (
-    ROLES_NEED_UPGRADE,
     Action,
     BadChange,
     Change,
@@ -28,6 +27,7 @@ from sos.net.resolver import Resolved, Resolver
 from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
 from sos.raft.transport.identity_probe import UNKNOWN_NODE
+from sos.status.terms import ROLES_NEED_UPGRADE
 
 _RESPONSE_S_MAX: Final = 5.0  # The read barrier may have to wait for an election.
 _LOOK_UP_S_MAX: Final = 3.0

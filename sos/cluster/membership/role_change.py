@@ -17,7 +17,6 @@ from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
-from sos.cluster.membership.change_types import ROLES_NEED_UPGRADE
 from sos.cluster.membership.promotion import (
     LeaderView,
     ProposeList,
@@ -28,6 +27,7 @@ from sos.cluster.membership.promotion import (
 )
 from sos.cluster.time.clocks import unchecked_clocks
 from sos.raft.member_list import MemberList
+from sos.status.terms import ROLES_NEED_UPGRADE
 
 # A node that is further behind would stall the commits that need it.
 _NEAR_ENTRIES: Final = 1000

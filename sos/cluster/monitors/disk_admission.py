@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Set
 
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.peers.state import PeerState
 from sos.cluster.schedulers.compaction import Compaction
 from sos.raft.member_list import MemberList
+from sos.shared.redundancy import write_quorum
 
 
 class DiskAdmission:

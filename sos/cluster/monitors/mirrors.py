@@ -10,11 +10,12 @@ from sos.base.reporting.log_text import printable
 from sos.base.reporting.metrics import Metrics
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS, MirrorRecord
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord
 from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
 from sos.catalog.store.views import View
-from sos.cluster.health.mirror_types import LAG_S_MAX, MirrorStatus, RemoteMirror
 from sos.cluster.monitors.remote_mirrors import by_cluster, remote_mirrors
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.status.mirror_types import LAG_S_MAX, MirrorStatus, RemoteMirror
 
 # A refresh runs on Raft's event loop, so a list of more mirrors than this is cached briefly.
 _ALWAYS_READ_MAX: Final = 100

@@ -11,15 +11,16 @@ from msgspec import structs
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
 from sos.catalog.rules.history.reads import spans_after
-from sos.catalog.schema.mirroring.mirror_leases import RENEWAL_S_MAX, MirrorLease
+from sos.catalog.schema.mirroring.mirror_leases import MirrorLease
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccessKeyId, BucketRecord
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.security.signers import shown_key
 from sos.catalog.store.views import View
-from sos.cluster.health.mirror_types import RemoteMirror
 from sos.service.catalog_access.lookups import CALLER_PREFIX, managed_key_id
 from sos.service.mirror.messages import WAIT_S_MAX
+from sos.shared.mirrors import RENEWAL_S_MAX
+from sos.status.mirror_types import RemoteMirror
 
 _OVERDUE_S: Final = RENEWAL_S_MAX + WAIT_S_MAX + 10  # A renewal can be delayed by one long poll.
 _LATE_S: Final = 3 * RENEWAL_S_MAX

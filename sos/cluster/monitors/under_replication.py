@@ -19,10 +19,10 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.resync import MemberView
 from sos.link.jobs import JobFailed
+from sos.status.capacity_types import StorageReport
 from sos.workers.replicas.census import Counted, TakeCensus
 
 # A write is acknowledged at a quorum, and its other replicas are recorded within this time.

@@ -12,8 +12,8 @@ from sos.catalog.schema.feed.webhooks import BucketDeliveries, Delivery, Webhook
 from sos.catalog.schema.tables import WEBHOOK_NAMES, WEBHOOKS
 from sos.catalog.store.changes import events_after, list_deliveries, oldest_position
 from sos.catalog.store.views import View
-from sos.cluster.health.status_types import WebhookStatus
 from sos.net.queue_urls import broker_of
+from sos.status.status_types import WebhookStatus
 
 DELIVERIES_EXAMINED_MAX: Final = 200  # The limit for each refresh, which runs on Raft's event loop.
 _PAGE_ROWS: Final = 10

@@ -24,7 +24,6 @@ from sos.catalog.schema.results import Done
 from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.tables import NODE_TLS
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.health.status_types import NodeTlsStatus
 from sos.cluster.node_tls.key_state import ClusterKey
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.peers.messages import NewClusterKey, Tls, TlsReport
@@ -32,6 +31,7 @@ from sos.cluster.peers.state import PeerState
 from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.requests.proposer import CoreProposals
 from sos.raft.node import RaftNode
+from sos.status.status_types import NodeTlsStatus
 
 
 class TlsCoordinator:

@@ -23,11 +23,11 @@ from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.reporting.trace import Batch, Poll
 from sos.base.text.validation import in_words
 from sos.catalog.schema.model import Member, NodeId
-from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.leader_transfer import DiskReport
-from sos.cluster.health.status_types import LeaderTable, to_released_document
 from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.messages import MEMBERS_MAX
+from sos.status.capacity_types import StorageReport
+from sos.status.status_types import LeaderTable, to_released_document
 
 _ADDRESS_CHARS_MAX: Final = 300
 # An error text goes into the table, which every member receives twice a second.

@@ -27,12 +27,12 @@ from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.leader_transfer import DiskReport
-from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.peers.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport, WallClock
 from sos.cluster.time.trusted_clock import RunningTime
 from sos.raft.member_list import MemberList
+from sos.status.capacity_types import StorageReport
+from sos.status.status_types import LeaderTable
 
 REPORT_S: Final = 0.5
 _FRESH_S: Final = 3.0  # An older table or report is ignored.

@@ -14,10 +14,11 @@ from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import Command, ReportHolders, blob_bodies
-from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, NodeId, Scheme
+from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drops import DropReplicas
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments
 from sos.catalog.store.views import View
+from sos.shared.redundancy import Scheme
 
 
 class _Form(NamedTuple):

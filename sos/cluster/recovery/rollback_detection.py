@@ -15,7 +15,7 @@ from typing import Final
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
-from sos.cluster.health.status_types import MemberStatus
+from sos.status.status_types import MemberStatus
 
 # How long the cluster must be able to do without this node. This spans several of the leader's
 # tables, because another member may be about to stop or may just have failed.

@@ -7,9 +7,9 @@ from functools import partial
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from sos.base.reporting.metrics import Metrics
-from sos.cluster.health.capacity_types import BlobDisk, MoveProgress, StorageReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.status import CapacitySummary, capacity_summary, leader_rows
+from sos.status.capacity_types import BlobDisk, MoveProgress, StorageReport
 
 _Samples = list[tuple[tuple[str, ...], float]]
 _Source = TypeVar("_Source")

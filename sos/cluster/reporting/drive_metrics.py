@@ -7,10 +7,10 @@ from functools import partial
 from typing import Final
 
 from sos.base.reporting.metrics import Metrics
-from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.status_types import parse_status
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.status import formed_status
+from sos.status.drive_types import DriveStatus
+from sos.status.status_types import parse_status
 
 _Column = Callable[[DriveStatus], float | None]
 _LABELS: Final = ("drive", "device", "member", "state")

@@ -12,20 +12,20 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters
-from sos.cluster.health.capacity import balance_ratios
-from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.leader_transfer import DiskReport
-from sos.cluster.health.status_types import (
-    LeaderTable,
-    MemberStatus,
-    SnapshotDownload,
-    WaitingNode,
-)
 from sos.cluster.local_member import LocalMember
 from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.cluster.reporting.replication import counted_replication
 from sos.cluster.reporting.stalls import leader_warnings
 from sos.cluster.schedulers.resync import MemberView
+from sos.status.capacity import balance_ratios
+from sos.status.capacity_types import StorageReport
+from sos.status.status_types import (
+    LeaderTable,
+    MemberStatus,
+    SnapshotDownload,
+    WaitingNode,
+)
 
 # A member within this many entries of the commit index only trails the current writes. That is
 # close enough to start a resync, but not to count as in sync.

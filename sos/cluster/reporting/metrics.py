@@ -15,7 +15,6 @@ from sos.base.concurrency import SerialTask
 from sos.base.reporting.metrics import Metrics, render
 from sos.base.reporting.status_warnings import StatusWarning
 from sos.base.timing.slowdown import Slowdown
-from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import MirrorMonitor
 from sos.cluster.monitors.webhooks import WebhookMonitor
@@ -32,6 +31,7 @@ from sos.host.filesystem import files
 from sos.link.protocol import MetricsRequest
 from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings
+from sos.status.status_types import MemberStatus
 
 _GATEWAY_S_MAX: Final = 1.0  # A slower gateway is left out of the scrape.
 _MEASURE_S_MAX: Final = 0.5  # After this time, a scrape uses the previous sizes of directories.

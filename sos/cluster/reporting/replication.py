@@ -10,10 +10,10 @@ from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.replicas.placement import write_quorum
-from sos.cluster.health.capacity_types import ReplicationStatus
-from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.local_member import LocalMember
+from sos.shared.redundancy import write_quorum
+from sos.status.capacity_types import ReplicationStatus
+from sos.status.status_types import MemberStatus
 
 
 def configured_replication(member: LocalMember) -> ReplicationStatus:

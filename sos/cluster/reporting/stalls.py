@@ -10,8 +10,8 @@ from sos.base.names.node_id import name_of
 from sos.base.reporting.log_text import printable
 from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.terms import Terms
 from sos.cluster.local_member import LocalMember
+from sos.status.terms import Terms
 
 # A single failed operation looks like a stall for two commit deadlines: it waits for one deadline,
 # and the proposer remembers the failure for another. This threshold is higher.

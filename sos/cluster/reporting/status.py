@@ -18,13 +18,25 @@ from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RETIREMENTS, WHOLE_CLUSTER
 from sos.catalog.schema.trusted_time import TOLERANCE_MS
-from sos.cluster.health.capacity import raw_space, usable_bytes
-from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
-from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.drives import with_drives
-from sos.cluster.health.shared_disks import shared_disk_warnings
-from sos.cluster.health.spares import only_working
-from sos.cluster.health.status_types import (
+from sos.cluster.local_member import LocalMember
+from sos.cluster.master_keys.status import master_key_status
+from sos.cluster.reporting.history import history_status
+from sos.cluster.reporting.member_status import member_rows, member_views, waiting_nodes
+from sos.cluster.reporting.replication import (
+    configured_replication,
+    counted_replication,
+    replication_from_rows,
+)
+from sos.cluster.reporting.stalls import leader_warnings, refused_upload_warnings
+from sos.host.storage.disk import name_exists
+from sos.status.capacity import raw_space, usable_bytes
+from sos.status.capacity_types import FailureTolerance, ReplicationStatus
+from sos.status.clock_types import ClockStatus
+from sos.status.drive_types import DriveStatus
+from sos.status.drives import with_drives
+from sos.status.shared_disks import shared_disk_warnings
+from sos.status.spares import only_working
+from sos.status.status_types import (
     BackupStatus,
     ClusterStatus,
     DigestStatus,
@@ -36,24 +48,12 @@ from sos.cluster.health.status_types import (
     to_document,
     warnings_of,
 )
-from sos.cluster.health.summary import health_of
-from sos.cluster.health.terms import Terms
-from sos.cluster.health.tolerance import (
+from sos.status.summary import health_of
+from sos.status.terms import Terms
+from sos.status.tolerance import (
     failure_tolerance,
     survives_disk_loss,
 )
-from sos.cluster.local_member import LocalMember
-from sos.cluster.master_keys.status import master_key_status
-from sos.cluster.reporting.history import history_status
-from sos.cluster.reporting.member_status import member_rows, member_views, waiting_nodes
-from sos.cluster.reporting.replication import (
-    configured_replication,
-    counted_replication,
-    replication_from_rows,
-)
-from sos.cluster.reporting.stalls import leader_warnings, refused_upload_warnings
-from sos.cluster.time.report import ClockStatus
-from sos.host.storage.disk import name_exists
 
 _PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
 

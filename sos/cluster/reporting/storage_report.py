@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import cache
 
-from sos.cluster.health.capacity_types import BlobDisk, CatalogCache, StorageReport
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config
 from sos.host.memory.memory_budget import memory_bytes
 from sos.host.resources import physical_memory_bytes
 from sos.host.storage.disk_usage import DiskUsage
+from sos.status.capacity_types import BlobDisk, CatalogCache, StorageReport
 
 
 def own_storage(member: LocalMember, config: Config) -> StorageReport:

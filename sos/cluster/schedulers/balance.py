@@ -23,11 +23,11 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy, SetNodeOut
 from sos.catalog.store.views import View
-from sos.cluster.health.capacity_types import FREE_SHARE_MIN, BlobDisk, MoveProgress, StorageReport
 from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
+from sos.status.capacity_types import FREE_SHARE_MIN, BlobDisk, MoveProgress, StorageReport
 from sos.workers.repair.messages import Backlog, Rebuild, Survey, Tally, WatchReplicas
 
 _RETRY_S: Final = 1.0

@@ -7,7 +7,7 @@ from typing import Final
 
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import NodeCapacity, PlacementPolicy
-from sos.cluster.health.capacity_types import StorageReport
+from sos.status.capacity_types import StorageReport
 
 # Each recorded change starts a rebalancing pass, and some file systems report a size that drifts.
 _TOLERATED_SHARE: Final = 0.1

@@ -11,8 +11,8 @@ from typing import Final
 
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.store.views import View
-from sos.cluster.health.status_types import Pending
 from sos.cluster.schedulers.steps import StepWork
+from sos.status.status_types import Pending
 
 
 def _indexes(view: View) -> Iterator[Pending]:

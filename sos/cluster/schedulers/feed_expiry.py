@@ -24,9 +24,9 @@ from sos.catalog.schema.results import Done, Result
 from sos.catalog.schema.trusted_time import TOLERANCE_MS
 from sos.catalog.store.changes import events_after, feeds_from
 from sos.catalog.store.views import View
-from sos.cluster.health.status_types import Pending
 from sos.cluster.schedulers.steps import StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
+from sos.status.status_types import Pending
 
 _FEEDS_LISTED_MAX: Final = 1000
 FEEDS_EXAMINED_MAX: Final = 50  # The limit for each update, which runs on Raft's event loop.

@@ -24,9 +24,9 @@ from sos.catalog.schema.snapshots.history import HistoryOwner, RepairMarks, Trim
 from sos.catalog.schema.snapshots.history_tables import TRIM_RANGES
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
-from sos.cluster.health.status_types import Pending
 from sos.cluster.schedulers.steps import StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
+from sos.status.status_types import Pending
 
 # The limit for each table in each update, which runs on Raft's event loop.
 BUCKETS_EXAMINED_MAX: Final = 100

@@ -31,12 +31,12 @@ from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
-from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.peers.messages import Compared, Comparison
 from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.transfer_rate import RecentRate
 from sos.link.jobs import JobFailed
 from sos.service.replicas.plan import Conditions
+from sos.status.status_types import ResyncProgress
 from sos.workers.repair.messages import Backlog, Counts, Lost, ResyncMember
 
 _LATE_REPLICA_S: Final = 1.0  # Late replica writes complete within this time, and need no resync.

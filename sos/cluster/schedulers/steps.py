@@ -11,8 +11,8 @@ from sos.base.values import value
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.results import Result
 from sos.catalog.store.views import View
-from sos.cluster.health.status_types import Pending
 from sos.cluster.time.trusted_clock import ClusterTime
+from sos.status.status_types import Pending
 
 
 @value()

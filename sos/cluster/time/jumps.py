@@ -19,8 +19,8 @@ from typing import Final
 
 from sos.base.values import value
 from sos.catalog.rules.trusted_time import early_dates
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.trusted_time import TOLERANCE_MS, ClockJump, TrustedTime, WrongDates
+from sos.shared.lifecycle_rule import DAY_MS
 
 WAIT_MS: Final = DAY_MS // 2
 JUMP_MS_MAX: Final = 90 * DAY_MS

@@ -11,7 +11,7 @@ from sos.catalog.schema.security.identities import IdentityKind
 from sos.iam.declaration import ROLE, USER, On, action
 from sos.iam.errors import NoSuchEntity
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name, Page, Paging, page_of
+from sos.shared.iam_shapes import Name, Page, Paging, page_of
 
 
 def _declare_empty_listing(action_name: str, kind: IdentityKind, element: str) -> None:

@@ -9,9 +9,19 @@ from sos.base.limits import KIB
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, PolicyRecord
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
-from sos.iam.results import AttachedPolicy
 from sos.iam.scope import Scope, noun
-from sos.iam.shapes import Arn, Name, NewPolicyName, Page, Paging, PolicyName, Shape, Text, named
+from sos.shared.iam_results import AttachedPolicy
+from sos.shared.iam_shapes import (
+    Arn,
+    Name,
+    NewPolicyName,
+    Page,
+    Paging,
+    PolicyName,
+    Shape,
+    Text,
+    named,
+)
 
 ATTACHED_POLICIES_MAX: Final = 20
 INLINE_POLICY_BYTES_MAX: Final = 40 * KIB  # All names and documents of one identity.

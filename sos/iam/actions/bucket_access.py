@@ -19,9 +19,9 @@ from sos.iam.bucket_grants import (
 )
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import InvalidInput, LimitExceeded, NoSuchEntity
-from sos.iam.results import ALL_BUCKETS, AccessChange, BucketGrant
 from sos.iam.scope import Scope, noun
-from sos.iam.shapes import Name
+from sos.shared.iam_results import ALL_BUCKETS, AccessChange, BucketGrant
+from sos.shared.iam_shapes import Name
 
 
 @action("Put{}Access", On.OPERATOR_ONLY, USER, GROUP, ROLE)

@@ -8,9 +8,9 @@ from typing import Final
 from sos.iam.actions.identities import add_identity, identity_result, shown_identity
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import LimitExceeded, NoSuchEntity
-from sos.iam.results import Identity
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name, NewName, Page, Paging, Path, Shape, Single
+from sos.shared.iam_results import Identity
+from sos.shared.iam_shapes import Name, NewName, Page, Paging, Path, Shape, Single
 
 GROUPS_PER_USER_MAX: Final = 20
 

@@ -13,9 +13,11 @@ from sos.iam.actors import SignedCaller
 from sos.iam.bucket_grants import stored_grants
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists
-from sos.iam.results import Description, Identity, NamedDocument
 from sos.iam.scope import Scope, noun
-from sos.iam.shapes import (
+from sos.iam.tags import shown_tags, with_tags, without_tags
+from sos.s3.access.policy.binding import shown_policy
+from sos.shared.iam_results import Description, Identity, NamedDocument
+from sos.shared.iam_shapes import (
     Name,
     NewName,
     Page,
@@ -29,12 +31,8 @@ from sos.iam.shapes import (
     date_of,
     named,
     page_of,
-    shown_tags,
     single,
-    with_tags,
-    without_tags,
 )
-from sos.s3.access.policy.binding import shown_policy
 
 _ID_PREFIXES: Final = {USER: "AIDA", GROUP: "AGPA", ROLE: "AROA"}
 

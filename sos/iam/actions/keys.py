@@ -16,12 +16,12 @@ from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
-from sos.iam.results import AccessKey
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name, Page, Paging, Single, Text, date_of, single
 from sos.s3.access.policy.model import Effect
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.stored_principals import as_user
+from sos.shared.iam_results import AccessKey
+from sos.shared.iam_shapes import Name, Page, Paging, Single, Text, date_of, single
 
 KEYS_PER_USER_MAX: Final = 100
 _LIFETIME_MS_MAX: Final = 100 * 365 * 86400 * 1000

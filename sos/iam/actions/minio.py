@@ -25,9 +25,9 @@ from sos.iam.actions import attachments, groups, identities, keys, policies
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, NoSuchEntity
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
-from sos.iam.shapes import Name, PolicyName, Text
 from sos.s3.access.policy.parser import load_policy_json
 from sos.s3.access.policy.text import in_minio_dialect
+from sos.shared.iam_shapes import Name, PolicyName, Text
 
 
 def _allowing(actions: list[str], *without_resource: str) -> str:

@@ -16,8 +16,8 @@ from sos.iam.actions import groups, identities, keys, minio
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
-from sos.iam.shapes import Name, PolicyName, Shape, Text
 from sos.s3.access.policy.text import in_minio_dialect, is_same_policy
+from sos.shared.iam_shapes import Name, PolicyName, Shape, Text
 
 
 class Imported(Shape, frozen=True):

@@ -14,9 +14,11 @@ from sos.catalog.schema.security.identities import (
 from sos.catalog.schema.security.identity_tables import folded
 from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
-from sos.iam.results import Holder, Policy, Version
 from sos.iam.scope import BUILTIN_RECORDS, Scope, noun
-from sos.iam.shapes import (
+from sos.iam.tags import shown_tags, with_tags, without_tags
+from sos.s3.access.sign_on_groups import people_with_policy
+from sos.shared.iam_results import Holder, Policy, Version
+from sos.shared.iam_shapes import (
     Arn,
     NewPolicyName,
     Page,
@@ -33,12 +35,8 @@ from sos.iam.shapes import (
     date_of,
     named,
     page_of,
-    shown_tags,
     single,
-    with_tags,
-    without_tags,
 )
-from sos.s3.access.sign_on_groups import people_with_policy
 
 VERSIONS_MAX: Final = 5
 _Usage = Literal["PermissionsPolicy", "PermissionsBoundary"]

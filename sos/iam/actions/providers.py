@@ -10,14 +10,16 @@ from msgspec import Meta
 from sos.base.features import LEVEL_TEAMS
 from sos.base.limits import KIB
 from sos.base.text.validation import text_form
-from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings, issuer_url
+from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings
 from sos.iam.declaration import On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.former_grants import record_former_grants
 from sos.iam.oidc.issuers import Issuer, check_issuer
-from sos.iam.results import Grant, MappingEffect, NewProvider, Options, Provider, SignIn
 from sos.iam.scope import Scope
-from sos.iam.shapes import (
+from sos.iam.tags import shown_tags, with_tags, without_tags
+from sos.s3.access.sign_on_groups import POLICIES_MAX, describe_rights, policies_for, policy_names
+from sos.shared.iam_results import Grant, MappingEffect, NewProvider, Options, Provider, SignIn
+from sos.shared.iam_shapes import (
     Arn,
     Page,
     Paging,
@@ -28,12 +30,9 @@ from sos.iam.shapes import (
     Text,
     Word,
     date_of,
-    shown_tags,
     single,
-    with_tags,
-    without_tags,
 )
-from sos.s3.access.sign_on_groups import POLICIES_MAX, describe_rights, policies_for, policy_names
+from sos.shared.oidc import issuer_url
 
 PROVIDERS_MAX: Final = 100
 AUDIENCES_MAX: Final = 100

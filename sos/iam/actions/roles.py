@@ -9,13 +9,13 @@ from msgspec import Meta
 
 from sos.iam.actions.identities import add_identity, identity_result
 from sos.iam.declaration import ROLE, On, action
-from sos.iam.results import Identity
 from sos.iam.scope import Scope, policy_errors
-from sos.iam.shapes import Name, NewName, Path, Single, Tags, Text
 from sos.s3.access.policy.binding import bind_trust_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
+from sos.shared.iam_results import Identity
+from sos.shared.iam_shapes import Name, NewName, Path, Single, Tags, Text
 
 _SessionSeconds = Annotated[int, Meta(ge=3600, le=12 * 3600)]
 

@@ -12,8 +12,8 @@ from sos.catalog.schema.security.identities import SessionEnding, TokenSeal
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import LimitExceeded
 from sos.iam.scope import Scope
-from sos.iam.shapes import Arn, Name
 from sos.iam.sts.messages import SESSION_S_MAX
+from sos.shared.iam_shapes import Arn, Name
 
 SEALS_MAX: Final = 16
 ENDINGS_MAX: Final = 500

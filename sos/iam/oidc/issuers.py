@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 from urllib.parse import urlsplit
 
 import msgspec
@@ -18,11 +18,11 @@ from sos.base.errors import SosError
 from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
-from sos.catalog.schema.security.identities import DISCOVERY_PATH, ProviderRecord
+from sos.catalog.schema.security.identities import ProviderRecord
 from sos.net.trust import context_trusting
+from sos.shared.oidc import DISCOVERY_PATH, KEYS_MAX, Jwk, KeySet, parse_keys
 
 Document = TypeVar("Document")
-Jwk = dict[str, Any]
 
 FRESH_S: Final = 300.0  # A key that its issuer has withdrawn is accepted for at most this long.
 STALE_S_MAX: Final = 24 * 3600.0  # While an issuer is down, its last keys are used for this long.
@@ -30,7 +30,6 @@ OUTAGE_S: Final = 60.0  # After a failed fetch, the issuer counts as down for th
 # Anyone can send a token that names an unknown key, so a token bucket limits the fetches.
 FETCH_BURST: Final = 3
 FETCH_INTERVAL_S: Final = 10.0
-KEYS_MAX: Final = 100
 _GOOGLE: Final = "accounts.google.com"  # Google documents this `iss` beside the one with a scheme.
 CHOOSE_A_KEY: Final = "At the issuer, choose an RSA or EC signing key for this client."
 
@@ -75,10 +74,6 @@ class Discovery(msgspec.Struct, frozen=True):
     scopes_supported: tuple[str, ...] | None = None
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
     authorization_response_iss_parameter_supported: bool = False
-
-
-class _KeySet(msgspec.Struct, frozen=True):
-    keys: list[Jwk] | None = None
 
 
 class _Failure(msgspec.Struct, frozen=True):
@@ -161,20 +156,6 @@ class Issuers:
             entry.fetching = None
 
 
-def parse_keys(text: str) -> list[Jwk]:
-    """Return the public keys in a JWK set (RFC 7517, section 5). Raises: ValueError."""
-    try:
-        keys = msgspec.json.decode(text, type=_KeySet).keys or []
-    except (msgspec.MsgspecError, UnicodeError, RecursionError):
-        keys = []
-    if any("d" in key or "k" in key for key in keys):
-        raise ValueError("The key set contains a secret key. Give only public keys.")
-    are_keys = all("kty" in key and ("n" in key or "x" in key) for key in keys)
-    if not are_keys or not 0 < len(keys) <= KEYS_MAX:
-        raise ValueError(f'Expected a JWK set, {{"keys": [...]}}, of 1 to {KEYS_MAX} public keys.')
-    return keys
-
-
 def check_issuer(issuer: Issuer) -> None:
     """Check an issuer before it is registered, without contacting it. Raises: ValueError."""
     urls = (issuer.url, issuer.internal_url or issuer.url)
@@ -241,7 +222,7 @@ async def request(
         cause = f"HTTP {status}, {msgspec.json.decode(body, type=_Failure).error!r:.100}"
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
         cause = f"the response is not valid: {error}" if status == 200 else f"HTTP {status}"
-    if status in (401, 403) and kind in (Discovery, _KeySet):
+    if status in (401, 403) and kind in (Discovery, KeySet):
         cause += ". If the issuer requires a login, register its keys with --keys-file"
     raise IssuerUnavailable(f"{failed}: {cause}.")
 
@@ -277,7 +258,7 @@ async def fetch_keys(issuer: Issuer, discovery: Discovery) -> list[Jwk]:
     """Return the registered keys, or else the published ones. Raises: IssuerUnavailable."""
     if issuer.keys:
         return parse_keys(issuer.keys)
-    keys = (await request(issuer, discovery.jwks_uri, _KeySet)).keys
+    keys = (await request(issuer, discovery.jwks_uri, KeySet)).keys
     if keys is None:  # An empty list is no outage: it withdraws the cached keys.
         raise IssuerUnavailable(f"The issuer {issuer.url} publishes no keys. {CHOOSE_A_KEY}")
     if len(keys) > KEYS_MAX:

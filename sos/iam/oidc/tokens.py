@@ -13,9 +13,9 @@ import msgspec
 
 from sos.base.errors import SosError
 from sos.base.timing.clock import Clock
-from sos.iam.oidc.issuers import CHOOSE_A_KEY, Document, Issuer, Issuers, Jwk, parse_keys
+from sos.iam.oidc.issuers import CHOOSE_A_KEY, Document, Issuer, Issuers
+from sos.shared.oidc import TOKEN_CHARS_MAX, Jwk, parse_keys
 
-TOKEN_CHARS_MAX: Final = 20_000  # as in AssumeRoleWithWebIdentity
 CLOCK_SKEW_S_MAX: Final = 60  # by which an issuer's clock may be ahead
 # With a symmetric algorithm, anyone could sign with the key that the issuer publishes.
 ALGORITHMS: Final = (

@@ -17,7 +17,7 @@ from msgspec import inspect
 
 from sos.base.text.validation import readable
 from sos.iam.errors import ValidationError, excerpt
-from sos.s3.protocol.xml import escape
+from sos.shared.xml_text import escape
 
 T = TypeVar("T")
 

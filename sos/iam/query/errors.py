@@ -6,7 +6,7 @@ from typing import Final
 
 from sos.s3.errors import S3Error
 from sos.s3.exchange import Response
-from sos.s3.protocol.xml import element
+from sos.shared.xml_text import element
 
 TEXT_XML: Final = ("Content-Type", "text/xml")
 _MESSAGE_CHARS_MAX: Final = 2000

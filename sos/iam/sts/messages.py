@@ -10,8 +10,8 @@ from typing import Annotated, Final
 from msgspec import Meta, Struct
 
 from sos.base.text.validation import text_form
-from sos.iam.shapes import NAME_CHARACTERS
 from sos.s3.errors import S3Error
+from sos.shared.iam_shapes import NAME_CHARACTERS
 
 SESSION_S_MIN: Final = 900
 SESSION_S_MAX: Final = 7 * 24 * 3600

@@ -12,11 +12,11 @@ from sos.iam.query.api import NO_BUCKET, Call
 from sos.iam.query.errors import ActionNotImplemented
 from sos.s3.access.policy.context import SIGNED, context_of_request
 from sos.s3.auth.payload_hash import BUFFERED_BYTES_MAX, read_small_body, with_payload_hash
-from sos.s3.auth.sigv4 import ALGORITHM
 from sos.s3.errors import AccessDenied, InvalidRequest
 from sos.s3.exchange import Response
 from sos.s3.routing.addressing import host_bucket
 from sos.s3.routing.target import UNSUPPORTED
+from sos.shared.signing_keys import ALGORITHM
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,11 +11,11 @@ from sos.catalog.schema.security.identities import IdentityRecord
 from sos.iam.actions import minio
 from sos.iam.declaration import GROUP, USER
 from sos.iam.scope import Scope, noun
-from sos.iam.shapes import PolicyName, date_of
 from sos.minio.admin import errors
 from sos.minio.admin.routes import route
 from sos.minio.admin.users import identity, policy_names
 from sos.s3.access.policy.minio import DIALECT_FIELD
+from sos.shared.iam_shapes import PolicyName, date_of
 
 
 def shown_document(stored: str) -> dict[str, Any]:

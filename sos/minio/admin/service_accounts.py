@@ -17,12 +17,12 @@ from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.actions import keys, minio
 from sos.iam.declaration import USER
 from sos.iam.scope import Scope
-from sos.iam.shapes import Text, date_of
 from sos.minio.admin import errors
 from sos.minio.admin.policies import shown_document
 from sos.minio.admin.routes import own_name, require, root_name, route, signed
 from sos.minio.admin.users import identity
 from sos.s3.errors import AccessDenied
+from sos.shared.iam_shapes import Text, date_of
 
 _Status = Literal["on", "enabled", "off", "disabled"]
 _ACTIVE: Final = ("on", "enabled")

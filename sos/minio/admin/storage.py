@@ -10,13 +10,13 @@ from sos import __version__
 from sos.catalog.schema.commands import SetBucketQuota
 from sos.catalog.schema.model import BucketRecord, Quota
 from sos.iam.scope import Scope
-from sos.iam.shapes import date_of
 from sos.link.protocol import NodeState
 from sos.minio.admin.errors import XMinioAdminInvalidArgument
 from sos.minio.admin.routes import route, signed
 from sos.s3.access.administration import bucket_denial
 from sos.s3.access.rules_cache import read_rules
 from sos.s3.errors import AccessDenied, NoSuchBucket
+from sos.shared.iam_shapes import date_of
 
 _Bytes = Annotated[int, Meta(ge=0, le=2**62)]
 _BucketName = Annotated[str, Meta(max_length=63)]

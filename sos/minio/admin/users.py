@@ -9,9 +9,9 @@ from sos.iam.actions import groups, identities, minio
 from sos.iam.actions.keys import Secret
 from sos.iam.declaration import GROUP, USER
 from sos.iam.scope import Scope
-from sos.iam.shapes import Name
 from sos.minio.admin import errors
 from sos.minio.admin.routes import own_name, require, route, signed
+from sos.shared.iam_shapes import Name
 
 _Status = Literal["enabled", "disabled"]
 

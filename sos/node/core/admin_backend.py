@@ -27,8 +27,6 @@ from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import DataDirectory, Empty
 from sos.cluster.disks.requests import NodeDisks
-from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.stop_check import NOT_SERVING
 from sos.cluster.local_member import LocalMember
 from sos.cluster.may_stop import StopChecks
 from sos.cluster.recovery import rebuild
@@ -45,6 +43,8 @@ from sos.peer.refusals import RefusalCode
 from sos.raft.transport.interface import LinkStatus
 from sos.raft.transport.node_transport import NodeTransport
 from sos.service.catalog_access.dating_clock import DatingClock
+from sos.status.drive_types import DriveStatus
+from sos.status.stop_check import NOT_SERVING
 
 if TYPE_CHECKING:
     from sos.admin.stores.identities import Identities

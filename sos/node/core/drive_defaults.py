@@ -12,8 +12,8 @@ from sos.base import failpoints
 from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.catalog.rules.placement import placement_policy
-from sos.cluster.health.drive_plan import REPLICAS, default_scheme
 from sos.cluster.local_member import LocalMember
+from sos.status.drive_plan import REPLICAS, default_scheme
 
 _RETRY_S: Final = 0.5
 

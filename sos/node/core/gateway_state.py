@@ -10,10 +10,11 @@ from sos.base.errors import Corruption
 from sos.base.reporting.telemetry import log
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.replicas.placement import PlacementPolicy, write_quorum
+from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.cluster.local_member import LocalMember
 from sos.config.model import DOMAIN_FLAG
 from sos.link.protocol import MemberState, NodeState
+from sos.shared.redundancy import write_quorum
 
 # An old catalog generation is kept this long. Gateways switch when they open their next view.
 _OLD_GENERATION_S: Final = 30.0

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.status_types import LeaderTable
 from sos.cluster.local_member import LocalMember
 from sos.cluster.peers.state import REPORT_S
+from sos.status.status_types import LeaderTable
 
 _SETTLE_S: Final = 3.0  # The work that follows a change can take several rounds.
 # Every fourth round is full, because peers ignore a report after 3 s. Such a round also starts the

@@ -15,7 +15,6 @@ from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
 from sos.catalog.schema.trusted_time import RecordTime
 from sos.catalog.store.views import View
 from sos.cluster.health.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
-from sos.cluster.health.status_types import LeaderTable, Pending
 from sos.cluster.local_member import LocalMember
 from sos.cluster.peers import messages
 from sos.cluster.reporting.member_status import leader_table, member_views, reporting_members
@@ -32,6 +31,7 @@ from sos.config.model import Config
 from sos.node.gateway_wiring.leader_jobs import LEADER_JOBS
 from sos.raft.epochs import count_of
 from sos.raft.messages import encode_members
+from sos.status.status_types import LeaderTable, Pending
 
 
 class LeaderTasks:

@@ -16,7 +16,6 @@ from sos.base.reporting.level_notice import last_release_lost
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
-from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.local_member import LocalMember
 from sos.cluster.peers import messages
@@ -32,6 +31,7 @@ from sos.node.core.leader_tasks import LeaderTasks
 from sos.node.core.listed_hosts import HostAdmission
 from sos.node.core.member_list_watcher import MemberListWatcher
 from sos.node.core.watchdogs import GatewayWatchdog
+from sos.status.capacity_types import StorageReport
 
 _HOUSEKEEPING_S: Final = 1.0
 

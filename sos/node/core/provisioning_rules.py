@@ -17,7 +17,7 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.reporting.level_notice import last_release_lost
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WebhookTarget
+from sos.catalog.schema.feed.webhooks import WebhookTarget
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, FormationRecord
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.tables import WEBHOOKS
@@ -33,6 +33,7 @@ from sos.s3.access.exposure import ObjectAcls, exposure_of
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.public_read import public_access
 from sos.s3.access.rules_cache import read_rules
+from sos.shared.events import SECRET_PREFIX
 
 ISSUERS_IGNORED: Final = (
     "MINIO_IDENTITY_OPENID_* is ignored, because it would let the issuer's people into an existing "

@@ -25,7 +25,6 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.health.disk_space import DiskSpaceMonitor
-from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.local_master_keys import LocalMasterKeys
 from sos.cluster.inbox import Inbox
 from sos.cluster.inventory.state import InventoryState
@@ -102,6 +101,7 @@ from sos.raft.member_list import MemberList
 from sos.raft.messages import decode_members
 from sos.raft.node import RaftNode
 from sos.raft.transport.node_transport import NodeTransport
+from sos.status.drive_types import DriveStatus
 
 # Raft gathers entries for this long before it applies them in one catalog transaction. A
 # transaction has a fixed cost of about 0.9 ms of CPU, mostly in the kernel, so larger batches are

@@ -5,7 +5,7 @@ runs their nodes. ``returning`` handles a drive that comes back after it was rep
 ``growth`` turns a single node into a first drive. ``health`` decides which nodes accept clients,
 and ``sos.net.connection_guard`` frees the clients of a hung node. See docs/operating/drives.md.
 
-- Paths: ``sos.config.drive_paths``. Redundancy: ``sos.cluster.health.drive_plan``.
-- Reports: ``sos.cluster.health.drives`` and ``sos.cli.operations.drive_table``.
+- Paths: ``sos.config.drive_paths``. Redundancy: ``sos.status.drive_plan``.
+- Reports: ``sos.status.drives`` and ``sos.cli.operations.drive_table``.
 - Stopped drives: ``sos.cli.offline.drives`` and ``sos.tools.movers.restore.drives``.
 """

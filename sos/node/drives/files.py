@@ -28,7 +28,6 @@ from sos.cluster.bootstrap.identity import (
     is_unfinished_restore,
 )
 from sos.cluster.bootstrap.identity_file import parse_identity
-from sos.cluster.health.drive_types import DriveState
 from sos.cluster.node_tls import key_file
 from sos.cluster.time.stop_record import STOP_RECORD_NAME
 from sos.config import addresses_file
@@ -43,6 +42,7 @@ from sos.host.storage.disk import SystemDisk
 from sos.host.storage.volumes import Volume, existing_parent, missing_mount, volume_of
 from sos.node.drives.layout import CONFIRMATION_NAME, Finding, Layout, Mount, Record
 from sos.raft.transport.boot_numbers import BOOTS_NAME
+from sos.status.drive_types import DriveState
 
 _ANSWER_S_MAX: Final = 120.0  # A dying drive that still answers must not hold up the others.
 _POLL_S: Final = 0.01

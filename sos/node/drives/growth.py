@@ -18,7 +18,6 @@ from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.bootstrap.identity import DataDirectory, lock_stopped
 from sos.cluster.disks.enrolment import check_new_flags, load_record
-from sos.cluster.health.drive_plan import REPLICAS, default_scheme
 from sos.cluster.health.local_master_keys import LocalMasterKeys
 from sos.cluster.recovery.force_recover import listed_members, open_probed_catalog
 from sos.config.master_key import MasterKeys
@@ -31,6 +30,7 @@ from sos.node.core.startup import check_formed_settings
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Layout, Record
 from sos.node.drives.settings import drive_addresses
+from sos.status.drive_plan import REPLICAS, default_scheme
 
 
 def grow(config: Config, layout: Layout) -> None:

@@ -23,11 +23,11 @@ import msgspec
 from sos.base.disk_health import DRIVE_JOB_S_MAX, DRIVE_LAG_S_MAX, common_wait_s, deadline_factor
 from sos.base.errors import Unavailable
 from sos.base.timing.ticks import until_tick_s
-from sos.cluster.health.drive_types import DriveStatus
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
 from sos.host.filesystem.files import pread, pwrite
 from sos.host.storage.atomic_file import decode_document, encode_document
 from sos.net.connection_guard import ConnectionGuard
+from sos.status.drive_types import DriveStatus
 
 if TYPE_CHECKING:
     from sos.link import CoreLink

@@ -12,10 +12,10 @@ from typing import Final
 from sos.base.errors import ConfigProblems
 from sos.base.values import value
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.cluster.health.drive_types import DriveState
-from sos.cluster.health.shared_disks import describe_sharing
 from sos.config.drive_paths import DRIVES_MAX, STORE_NAME, given_path
 from sos.host.storage.volumes import Volume
+from sos.status.drive_types import DriveState
+from sos.status.shared_disks import describe_sharing
 
 CONFIRMATION_NAME: Final = "use-this-drive"
 

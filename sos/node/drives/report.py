@@ -11,9 +11,9 @@ from sos.base.disk_health import DRIVE_LAG_S_MAX, DRIVE_UNRESPONSIVE_S, spin_up_
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED
 from sos.base.reporting.telemetry import log
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.node.drives.health import STEADY_TICK_S, DriveHealth
 from sos.node.drives.layout import Finding, Layout, UnusableDrive
+from sos.status.drive_types import DriveState, DriveStatus
 
 _START_S_MAX: Final = 60.0  # After this long without progress, a node no longer counts as starting.
 _BY_EXIT_CODE: Final = {

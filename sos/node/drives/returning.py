@@ -24,10 +24,10 @@ from sos.catalog.store.environment import Environment, LmdbError, begin, open_fo
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, lock_stopped, read_identity
-from sos.cluster.health.drive_types import DriveState
 from sos.config.drive_paths import DRIVES_MAX, given_path
 from sos.host.storage.disk import SystemDisk
 from sos.node.drives.layout import Layout, UnusableDrive
+from sos.status.drive_types import DriveState
 
 
 @value()

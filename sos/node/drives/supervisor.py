@@ -20,8 +20,6 @@ from sos.base.reporting.priorities import write_error
 from sos.base.reporting.telemetry import log, make_lossy
 from sos.base.timing.backoff import Backoff
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.cluster.health.drive_plan import voter_count
-from sos.cluster.health.drive_types import DriveState
 from sos.config.drive_paths import create_inner_store
 from sos.config.model import Config
 from sos.host.memory.memory_file import new_memory_file
@@ -50,6 +48,8 @@ from sos.node.startup.launcher import PORT_FLAGS, SharedPorts, preload_processes
 from sos.node.supervision.loop import SupervisorLoop
 from sos.node.supervision.stop_deadline import stop_deadline
 from sos.node.supervisor import preload_node_tls, serve
+from sos.status.drive_plan import voter_count
+from sos.status.drive_types import DriveState
 
 assert sys.platform == "linux"
 

@@ -25,11 +25,11 @@ from sos.s3.protocol.checksums import new_hasher
 from sos.s3.settings import S3Settings
 from sos.s3.website.handlers import WebsiteHandlers
 from sos.s3.website.port import WebsitePort
-from sos.service.cluster_names import host_id_prefix
 from sos.service.erasure.on_arrival import ArrivalEncoder
 from sos.service.erasure.streaming import StreamingEncoder
 from sos.service.objects.server_side_copy import Copier
 from sos.service.services import Services
+from sos.shared.cluster_names import host_id_prefix
 
 if TYPE_CHECKING:
     from sos.minio.admin.metrics_tokens import MetricsTokens

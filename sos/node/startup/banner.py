@@ -13,7 +13,6 @@ from typing import Final
 from sos import __version__
 from sos.base.crypto.cipher import certificate_hosts, is_self_signed
 from sos.base.reporting.log_text import printable
-from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.config import root_keys_file
 from sos.config.https_files import HttpsFiles, generated_ca
 from sos.config.model import Config
@@ -21,6 +20,7 @@ from sos.config.root_keys_file import ACCESS_VARIABLE, SECRET_VARIABLE, RootPair
 from sos.host.filesystem.user_files import clean_pem, read_file
 from sos.host.shell import CAN_SOURCE, export_command, export_from_file, export_path, shell_path
 from sos.net.address import ANY_HOSTS, Address, is_loopback, local_address
+from sos.status.drive_types import DriveState, DriveStatus
 
 _OWN_KEYS_LINE: Final = "  # Also export your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY."
 

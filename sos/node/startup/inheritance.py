@@ -20,7 +20,6 @@ import msgspec
 
 from sos.base.limits import GATEWAY_STOP_S_MAX
 from sos.base.reporting.telemetry import log
-from sos.cluster.health.drive_types import DriveStatus
 from sos.config.key_command import KEY_MEMORY_BYTES, new_key_memory
 from sos.config.model import Config
 from sos.host.filesystem.anchor import anchor_directory
@@ -34,6 +33,7 @@ from sos.link.position import PAGE_BYTES, Page, new_page
 from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import PrivateAddress, descriptor_path
 from sos.node.drives.health import DriveHealth
+from sos.status.drive_types import DriveStatus
 
 T = TypeVar("T")
 

@@ -23,15 +23,8 @@ from sos.s3.errors import (
     MalformedXML,
     MethodNotAllowed,
 )
-from sos.s3.protocol.xml import (
-    XmlNode,
-    child_texts,
-    document,
-    element,
-    local_name,
-    parse_document,
-    render_owner,
-)
+from sos.s3.protocol.xml import XmlNode, child_texts, local_name, parse_document, render_owner
+from sos.shared.xml_text import document, element
 
 PRIVATE: Final = "private"
 _SCHEMA_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance"

@@ -11,7 +11,8 @@ from enum import Enum
 from typing import Final, NamedTuple
 
 from sos.s3.errors import AccessControlListNotSupported, AccessDenied
-from sos.s3.protocol.xml import child_texts, document, element, parse_document
+from sos.s3.protocol.xml import child_texts, parse_document
+from sos.shared.xml_text import document, element
 
 REMOVED: Final = b""
 

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 
-from sos.catalog.schema.buckets.differences import describe_readable
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import NOBODY, AccountId, BucketSetting, ObjectRecord
 from sos.catalog.schema.security.signers import NO_KEY
@@ -25,6 +24,7 @@ from sos.s3.access.rights import RightsSummary
 from sos.s3.access.rules_cache import rules_in
 from sos.s3.auth.caller import unlimited_key
 from sos.s3.routing.declaration import KeyScope
+from sos.shared.differences import describe_readable
 
 _ANONYMOUS: Final = principal_of(NOBODY, "")
 # No policy or ACL names this account. Its condition keys are unknown, so it stands for any account.

@@ -21,12 +21,12 @@ from sos.s3.auth.sigv4 import (
     EVERY_REGION,
     Anonymous,
     Claim,
-    SigningKeys,
     as_anonymous,
     parse_authorization,
     verify,
 )
 from sos.s3.errors import AccessDenied, InvalidAccessKeyId, InvalidToken, S3Error
+from sos.shared.signing_keys import SigningKeys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container

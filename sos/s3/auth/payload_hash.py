@@ -11,10 +11,10 @@ import hashlib
 from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import KIB
-from sos.s3.auth.sigv4 import ALGORITHM
 from sos.s3.errors import InvalidRequest
 from sos.s3.protocol.body import read_piece
 from sos.s3.protocol.body_plan import has_body
+from sos.shared.signing_keys import ALGORITHM
 
 if TYPE_CHECKING:
     from sos.s3.exchange import RawBody

@@ -20,12 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from sos.s3.auth import sigv2
 from sos.s3.auth.redaction import shown_policy, shown_value
-from sos.s3.auth.sigv4 import (
-    ALGORITHM,
-    SigningKeys,
-    parse_scope,
-    wrong_region,
-)
+from sos.s3.auth.sigv4 import parse_scope, wrong_region
 from sos.s3.errors import (
     AccessDenied,
     InvalidArgument,
@@ -34,9 +29,10 @@ from sos.s3.errors import (
     MaxPostPreDataLengthExceededError,
     SignatureDoesNotMatch,
 )
-from sos.s3.protocol.dates import parse_amz_date
 from sos.s3.protocol.form import FIELD_BYTES_MAX
 from sos.s3.settings import S3Settings
+from sos.shared.dates import parse_amz_date
+from sos.shared.signing_keys import ALGORITHM, SigningKeys
 
 _EXEMPT: Final = frozenset({"policy", "file", "x-amz-signature", "awsaccesskeyid", "signature"})
 _EXEMPT_PREFIX: Final = "x-ignore-"

@@ -19,7 +19,7 @@ import msgspec
 from sos.base.crypto.cipher import AESSIV, InvalidTag
 from sos.catalog.schema.model import AccessKeyId, AccountId
 from sos.catalog.schema.security.condition_keys import GROUPS, RESTRICTING
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 
 # Half of a request's 8 KiB of headers, which leaves room for 2 KiB of metadata and a signature.
 TOKEN_CHARS_MAX: Final = 4096

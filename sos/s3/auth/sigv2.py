@@ -36,11 +36,11 @@ from sos.s3.errors import (
     SignatureDoesNotMatch,
 )
 from sos.s3.http.head import RequestHead, has_sigv2_query, printable, query_headers
-from sos.s3.protocol.dates import format_iso
 from sos.s3.routing.addressing import host_bucket
 from sos.s3.routing.declaration import Resource
 from sos.s3.routing.target import Target
 from sos.s3.settings import S3Settings
+from sos.shared.dates import format_iso
 
 SCHEME: Final = "AWS"
 _HEADER_PREFIX: Final = f"{SCHEME} "

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.limits import LIST_KEYS_MAX
 from sos.s3.errors import InvalidArgument, InvalidRequest
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, checksum_text
-from sos.s3.protocol.xml import document, element
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import ObjectRecord, PartRecord

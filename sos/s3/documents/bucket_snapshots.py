@@ -7,13 +7,14 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
-from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.history import ReleaseState
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error, SnapshotDataLost
-from sos.s3.protocol.dates import format_iso
-from sos.s3.protocol.xml import document, element, render_owner
+from sos.s3.protocol.xml import render_owner
+from sos.shared.dates import format_iso
+from sos.shared.differences import ProtectionDifference
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject

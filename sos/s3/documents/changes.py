@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from sos.s3.protocol.dates import format_iso_ms
+from sos.shared.dates import format_iso_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable

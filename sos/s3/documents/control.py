@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes, render_tags
-from sos.s3.protocol.xml import DECLARATION, document, element, parse_document, quoted
+from sos.s3.protocol.xml import parse_document, quoted
+from sos.shared.xml_text import DECLARATION, document, element
 
 if TYPE_CHECKING:
     from sos.s3.errors import S3Error

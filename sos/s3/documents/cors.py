@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final
 from sos.base.packing import pack, unpack
 from sos.base.values import value
 from sos.s3.errors import InvalidRequest, MalformedXML
-from sos.s3.protocol.xml import document, element, local_name, parse_document
+from sos.s3.protocol.xml import local_name, parse_document
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

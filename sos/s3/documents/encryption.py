@@ -7,14 +7,8 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.encryption import AES256, AWS_KMS, algorithm_not_implemented
-from sos.s3.protocol.xml import (
-    child_named,
-    child_texts,
-    document,
-    element,
-    malformed,
-    parse_document,
-)
+from sos.s3.protocol.xml import child_named, child_texts, malformed, parse_document
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from sos.base.names.kms_key import KmsKey

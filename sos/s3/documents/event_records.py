@@ -10,9 +10,9 @@ from urllib.parse import quote_plus
 
 from sos.catalog.schema.feed.changes import FeedEntry
 from sos.catalog.schema.feed.notifications import EventSource, event_name
-from sos.s3.protocol.dates import format_iso_ms
 from sos.s3.protocol.version_ids import version_id
 from sos.s3.protocol.xml import bucket_arn
+from sos.shared.dates import format_iso_ms
 
 # The feed stores no client address, but typed consumers require a valid one.
 _UNKNOWN_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - nothing is bound

@@ -13,13 +13,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
-from sos.catalog.schema.buckets.lifecycle import (
-    DAY_MS,
-    FilterForm,
-    LifecycleRule,
-    Rules,
-    pack_rules,
-)
+from sos.catalog.schema.buckets.lifecycle import Rules, pack_rules
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.errors import (
     FeatureNotImplemented,
@@ -28,17 +22,16 @@ from sos.s3.errors import (
     MalformedXML,
     S3Error,
 )
-from sos.s3.protocol.dates import format_http_date, format_iso, parse_iso_ms
 from sos.s3.protocol.xml import (
     child_named,
     child_texts,
     children_named,
-    document,
-    element,
     local_name,
     malformed,
     parse_document,
 )
+from sos.shared.dates import format_http_date, parse_iso_ms
+from sos.shared.lifecycle_rule import DAY_MS, FilterForm, LifecycleRule
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -47,7 +40,6 @@ if TYPE_CHECKING:
     from sos.s3.protocol.xml import XmlNode
 
 RULES_MAX: Final = 1000
-PAUSED_HEADER: Final = "x-sos-lifecycle-paused"  # "bucket" or "cluster", only during a pause.
 MINIMUM_HEADER: Final = "x-amz-transition-default-minimum-object-size"
 MINIMUM: Final = "all_storage_classes_128K"  # AWS's default; it affects only transitions
 _ID_CHARS_MAX: Final = 255
@@ -262,50 +254,6 @@ def check_lifecycle_headers(headers: Mapping[str, str]) -> None:
 
 
 # --- rendering ------------------------------------------------------------------------------------
-def render_lifecycle(rules: Rules) -> bytes:
-    """Render a ``LifecycleConfiguration``."""
-    return document("LifecycleConfiguration", *map(_render_rule, rules))
-
-
-def _render_rule(rule: LifecycleRule) -> str:
-    status = "Enabled" if rule.is_enabled else "Disabled"
-    parts = [element("ID", rule.name), _render_filter(rule), element("Status", status)]
-    date = None if rule.date_ms is None else format_iso(rule.date_ms // 1000)
-    marker = None if rule.removes_markers is None else str(rule.removes_markers).lower()
-    for name, fields in (
-        ("Expiration", {"Days": rule.days, "Date": date, "ExpiredObjectDeleteMarker": marker}),
-        (
-            "NoncurrentVersionExpiration",
-            {
-                "NewerNoncurrentVersions": rule.newer_noncurrent,
-                "NoncurrentDays": rule.noncurrent_days or None,  # 0: the rule only counts versions
-            },
-        ),
-        ("AbortIncompleteMultipartUpload", {"DaysAfterInitiation": rule.abort_days}),
-    ):
-        content = _elements(fields)
-        if content:
-            parts.append(f"<{name}>{content}</{name}>")
-    return f"<Rule>{''.join(parts)}</Rule>"
-
-
-def _elements(fields: Mapping[str, int | str | None]) -> str:
-    return "".join(
-        [element(name, str(value)) for name, value in fields.items() if value is not None]
-    )
-
-
-def _render_filter(rule: LifecycleRule) -> str:
-    if rule.form is FilterForm.PREFIX:
-        return element("Prefix", rule.prefix or "")
-    tags = [
-        f"<Tag>{element('Key', key)}{element('Value', value)}</Tag>" for key, value in rule.tags
-    ]
-    sizes = {"ObjectSizeGreaterThan": rule.larger_than, "ObjectSizeLessThan": rule.smaller_than}
-    content = _elements({"Prefix": rule.prefix}) + "".join(tags) + _elements(sizes)
-    if rule.form is FilterForm.AND:
-        content = f"<And>{content}</And>"
-    return f"<Filter>{content}</Filter>"
 
 
 def expiration_headers(expiry: Expiry | None) -> list[tuple[str, str]]:

@@ -15,9 +15,10 @@ from sos.catalog.schema.model import AccountId, ChecksumAlgorithm
 from sos.catalog.schema.results import KeyPage, ListedObject, VersionPage
 from sos.s3.documents.listing import BucketPage, ListParameters
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT
-from sos.s3.protocol.dates import format_iso
-from sos.s3.protocol.xml import bucket_arn, document, element, escape, find_special, render_owner
+from sos.s3.protocol.xml import bucket_arn, render_owner
 from sos.s3.routing.operations import ListBuckets, ListObjects, ListObjectsV2, ListObjectVersions
+from sos.shared.dates import format_iso
+from sos.shared.xml_text import document, element, escape, find_special
 
 _NEEDS_URL_ENCODING: Final = re.compile(r"[^A-Za-z0-9/\-_.*~]")
 _ELEMENT_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9._-]*")

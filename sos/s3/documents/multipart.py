@@ -11,16 +11,9 @@ from sos.catalog.schema.model import Checksum
 from sos.s3.documents.listing_xml import encoded, encoder, page_head
 from sos.s3.errors import InvalidRequest
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, checksum_text, parse_checksum_element
-from sos.s3.protocol.dates import format_iso
-from sos.s3.protocol.xml import (
-    XmlNode,
-    child_texts,
-    document,
-    element,
-    malformed,
-    parse_document,
-    render_owner,
-)
+from sos.s3.protocol.xml import XmlNode, child_texts, malformed, parse_document, render_owner
+from sos.shared.dates import format_iso
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -24,14 +24,8 @@ from sos.catalog.schema.feed.notifications import (
 from sos.catalog.schema.feed.webhooks import webhook_of_arn
 from sos.s3.documents.listener_records import MINIO_TYPES, check_wildcards
 from sos.s3.errors import InvalidArgument
-from sos.s3.protocol.xml import (
-    child_texts,
-    children_named,
-    document,
-    element,
-    local_name,
-    parse_document,
-)
+from sos.s3.protocol.xml import child_texts, children_named, local_name, parse_document
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from sos.s3.protocol.xml import XmlNode

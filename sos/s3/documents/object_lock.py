@@ -11,15 +11,9 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.buckets.object_lock import DefaultRetention
 from sos.catalog.schema.model import LockMode, ObjectLock
 from sos.s3.errors import InvalidArgument
-from sos.s3.protocol.dates import format_iso_ms, parse_iso_ms
-from sos.s3.protocol.xml import (
-    child_named,
-    child_texts,
-    document,
-    element,
-    malformed,
-    parse_document,
-)
+from sos.s3.protocol.xml import child_named, child_texts, malformed, parse_document
+from sos.shared.dates import format_iso_ms, parse_iso_ms
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -13,8 +13,9 @@ from sos.s3.errors import (
     ReplicationConfigurationNotFoundError,
     S3Error,
 )
-from sos.s3.protocol.xml import child_texts, document, element, parse_document
+from sos.s3.protocol.xml import child_texts, parse_document
 from sos.s3.routing.operations import GetSubresource, ListObjectAnnotations
+from sos.shared.xml_text import document, element
 
 _EMPTY_ROOTS: Final = {
     "accelerate": "AccelerateConfiguration",

@@ -12,7 +12,8 @@ from typing import Final
 from sos.base.packing import pack, unpack
 from sos.s3.errors import BadRequest, InvalidArgument, InvalidTag, InvalidURI
 from sos.s3.http.head import percent_decode
-from sos.s3.protocol.xml import XmlNode, child_texts, document, element, parse_document
+from sos.s3.protocol.xml import XmlNode, child_texts, parse_document
+from sos.shared.xml_text import document, element
 
 Tags = tuple[tuple[str, str], ...]
 

@@ -15,7 +15,6 @@ from sos.s3.handlers.common import handles, rejected
 from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.display_names import with_display_names
-from sos.s3.protocol.xml import document, element
 from sos.s3.routing.operations import (
     GetBucketAcl,
     GetBucketPolicyStatus,
@@ -24,6 +23,7 @@ from sos.s3.routing.operations import (
     PutObjectAcl,
 )
 from sos.service.catalog_access.session import conflict_attempts
+from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
     from sos.s3.cluster_info import ClusterInfo

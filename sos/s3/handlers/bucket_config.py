@@ -59,14 +59,12 @@ from sos.s3.documents.encryption import (
     render_bucket_encryption,
     with_own_key,
 )
-from sos.s3.documents.leading_slash import parse_leading_slash, render_leading_slash
+from sos.s3.documents.leading_slash import parse_leading_slash
 from sos.s3.documents.lifecycle import (
     MINIMUM,
     MINIMUM_HEADER,
-    PAUSED_HEADER,
     check_lifecycle_headers,
     parse_lifecycle,
-    render_lifecycle,
 )
 from sos.s3.documents.notification import (
     parse_notification,
@@ -108,6 +106,8 @@ from sos.s3.protection.mirrors import describe_original
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.encryption import check_key_id
 from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
+from sos.shared.leading_slash import render_leading_slash
+from sos.shared.lifecycle_document import PAUSED_HEADER, render_lifecycle
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

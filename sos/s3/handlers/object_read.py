@@ -25,7 +25,6 @@ from sos.s3.protocol.checksums import (
     checksum_headers,
 )
 from sos.s3.protocol.conditional import Full, NotModified, evaluate_read
-from sos.s3.protocol.dates import format_http_date
 from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.metadata import (
     DEFAULT_CONTENT_TYPE,
@@ -46,6 +45,7 @@ from sos.s3.routing.operations import (
 )
 from sos.service.encryption.key_requests import check_customer_key
 from sos.service.objects.requests import ObjectRef
+from sos.shared.dates import format_http_date
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock

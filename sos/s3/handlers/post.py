@@ -49,12 +49,12 @@ from sos.s3.protocol.metadata import (
     SYSTEM_NAMES,
     parse_stored_headers,
 )
-from sos.s3.protocol.xml import DECLARATION, element
 from sos.s3.routing.addressing import object_url
 from sos.s3.routing.operations import PostObject
 from sos.s3.routing.operations.common import parse_new_object_acl
 from sos.s3.routing.unsupported_headers import refuse_headers
 from sos.service.objects.requests import ObjectRef, PutRequest, UploadDigests
+from sos.shared.xml_text import DECLARATION, element
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping

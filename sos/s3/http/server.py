@@ -17,7 +17,7 @@ from sos.s3.errors import SlowDown
 from sos.s3.http.connection import LINGER_S_MAX, Connection, half_close
 from sos.s3.http.parser import render_head
 from sos.s3.http.unauthenticated import UnauthenticatedConnections
-from sos.s3.protocol.xml import DECLARATION, element
+from sos.shared.xml_text import DECLARATION, element
 
 if TYPE_CHECKING:
     import socket

@@ -9,11 +9,6 @@ from typing import Final
 
 from sos.base.text.durations import describe_duration
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS, SETTINGS
-from sos.catalog.schema.buckets.differences import (
-    Consequence,
-    ProtectionDifference,
-    in_bucket,
-)
 from sos.catalog.schema.buckets.object_lock import unpack_retention
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.buckets.website import unpack_website
@@ -30,6 +25,11 @@ from sos.s3.protection.named_policy import (
     NamedPolicy,
     renamed,
     with_name_condition,
+)
+from sos.shared.differences import (
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
 )
 
 _Finding = tuple[Consequence, str]

@@ -11,7 +11,6 @@ from dataclasses import replace
 from typing import Final
 
 from sos.base.names.kms_key import KmsKey
-from sos.catalog.schema.buckets.differences import AspectDifference, Consequence
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.security.condition_keys import KMS_KEY_ID, SEPARATOR
@@ -21,6 +20,7 @@ from sos.s3.access.holders import KeyHolder, holders_of
 from sos.s3.access.policy.model import Effect, Statement
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.protection.description import paths_in
+from sos.shared.differences import AspectDifference, Consequence
 
 # No ``BucketSetting`` has this number. Every release reports a setting that it does not know, so
 # this entry makes a mirror of 0.8.0 report that its default lacks the label.

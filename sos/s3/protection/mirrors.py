@@ -32,7 +32,6 @@ from sos.catalog.schema.buckets.bucket_aspects import (
     MIRRORED_SETTINGS,
     SETTINGS,
 )
-from sos.catalog.schema.buckets.differences import Consequence, ProtectionDifference
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.buckets.website import with_own_pin
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
@@ -46,6 +45,7 @@ from sos.s3.protection.merging import with_denies
 from sos.s3.protection.shared_denies import shared_denies, without_denies
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import Description, FailoverFacts, Overlap, SessionRights
+from sos.shared.differences import Consequence, ProtectionDifference
 
 if TYPE_CHECKING:
     from sos.catalog.store.row_reader import RowReader

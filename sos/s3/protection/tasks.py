@@ -9,12 +9,6 @@ from typing import Final
 from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.backups import PauseReason
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
-from sos.catalog.schema.buckets.differences import (
-    AspectDifference,
-    Consequence,
-    ProtectionDifference,
-    in_bucket,
-)
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskEffect, TaskKind
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
@@ -24,6 +18,12 @@ from sos.s3.auth.caller import Caller
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
 from sos.s3.protection.mirrors import describe_original
+from sos.shared.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 
 # Each text completes a sentence that starts with "N object(s)".
 _EFFECTS: Final = {

@@ -13,13 +13,14 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from sos.s3.auth.sigv4 import EMPTY_SHA256, SigningKey, Verified
+from sos.s3.auth.sigv4 import Verified
 from sos.s3.errors import (
     IncompleteBody,
     InvalidChunkSizeError,
     MalformedTrailerError,
     SignatureDoesNotMatch,
 )
+from sos.shared.signing_keys import EMPTY_SHA256, SigningKey
 
 CHUNK_BYTES_MIN: Final = 8192  # AWS's minimum for every chunk but the last
 # Where small chunks are allowed, these bound the CPU time that a byte of the object can cost.

@@ -25,8 +25,8 @@ from sos.s3.errors import (
     InvalidRequest,
     PreconditionFailed,
 )
-from sos.s3.protocol.dates import parse_http_date
 from sos.service.catalog_access.unless_etag import UnlessETag
+from sos.shared.dates import parse_http_date
 
 ANY: Final = "*"
 PART_NUMBER_MAX: Final = 10_000

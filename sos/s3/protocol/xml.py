@@ -29,16 +29,15 @@ from sos.s3.errors import (
 )
 from sos.s3.http.head import printable
 from sos.s3.protocol.checksums import FULL_OBJECT
-from sos.s3.protocol.dates import format_iso
 from sos.s3.protocol.xml_schema import MINIO_DELETE, SCHEMAS, Element
+from sos.shared.dates import format_iso
+from sos.shared.xml_text import DECLARATION, document, element, escape
 
 if TYPE_CHECKING:
     from lxml import etree
 
 
 XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
-DECLARATION: Final = '<?xml version="1.0" encoding="UTF-8"?>\n'
-NAMESPACE: Final = "http://s3.amazonaws.com/doc/2006-03-01/"
 _TAGS_OF_ENTRY_MAX: Final = 24  # per key to delete, or per part; twice what clients send
 _TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
 _ATTRIBUTE: Final = re.compile(rb"=\s*+[\"']")
@@ -52,33 +51,6 @@ _UNICODE_ENCODINGS: Final = re.compile(rb"utf-?(?:8|16|32)(?:le|be)?")
 _EXCERPT_CHARS_MAX: Final = 120  # limits a name or value that an error message quotes
 # Limits one field of an error document. An ordinary canonical request fits, even in hexadecimal.
 _QUOTED_CHARS_MAX: Final = 12_000
-
-# Markup, CR (a parser would turn it into LF), and what XML 1.0 forbids (2.2, Char).
-_SPECIAL: Final = re.compile('[&<>"\r\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]')
-_NAMED: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#13;"}
-# For loops that call ``escape`` only where it changes something.
-find_special: Final = _SPECIAL.search
-
-
-def escape(text: str) -> str:
-    """Escape ``text`` as XML character data."""
-    return _SPECIAL.sub(_escape_one, text) if find_special(text) else text
-
-
-def _escape_one(found: re.Match[str]) -> str:
-    character = found[0]
-    return _NAMED.get(character) or f"&#x{ord(character):x};"
-
-
-def element(name: str, text: str) -> str:
-    """One element with character data."""
-    return f"<{name}>{escape(text)}</{name}>"
-
-
-def document(root: str, *content: str, namespace: str = NAMESPACE) -> bytes:
-    """Return a complete response document."""
-    body = "".join(content)
-    return f'{DECLARATION}<{root} xmlns="{namespace}">{body}</{root}>'.encode()
 
 
 # --- requests -------------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from sos.catalog.schema.model import ChecksumAlgorithm
-from sos.s3.protocol.dates import parse_iso_ms
+from sos.shared.dates import parse_iso_ms
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

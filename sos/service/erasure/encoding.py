@@ -11,7 +11,8 @@ from sos.base.limits import BLOCK_BYTES
 from sos.blob.block_fetch import Blocks
 from sos.blob.erasure.codec import Coder
 from sos.blob.store.buffers import aligned_buffer
-from sos.catalog.schema.model import Fragment, Scheme
+from sos.catalog.schema.model import Fragment
+from sos.shared.redundancy import Scheme
 
 # Each item has the next block of each of several files. The block of a shorter file may be empty.
 Rows = AsyncGenerator[Sequence[memoryview], None]

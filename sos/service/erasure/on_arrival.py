@@ -40,12 +40,13 @@ if TYPE_CHECKING:
     from sos.blob.quorum_writer import BlobWriter
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.upload_memory import UploadMemory
-    from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+    from sos.catalog.schema.model import BlobId, Fragment, NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.erasure.streaming import StreamingEncoder
     from sos.service.objects.bodies import Replicate
     from sos.service.replicas.peers import MemberAddresses
+    from sos.shared.redundancy import Scheme
 
 # A client is slow if it sends less than this share of its body in one interval.
 _CLIENT_SHARE_MIN: Final = 0.1

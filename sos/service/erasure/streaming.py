@@ -28,8 +28,9 @@ if TYPE_CHECKING:
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.store.files import BlobFiles
-    from sos.catalog.schema.model import BlobId, Fragment, NodeId, Scheme
+    from sos.catalog.schema.model import BlobId, Fragment, NodeId
     from sos.service.replicas.peers import MemberAddresses
+    from sos.shared.redundancy import Scheme
 
 
 class _Body:

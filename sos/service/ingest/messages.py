@@ -6,7 +6,6 @@ run can tell what it has copied from what a client wrote.
 
 from __future__ import annotations
 
-import hashlib
 from enum import Enum
 from functools import cache
 from typing import Annotated, Any, Final, TypeVar
@@ -15,7 +14,7 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import KIB
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
-from sos.catalog.schema.fields import NO_HEADERS, ORIGIN_BYTES, Codec, Tags
+from sos.catalog.schema.fields import NO_HEADERS, Codec, Tags
 from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import (
     BucketSetting,
@@ -28,7 +27,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
-from sos.catalog.schema.since import Since
+from sos.shared.since import Since
 
 _Message = TypeVar("_Message")
 
@@ -36,12 +35,6 @@ CHANGES_MAX: Final = 1000  # The limit of versions, revisions or removals in one
 # A body up to this size travels with its version, and the gateway stores many of them at once. A
 # larger body follows as a stream, which ends with a message that says whether it is complete.
 WHOLE_BYTES_MAX: Final = 256 * KIB
-
-
-def origin_of(*identity: str | int | bytes, is_restored: bool = False) -> bytes:
-    """Return the origin of a version, from values that change whenever its bytes do."""
-    digest = hashlib.blake2b(pack(identity), digest_size=ORIGIN_BYTES - 1).digest()
-    return bytes([is_restored]) + digest
 
 
 def is_from_backup(origin: bytes) -> bool:

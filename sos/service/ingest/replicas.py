@@ -25,10 +25,10 @@ from sos.catalog.rules.new_files import due_scheme
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
-from sos.catalog.schema.replicas.placement import write_quorum
 from sos.catalog.schema.results import Done
 from sos.service.ingest.messages import Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused
+from sos.shared.redundancy import write_quorum
 
 if TYPE_CHECKING:
     from sos.blob.fanout import WrittenBlob

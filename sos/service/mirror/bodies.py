@@ -13,10 +13,10 @@ from typing import Final
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import ObjectRecord
-from sos.service.ingest.messages import origin_of
 from sos.service.mirror.messages import RangeDigest
 from sos.service.objects.parts import Segment
 from sos.service.objects.reader import ObjectReader
+from sos.shared.origins import origin_of
 
 HINT_BYTES: Final = 6  # The identities of equal bytes agree in a prefix of this length.
 DIGEST_RANGE_BYTES: Final = 32 * MIB  # A busy source reads this much before a request times out.

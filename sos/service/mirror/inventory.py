@@ -18,12 +18,12 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     StoredHeaders,
 )
-from sos.catalog.schema.since import field_defaults, field_levels
 from sos.catalog.store.views import View
 from sos.service.encryption.keys import DataKeys
 from sos.service.ingest.records import parts_of
 from sos.service.mirror.messages import Facts, Inventory
 from sos.service.objects.parts import Segment, stored_crc64, stored_segment
+from sos.shared.since import field_defaults, field_levels
 
 _ROWS_MAX: Final = 500  # The objects and parts of a page, which is read on the event loop.
 # The default of each header that has ``Since``.

@@ -210,25 +210,6 @@ class Inventory:
     cursor: str | None
 
 
-@value()
-class Mismatch:
-    """``original`` and ``copy`` are digests of each side's ``Facts``, or empty if absent."""
-
-    key: str
-    problem: str
-    original: bytes
-    copy: bytes
-
-
-@value()
-class Comparison:
-    """What the target reports to `sos mirror verify` about some keys."""
-
-    equal: int
-    mismatches: tuple[Mismatch, ...]
-    cursor: str | None = None
-
-
 def sealing_key(secret_key: str) -> MasterKey:
     """Return the key that wraps SSE-S3 data keys for the holder of an access key's secret."""
     return MasterKey(derive(secret_key.encode(), b"sos mirror data keys"))

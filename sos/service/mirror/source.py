@@ -49,17 +49,18 @@ from sos.catalog.rules.history.reads import spans_after
 from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS
-from sos.catalog.schema.mirroring.mirror_leases import RENEWAL_S_MAX, MirrorLease, SetMirrorLease
+from sos.catalog.schema.mirroring.mirror_leases import MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.identity_tables import DELETED_HOLDERS
-from sos.service.cluster_names import public_name
-from sos.service.ingest.messages import origin_of
 from sos.service.ingest.records import settings_of
 from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import KMS_LABELS, Buckets, Description, Page, Round, sealing_key
 from sos.service.mirror.pages import PageQuery, PageReader
 from sos.service.objects.parts import Segment
+from sos.shared.cluster_names import public_name
+from sos.shared.mirrors import RENEWAL_S_MAX
+from sos.shared.origins import origin_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -25,11 +25,12 @@ from sos.base.errors import (
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.blob.ids import BlobIds
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, Scheme
+from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
 from sos.catalog.schema.results import Rejection
 from sos.service.objects.server_side_copy import one_piece
 from sos.service.replicas.placed_writer import PlacedWriter, as_bytes
 from sos.service.replicas.write_window import WriteWindow
+from sos.shared.redundancy import Scheme
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -21,8 +21,9 @@ from sos.catalog.placement import Placement, placement_group
 from sos.catalog.redundancy import Holders, Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
-from sos.catalog.schema.model import BlobId, BlobRecord, Member, NodeId, Scheme
+from sos.catalog.schema.model import BlobId, BlobRecord, Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.shared.redundancy import Scheme
 
 
 class Conditions(Struct, frozen=True):

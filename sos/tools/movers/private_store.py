@@ -13,9 +13,9 @@ from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
 from sos.base.timing.progress_deadline import STALL_S_MAX, ProgressDeadline
-from sos.cluster.health.status_types import ClusterStatus, parse_status, work_position
 from sos.host.process.fork import Process
 from sos.net.address import Address
+from sos.status.status_types import ClusterStatus, parse_status, work_position
 
 _HOST: Final = "127.0.0.1"
 _POLL_S: Final = 0.2

@@ -25,8 +25,8 @@ from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER, announce_rise
 from sos.base.reporting.log_text import printable
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
-from sos.s3.auth.signer import Query, Signer, encode_query
-from sos.s3.auth.sigv4 import EMPTY_SHA256, UNSIGNED_PAYLOAD
+from sos.shared.signer import Query, Signer, encode_query
+from sos.shared.signing_keys import EMPTY_SHA256, UNSIGNED_PAYLOAD
 from sos.tools.transfer.reply_reader import read_reply
 from sos.tools.transfer.s3_keys import KeyCache, Keys
 from sos.tools.transfer.s3_replies import (

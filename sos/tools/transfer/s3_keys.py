@@ -21,7 +21,7 @@ from sos.base.errors import StartRefused
 from sos.base.text.text_input import trim
 from sos.base.timing.clock import SystemClock
 from sos.host.shell import split_words
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 from sos.tools.transfer.s3_profiles import ACCESS_KEY_SETTING, Profile, chosen_profile, read_profile
 from sos.tools.transfer.s3_replies import CredentialsExpired
 

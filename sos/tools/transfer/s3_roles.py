@@ -24,7 +24,7 @@ from sos.base.text.text_input import decode_text, trim
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
 from sos.host.filesystem.user_files import read_file
-from sos.s3.auth.signer import Signer, encode_query
+from sos.shared.signer import Signer, encode_query
 from sos.tools.transfer.reply_reader import read_reply
 from sos.tools.transfer.s3_keys import Keys, KeySource, checked_keys
 from sos.tools.transfer.s3_proxy import Proxy

@@ -9,9 +9,10 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from sos.catalog.schema.model import BlobId, NodeId, Scheme
+from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.jobs import Job
 from sos.service.replicas.plan import Conditions
+from sos.shared.redundancy import Scheme
 
 
 class Task(StrEnum):

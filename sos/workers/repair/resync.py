@@ -27,10 +27,11 @@ from sos.workers.replicas import unindexed
 
 if TYPE_CHECKING:
     from sos.base.reporting.metrics import Metrics
-    from sos.catalog.schema.model import NodeId, Scheme
+    from sos.catalog.schema.model import NodeId
     from sos.catalog.schema.replicas.holder_sets import HolderSet
     from sos.link.jobs import Report
     from sos.service.catalog_access.client import CatalogClient
+    from sos.shared.redundancy import Scheme
     from sos.workers.repair.orders import Orders
 
 _ORDER_SETS: Final = 64  # Keeps an order within one frame.

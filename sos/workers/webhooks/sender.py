@@ -9,8 +9,9 @@ import importlib
 from typing import TYPE_CHECKING, Final
 
 from sos.base.timing.clock import Clock
-from sos.catalog.schema.feed.webhooks import SECRET_PREFIX, WebhookTarget
+from sos.catalog.schema.feed.webhooks import WebhookTarget
 from sos.net.queue_urls import broker_of
+from sos.shared.events import SECRET_PREFIX
 from sos.workers.webhooks.attempts import Failure, Message
 from sos.workers.webhooks.queues.connection import QueueConnection
 

@@ -1,9 +1,9 @@
 """What a follower reports while the number of replicas changes and a node fails."""
 
 from sos.admin.client import request_json
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.runbooks import Runbook
 from sos.net.address import Address
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.runbooks import Runbook
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import KIB, content, make_bucket, put_ok
 

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from sos.s3.auth.signer import Credentials, Signer
+from sos.shared.signer import Credentials, Signer
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.console_client import ConsoleClient
 

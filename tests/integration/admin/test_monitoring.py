@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.cluster.doctor.diagnosis import diagnose
+from sos.status.doctor.diagnosis import diagnose
 from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode
 from tests.support.cluster.objects import get, make_bucket, put_ok
 

@@ -10,8 +10,8 @@ import shutil
 import pytest
 
 from sos.base.names.node_id import name_of
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.runbooks import Runbook
 from tests.support.cluster.balancing import has_weights, is_balanced, set_replicas
 from tests.support.cluster.disks import (
     WAIT_S,

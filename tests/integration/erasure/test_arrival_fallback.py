@@ -19,12 +19,12 @@ from sos.blob.ids import BlobIds, is_fragment_id
 from sos.blob.retained_body import RetainedBody
 from sos.blob.store.buffers import forget_unneeded
 from sos.blob.upload_memory import UploadMemory
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.service.erasure.on_arrival import ArrivalEncoder
 from sos.service.erasure.streaming import StreamingEncoder
 from sos.service.replicas.peers import MemberAddresses
 from sos.service.replicas.placed_writer import PlacedWriter
+from sos.shared.redundancy import Scheme
 from tests.support.cluster.blob_nodes import body, chunked, run, until
 
 SCHEME = Scheme(2, 1)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.minio.settings import Target
+from sos.config.minio_settings import Target
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import Receiver

@@ -19,7 +19,8 @@ from sos.cli.mirror.client import MirrorClient
 from sos.cli.mirror.verification import is_changing
 from sos.config.master_key import MasterKeys
 from sos.mirror.client import SourceClient
-from sos.service.mirror.messages import Mismatch, Round
+from sos.service.mirror.messages import Round
+from sos.shared.mirrors import Mismatch
 from tests.support.cluster.mirror_commands import failure, follow, new_key, prefix_key, put, rows
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
 from tests.support.cluster.nodes import MASTER_KEY

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.s3.documents.leading_slash import DROP, SELECTOR, render_leading_slash
+from sos.shared.leading_slash import DROP, SELECTOR, render_leading_slash
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout

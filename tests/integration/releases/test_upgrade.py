@@ -20,7 +20,7 @@ import pytest
 from sos import __version__
 from sos.base.errors import EXIT_USAGE
 from sos.base.features import LEVEL
-from sos.cluster.doctor.diagnosis import diagnose
+from sos.status.doctor.diagnosis import diagnose
 from sos.tools.checkers.verify.directory import NotVerifiable, verify_directory
 from tests.support.cluster.membership import RETRY_PAUSES_S, member_done
 from tests.support.cluster.nodes import REPOSITORY, Cluster, TestNode

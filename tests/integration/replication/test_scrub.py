@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from sos.admin.client import send_request
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding, Severity
 from sos.net.address import Address
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Finding, Severity
 from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.membership import replace, run_sos
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster, TestNode, is_alive

@@ -15,7 +15,7 @@ CACHED = 100
 
 def test_sessions_take_memory_until_the_caches_are_full(tmp_path, monkeypatch):
     monkeypatch.setattr("sos.s3.auth.authenticate._CALLERS_MAX", CACHED)
-    monkeypatch.setattr("sos.s3.auth.sigv4.SIGNING_KEYS_MAX", CACHED)
+    monkeypatch.setattr("sos.shared.signing_keys.SIGNING_KEYS_MAX", CACHED)
 
     def traced_after(clients):
         for client in clients:

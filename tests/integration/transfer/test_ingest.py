@@ -18,13 +18,8 @@ from sos.catalog.schema.model import (
     StoredHeaders,
     Versioning,
 )
-from sos.service.ingest.messages import (
-    NewVersion,
-    Part,
-    Revision,
-    Status,
-    origin_of,
-)
+from sos.service.ingest.messages import NewVersion, Part, Revision, Status
+from sos.shared.origins import origin_of
 from sos.tools.transfer.bulk_client import BulkRefused
 from tests.support.cluster.ingest import Bucket
 from tests.support.cluster.nodes import Cluster

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from sos.catalog.schema.model import AccessKeyId
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Finding
 from sos.net.address import parse_address
 from sos.service.services import Services
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Finding
 from tests.support.crash.calls import PATHS, Run
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster
 from tests.support.node_sim.machine import Machine

@@ -17,10 +17,10 @@ from sos.catalog.schema.model import Stored, StoredHeaders
 from sos.catalog.schema.results import Result
 from sos.cli.operations.status import show
 from sos.cluster.bootstrap.quarantine import DamageNote, leave_note
-from sos.cluster.doctor.diagnosis import diagnose
 from sos.raft.node import RaftNode
 from sos.service.objects.bodies import StagedBlob
 from sos.service.objects.requests import PutRequest
+from sos.status.doctor.diagnosis import diagnose
 from tests.support.crash.calls import Run, _target
 from tests.support.node_sim.machine import Machine
 from tests.support.node_sim.status import status, warnings

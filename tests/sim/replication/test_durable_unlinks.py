@@ -2,9 +2,9 @@
 
 import pytest
 
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import SetReplicas
+from sos.shared.redundancy import Scheme
 from tests.support.node_sim.catalog import SharedReader
 from tests.support.node_sim.placement_faults import _blobs_on
 from tests.support.node_sim.scenario import Scenario, filled

@@ -7,9 +7,9 @@ from contextlib import ExitStack
 import pytest
 
 from sos.blob.store.format import file_bytes
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import SetReplicas
+from sos.shared.redundancy import Scheme
 from tests.support.node_sim.blob_disks import simulating_blob_disks
 from tests.support.node_sim.disk import ProcessDisk
 from tests.support.node_sim.scenario import Scenario, filled

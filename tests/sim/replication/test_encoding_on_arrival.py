@@ -17,13 +17,14 @@ from sos.base.limits import MIB
 from sos.blob.erasure.codec import Coder
 from sos.blob.retained_body import RetainedBody
 from sos.catalog.schema.commands import PutObject, RaiseLevel
-from sos.catalog.schema.model import Scheme, Stored
+from sos.catalog.schema.model import Stored
 from sos.catalog.schema.replicas.erasure import SetBucketErasure, SetErasureAge
 from sos.cluster.requests.feature_gate import FeatureGate
 from sos.service.catalog_access.session import CatalogSession
 from sos.service.ingest.messages import NewVersion
 from sos.service.objects.bodies import StagedBlob
 from sos.service.objects.requests import ObjectRef, PutRequest
+from sos.shared.redundancy import Scheme
 from tests.support.crash.calls import _read
 from tests.support.node_sim.erasure_scenario import Coded
 from tests.support.node_sim.placement_faults import _blobs_on

@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from sos.catalog.schema.model import Scheme
 from sos.service.erasure import file_writer
+from sos.shared.redundancy import Scheme
 from sos.workers.erasure.recoder import Recoder
 from tests.support.node_sim import erasure_scenario
 from tests.support.node_sim.erasure_scenario import BLOBS, started

@@ -7,9 +7,9 @@ import pytest
 from sos.base.errors import Unavailable
 from sos.blob.block_fetch import BlockFetcher
 from sos.blob.erasure.codec import Coder
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import SetErasureAge
 from sos.catalog.schema.replicas.placement import SetAwayTime
+from sos.shared.redundancy import Scheme
 from sos.workers.erasure.recoder import Recoder
 from tests.support.node_sim.erasure_scenario import BLOBS, started
 from tests.support.node_sim.status import status

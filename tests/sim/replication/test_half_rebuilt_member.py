@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.catalog.schema.model import Scheme
+from sos.shared.redundancy import Scheme
 from tests.support.node_sim.erasure_scenario import started
 from tests.support.node_sim.status import status
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from sos.catalog.schema.replicas.placement import SetAwayTime
-from sos.cluster.doctor.diagnosis import diagnose
+from sos.status.doctor.diagnosis import diagnose
 from tests.support.node_sim.scenario import Scenario, filled
 from tests.support.node_sim.status import status
 

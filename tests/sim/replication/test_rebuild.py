@@ -10,9 +10,9 @@ from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.blob.erasure.codec import Coder
 from sos.blob.store.files import BlobFiles
 from sos.catalog.schema.commands import ReportHolders
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import RecordRebalance
 from sos.cluster.schedulers.balance import BalanceScheduler
+from sos.shared.redundancy import Scheme
 from sos.workers.erasure.recoder import Recoder
 from sos.workers.repair.messages import Task
 from sos.workers.repair.orders import Orders

@@ -6,7 +6,7 @@ import asyncio
 from dataclasses import replace
 from pathlib import Path
 
-from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.commands import (
     Command,
     CreateUpload,
@@ -18,6 +18,7 @@ from sos.catalog.schema.model import BucketSetting, Stored, StoredHeaders, Versi
 from sos.catalog.schema.results import Result, UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.service.catalog_access.client import CatalogClient
+from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
 from sos.workers.lifecycle import LifecycleScan
 from tests.support.clock import ManualClock
 from tests.support.s3.endpoint import DirectLink, StoreViews

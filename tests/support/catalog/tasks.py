@@ -3,11 +3,11 @@
 from dataclasses import replace
 
 from sos.catalog.rules.task_state import find_task
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.model import LockMode, ObjectLock
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, StartRollback, TaskOptions
 from sos.catalog.schema.snapshots.history import CreateSnapshot
+from sos.shared.lifecycle_rule import DAY_MS
 from tests.support.samples.catalog import ROOT, delete
 from tests.support.samples.uploads import NOW
 

@@ -28,8 +28,8 @@ from typing import Any, Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.base.failpoints import NAMES
-from sos.catalog.schema.model import Scheme
 from sos.net.address import Address
+from sos.shared.redundancy import Scheme
 from tests.support.cluster.encryption import encrypt_by_default
 from tests.support.cluster.nodes import (
     MASTER_KEY,

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from sos.catalog.schema.model import Scheme
+from sos.shared.redundancy import Scheme
 from tests.support.chaos import final_checks, replication, verdict
 from tests.support.chaos.availability import WriteProbe
 from tests.support.chaos.cluster import CREDENTIALS, ChaosCluster, FaultRecord, NotFired

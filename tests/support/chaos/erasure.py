@@ -11,7 +11,8 @@ from itertools import count
 from typing import Final
 
 from sos.base.errors import SosError
-from sos.catalog.schema.model import BlobRecord, Scheme
+from sos.catalog.schema.model import BlobRecord
+from sos.shared.redundancy import Scheme
 from tests.support.chaos.cluster import CREDENTIALS, ERASURE_POINTS, ChaosCluster, FaultRecord
 from tests.support.chaos.processes import crashed_at_a_point
 from tests.support.cluster.nodes import TestNode

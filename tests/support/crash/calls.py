@@ -15,19 +15,13 @@ from typing import Any, Final
 
 from sos.base.errors import Unavailable
 from sos.blob.store.layout import FAN_OUT
-from sos.catalog.schema.model import (
-    ALWAYS,
-    AccessKeyId,
-    Scheme,
-    Stored,
-    StoredHeaders,
-    WriteCondition,
-)
+from sos.catalog.schema.model import ALWAYS, AccessKeyId, Stored, StoredHeaders, WriteCondition
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.results import Rejection
 from sos.config.model import Config
 from sos.service.objects.requests import ObjectRef, PutRequest
 from sos.service.services import Services
+from sos.shared.redundancy import Scheme
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import ANY_CHANGE
 from tests.support.node_sim.cluster import ACCESS_KEY, Cluster

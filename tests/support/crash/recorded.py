@@ -23,7 +23,6 @@ from sos.catalog.schema.model import (
     AccessKeyId,
     BlobBody,
     BlobRecord,
-    Scheme,
     Stored,
     StoredHeaders,
     WriteCondition,
@@ -34,6 +33,7 @@ from sos.host.storage.disk import SystemDisk
 from sos.raft import messages as m
 from sos.service.objects.requests import ObjectRef, PutRequest
 from sos.service.services import Services
+from sos.shared.redundancy import Scheme
 from tests.support.crash.uploads import upload
 from tests.support.faults.simdisk import SimDisk
 from tests.support.node_sim.checks import Watch

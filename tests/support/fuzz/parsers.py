@@ -32,7 +32,7 @@ from sos.s3.auth.post_policy import check_policy, parse_policy
 from sos.s3.auth.sigv4 import parse_authorization, parse_payload
 from sos.s3.documents.cors import pack_cors, parse_cors, render_cors, unpack_cors
 from sos.s3.documents.create_bucket import parse_create_bucket
-from sos.s3.documents.lifecycle import parse_lifecycle, render_lifecycle
+from sos.s3.documents.lifecycle import parse_lifecycle
 from sos.s3.documents.listing import (
     open_token,
     parse_list_parameters,
@@ -54,13 +54,14 @@ from sos.s3.http.head import RequestHead, parse_head, parse_query, printable
 from sos.s3.http.parser import TransferDecoder, WireError
 from sos.s3.http.parser import parse_head as parse_wire
 from sos.s3.protocol.conditional import parse_read_conditions
-from sos.s3.protocol.dates import parse_amz_date, parse_http_date
 from sos.s3.protocol.form import FormParser, parse_boundary
 from sos.s3.protocol.version_ids import parse_position_marker, parse_version_id
 from sos.s3.protocol.xml import parse_delete, parse_versioning, render_error
 from sos.s3.routing.parsing import parse_operation
 from sos.s3.routing.target import parse_target
 from sos.s3.settings import S3Settings
+from sos.shared.dates import parse_amz_date, parse_http_date
+from sos.shared.lifecycle_document import render_lifecycle
 from tests.support.fuzz.frames import DECODERS
 from tests.support.fuzz.minio_metadata import read_file, read_journal
 from tests.support.s3.chunks import TRAILER, decode

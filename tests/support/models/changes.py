@@ -23,7 +23,6 @@ from sos.base.names.roles import Role
 from sos.catalog.census import Census, CensusMember, Departure, Scope, Tally
 from sos.catalog.schema.model import NodeId, Removal
 from sos.catalog.schema.replicas.holder_sets import HolderSet
-from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.promotion import (
@@ -36,6 +35,7 @@ from sos.cluster.membership.promotion import (
     was_wiped,
 )
 from sos.raft.member_list import MemberList, check_change
+from sos.shared.redundancy import write_quorum
 from tests.support.clock import ManualClock
 from tests.support.models.raft import (
     SEARCH_S_MAX,

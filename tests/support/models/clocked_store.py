@@ -10,7 +10,7 @@ from typing import NamedTuple
 from sos.base.features import LEVEL
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.history.reads import find_snapshot, snapshots_of
-from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.commands import (
     DeleteObject,
@@ -29,6 +29,7 @@ from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.history_steps import HistorySteps
 from sos.cluster.time.trusted_clock import TrustedClock
 from sos.service.catalog_access.dating_clock import DatingClock
+from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
 from tests.support.samples.catalog import ROOT, Log, create_bucket, formation, put, run
 from tests.support.samples.history import create_snapshot, delete_snapshot, set_window
 from tests.support.samples.uploads import NOW, Catalog

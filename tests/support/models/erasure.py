@@ -20,7 +20,7 @@ from sos.catalog.rules.blob import References, decide_new_blob
 from sos.catalog.rules.drops import drop_progress
 from sos.catalog.rules.view import AddBlob, AddHolder, DeleteRow, ForgetBlob, PutRow, ReplaceBlob
 from sos.catalog.schema.commands import Position, ReportHolders
-from sos.catalog.schema.model import BlobBody, BlobRecord, Scheme
+from sos.catalog.schema.model import BlobBody, BlobRecord
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.drops import ClearDropped
 from sos.catalog.schema.replicas.erasure import DecodeBlob, SetErasure
@@ -29,6 +29,7 @@ from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX, HolderIndexSta
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.tables import PLACEMENT
+from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import NODES, blob_id, member
 from tests.support.samples.erasure import SCHEME, SIZE_BYTES, encoded_body, encoding, replacement
 

@@ -34,7 +34,7 @@ import random
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final
 
-from sos.catalog.schema.model import Scheme
+from sos.shared.redundancy import Scheme
 
 VOTERS_MIN: Final = 3
 _DRAWS_MAX: Final = 1000

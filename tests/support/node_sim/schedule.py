@@ -27,7 +27,7 @@ from sos.catalog.rules import multipart
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.buckets import lifecycle
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
-from sos.catalog.schema.feed.changes import KEEP_MAX_S, SetFeed
+from sos.catalog.schema.feed.changes import SetFeed
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.placement import SetAwayTime
@@ -38,6 +38,7 @@ from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.time import ticker
 from sos.node.gateway_wiring import leader_jobs
 from sos.service.services import Services
+from sos.shared.events import KEEP_MAX_S
 from sos.workers import gc as collector
 from sos.workers import lifecycle as lifecycle_scan
 from sos.workers.repair import blob_ages

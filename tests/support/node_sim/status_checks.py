@@ -25,9 +25,9 @@ from typing import Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Severity
+from sos.status.doctor.runbooks import Runbook
 from tests.support.checkers.status_truth import Facts, overstatements, understatements
 from tests.support.node_sim.status import ask_statuses, status
 from tests.support.raft_sim.world import START_S

@@ -10,20 +10,20 @@ from typing import Annotated, get_args, get_origin
 
 from sos.base.features import LEVEL
 from sos.catalog.schema import all_tables, keys, model  # noqa: F401 - it declares every table
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule
 from sos.catalog.schema.buckets.website import Website
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.feed.notifications import NotificationRule
 from sos.catalog.schema.later_fields import classes_in
 from sos.catalog.schema.results import Result
-from sos.catalog.schema.since import (
+from sos.catalog.schema.tables import TABLES_BY_PREFIX
+from sos.shared.lifecycle_rule import LifecycleRule
+from sos.shared.since import (
     class_level,
     field_defaults,
     field_levels,
     field_types,
     is_record_type,
 )
-from sos.catalog.schema.tables import TABLES_BY_PREFIX
 
 GOLDEN = Path(__file__).parents[2] / "unit" / "golden"
 PINNED = GOLDEN / "released_classes.json"

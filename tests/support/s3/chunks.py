@@ -6,8 +6,8 @@ import hashlib
 import hmac
 from collections.abc import Sequence
 
-from sos.s3.auth.sigv4 import SigningKey
 from sos.s3.protocol.chunked import AwsChunkedDecoder, ChunkSigning
+from sos.shared.signing_keys import SigningKey
 
 KEY = bytes(range(32))
 STAMP = "20261125T000000Z"

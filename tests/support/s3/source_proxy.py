@@ -9,8 +9,8 @@ from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote
 
-from sos.s3.auth.signer import Credentials, Signer, encode_query
-from sos.s3.auth.sigv4 import EMPTY_SHA256
+from sos.shared.signer import Credentials, Signer, encode_query
+from sos.shared.signing_keys import EMPTY_SHA256
 
 # ``sent_bytes`` cuts the connection after that many bytes of the body.
 Answer = namedtuple("Answer", "status headers body sent_bytes", defaults=[None])

@@ -8,10 +8,11 @@ import re
 from enum import Enum, auto
 from typing import NamedTuple
 
-from sos.cli.minio import other_flags, translation, variables
+from sos.cli import minio_variables as variables
+from sos.cli.minio import other_flags, translation
 from sos.cli.minio.server import server
+from sos.config import minio_settings as settings
 from sos.config.model import SETTINGS
-from sos.minio import settings
 from tests.support.s3.tls import make_certificate
 
 CANARY = "hunter2"  # Every secret has this text, or is KMS_KEY.

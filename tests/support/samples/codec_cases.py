@@ -26,7 +26,6 @@ from sos.catalog.schema.commands import (
     SetLifecycleProgress,
 )
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
-from sos.catalog.schema.fields import ORIGIN_BYTES
 from sos.catalog.schema.mirroring.mirrors import SharedObject, StageChanges
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -64,6 +63,7 @@ from sos.catalog.schema.snapshots.history_tables import (
 )
 from sos.catalog.schema.tables import ACCOUNTS, BUCKET_PART_BYTES, UPLOAD_PART_BYTES, PartBytes
 from sos.catalog.schema.trusted_time import ClockJump, RecordTime, TrustedTime
+from sos.shared.origins import ORIGIN_BYTES
 from tests.support.samples.catalog import (
     CHECKSUM,
     COMMANDS,

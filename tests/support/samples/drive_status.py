@@ -2,15 +2,15 @@
 
 from msgspec.structs import replace
 
-from sos.cluster.health.capacity_types import (
+from sos.status.capacity_types import (
     BlobDisk,
     FailureTolerance,
     ReplicationStatus,
     StorageReport,
 )
-from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.drives import with_drives
-from sos.cluster.health.status_types import ClusterStatus, MemberStatus, to_document
+from sos.status.drive_types import DriveStatus
+from sos.status.drives import with_drives
+from sos.status.status_types import ClusterStatus, MemberStatus, to_document
 
 GIB = 1 << 30
 DOWN = {"reachable": False, "in_sync": False}

@@ -9,7 +9,7 @@ from sos.catalog.schema.commands import (
     RaiseLevel,
     WholeContent,
 )
-from sos.catalog.schema.model import Fragment, Scheme
+from sos.catalog.schema.model import Fragment
 from sos.catalog.schema.replicas.erasure import (
     AbandonFragments,
     AgeMark,
@@ -27,6 +27,7 @@ from sos.catalog.schema.replicas.erasure import (
 from sos.catalog.schema.replicas.placement import SetRetiring
 from sos.catalog.store.drops import list_dropped
 from sos.catalog.store.views import View
+from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import (
     CHECKSUM,
     EIGHTH_COMMANDS,

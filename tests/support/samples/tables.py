@@ -9,7 +9,7 @@ from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema import backups, tables
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.feed import change_tables, changes, webhooks
-from sos.catalog.schema.model import Scheme, StoredHeaders
+from sos.catalog.schema.model import StoredHeaders
 from sos.catalog.schema.replicas import drop_tables, erasure, erasure_tables, holder_sets, placement
 from sos.catalog.schema.security import identities, identity_tables
 from sos.catalog.schema.security.encryption_default import ClusterEncryption
@@ -17,6 +17,7 @@ from sos.catalog.schema.security.identities import SessionEnding
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from sos.catalog.schema.trusted_time import ClockJump, TrustedTime, WrongDates
+from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import NODES, blob_id
 from tests.support.samples.identities import (
     KEY,

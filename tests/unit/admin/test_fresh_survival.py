@@ -7,8 +7,9 @@ import pytest
 
 from sos.admin.stores import replication
 from sos.base.features import LEVEL_ENCODED_BODIES
-from sos.catalog.schema.model import Member, Scheme
+from sos.catalog.schema.model import Member
 from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.shared.redundancy import Scheme
 
 
 def settings_of_five_nodes(monkeypatch, policy, level):

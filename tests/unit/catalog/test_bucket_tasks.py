@@ -10,7 +10,7 @@ from sos.catalog.rules.history import schedules, task_steps, tasks
 from sos.catalog.rules.history.reads import find_snapshot, histories, snapshots_of
 from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
-from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.buckets.object_lock import DefaultRetention, pack_retention
 from sos.catalog.schema.buckets.website import Pin, SetWebsite, Website
 from sos.catalog.schema.commands import (
@@ -63,6 +63,7 @@ from sos.catalog.schema.snapshots.history import (
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
 from sos.catalog.store import list_versions
 from sos.catalog.store.changes import read_changes
+from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
 from tests.support.catalog.tasks import (
     LOCK,
     OWN,

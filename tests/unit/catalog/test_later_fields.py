@@ -26,7 +26,7 @@ from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.released.versions import Registry, Version
 from sos.catalog.schema.rows import seal
 from sos.catalog.schema.security import condition_keys
-from sos.catalog.schema.since import FROZEN_LEVEL, Since, StoredEnum
+from sos.shared.since import FROZEN_LEVEL, Since, StoredEnum
 from tests.support.samples.catalog import put
 
 NEXT = LEVEL + 1

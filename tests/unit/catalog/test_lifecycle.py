@@ -14,12 +14,9 @@ import pytest
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.buckets import lifecycle
 from sos.catalog.schema.buckets.lifecycle import (
-    DAY_MS,
-    LifecycleRule,
     Rules,
     first_abort,
     first_expiry,
-    midnight_after,
     pack_rules,
     unpack_rules,
 )
@@ -43,6 +40,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Done
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule, midnight_after
 from sos.workers.lifecycle import scan_prefixes
 from tests.support.catalog.lifecycle import NOON, Harness, rule
 from tests.support.samples.catalog import ROOT, Log, create_bucket, formation, put, run, with_calls

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.buckets.object_lock import (
     DefaultRetention,
     pack_retention,
@@ -39,6 +39,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection, Result, UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
 from tests.support.samples.catalog import (
     CHECKSUM,
     MD5,

@@ -8,7 +8,7 @@ import pytest
 from sos.catalog.rules.history import task_steps
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.rules.mirror.settings import basis_of
-from sos.catalog.schema.buckets.lifecycle import DAY_MS, LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
@@ -30,7 +30,6 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS, MIRRORS
 from sos.catalog.schema.mirroring.mirrors import (
-    ALL_BUCKETS,
     AddMirror,
     ChangeMirror,
     EndMirror,
@@ -50,6 +49,8 @@ from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
 from sos.service.catalog_access.lookups import Lookups
+from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
+from sos.shared.mirrors import ALL_BUCKETS
 from tests.support.catalog import master_keys
 from tests.support.catalog.integrity import audit_after, last_row
 from tests.support.catalog.tasks import (

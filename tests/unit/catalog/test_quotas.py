@@ -6,7 +6,7 @@ import pytest
 
 from sos.base.limits import PART_BYTES_MIN
 from sos.catalog.rules.versions import put_quota_refusal
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.commands import (
     DeleteBucket,
     DeleteEntry,
@@ -21,6 +21,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.model import BucketSetting, Quota, Stored, Versioning, WriteCondition
 from sos.catalog.schema.results import Deleted, Done, Rejection
+from sos.shared.lifecycle_rule import LifecycleRule
 from tests.support.samples.catalog import ROOT, copy, create_bucket, delete, put, run
 from tests.support.samples.uploads import NOW, open_catalog
 

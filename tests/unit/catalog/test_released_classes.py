@@ -8,6 +8,7 @@ from typing import Annotated, get_args, get_origin
 
 import pytest
 
+from sos import shared
 from sos.base.features import LEVEL
 from sos.base.reporting.level_notice import RELEASE_LEVELS
 from sos.base.values import value
@@ -15,7 +16,7 @@ from sos.catalog import schema
 from sos.catalog.schema.commands import Command, Idempotent
 from sos.catalog.schema.fields import Codec
 from sos.catalog.schema.model import BlobBody
-from sos.catalog.schema.since import Since, StoredEnum, field_levels, field_types, is_record_type
+from sos.shared.since import Since, StoredEnum, field_levels, field_types, is_record_type
 from tests.support.release.schema import PINNED, describe, stored_classes
 
 RELEASED = json.loads(PINNED.read_text())
@@ -40,8 +41,11 @@ def test_class_names_are_unique():
 
 def test_no_later_field_is_in_a_class_that_is_encoded_by_other_means():
     """The encoder of such a class would drop the field."""
-    found = pkgutil.walk_packages(schema.__path__, f"{schema.__name__}.")
-    modules = [importlib.import_module(module.name) for module in found]
+    modules = [
+        importlib.import_module(module.name)
+        for package in (schema, shared)
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}.")
+    ]
     classes = {
         cls
         for module in modules

@@ -4,22 +4,22 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
-from sos.catalog.schema.model import Scheme
 from sos.cli.operations.status import render
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
-from sos.cluster.doctor.runbooks import Runbook
-from sos.cluster.health.capacity import usable_bytes
-from sos.cluster.health.capacity_types import (
+from sos.shared.redundancy import Scheme
+from sos.status.capacity import usable_bytes
+from sos.status.capacity_types import (
     BlobDisk,
     MoveProgress,
     ReplicationStatus,
     StorageReport,
 )
-from sos.cluster.health.status_types import ClusterStatus, MemberStatus, to_document
-from sos.cluster.health.stop_check import reasons_not_to_stop
-from sos.cluster.health.summary import health_of
-from sos.cluster.health.tolerance import failure_tolerance, survives_disk_loss
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Severity
+from sos.status.doctor.runbooks import Runbook
+from sos.status.status_types import ClusterStatus, MemberStatus, to_document
+from sos.status.stop_check import reasons_not_to_stop
+from sos.status.summary import health_of
+from sos.status.tolerance import failure_tolerance, survives_disk_loss
 
 DISK = BlobDisk(path="/a", total_bytes=1000, used_bytes=100, free_bytes=900)
 STORAGE = StorageReport(disks=[DISK], capacity_bytes=1000)

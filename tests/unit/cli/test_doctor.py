@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
 from sos.peer.refusals import Refusal, RefusalCode
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Severity
 from tests.support.samples.cluster_status import cluster_status as _status
 from tests.support.samples.cluster_status import member_row as _row
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.findings import Severity
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.findings import Severity
+from sos.status.doctor.runbooks import Runbook
 from tests.support.samples.cluster_status import cluster_status as _status
 from tests.support.samples.cluster_status import member_row as _row
 

@@ -10,7 +10,7 @@ import pytest
 
 from sos.base.errors import ConfigProblems
 from sos.cli.credentials import root_secret
-from sos.cli.minio.variables import Variables, master_keys, root_login
+from sos.cli.minio_variables import Variables, master_keys, root_login
 from sos.cli.transfer.backup_options import read_passphrase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
@@ -180,7 +180,7 @@ def test_harmless_settings_only_warn(configure):
 
 
 def test_the_defaults_of_minios_image_apply(configure, tmp_path, monkeypatch):
-    monkeypatch.setattr("sos.cli.minio.variables._SECRETS_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr("sos.cli.minio_variables._SECRETS_DIRECTORY", str(tmp_path))
     assert configure() == configure(
         ACCESS_KEY_FILE="access_key",
         ROOT_PASSWORD_FILE="secret_key",
@@ -197,7 +197,7 @@ def test_the_defaults_of_minios_image_apply(configure, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("text", ["of another program", f"key:{'A' * 43}="])
 def test_unnamed_secrets_change_no_keys(tmp_path, monkeypatch, text):
-    monkeypatch.setattr("sos.cli.minio.variables._SECRETS_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr("sos.cli.minio_variables._SECRETS_DIRECTORY", str(tmp_path))
     for name in ("access_key", "secret_key", "kms_master_key"):
         (tmp_path / name).write_text(text)
     own_keys = {"SOS_MASTER_KEY_FILE": "own", "SOS_ROOT_ACCESS_KEY": "own"}

@@ -4,11 +4,11 @@ import msgspec
 import pytest
 
 from sos.cli.operations.drive_table import drive_table
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.health.capacity_types import BlobDisk, StorageReport
-from sos.cluster.health.drive_types import DriveStatus
 from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.reporting.member_status import _sync_ms
+from sos.status.capacity_types import BlobDisk, StorageReport
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.drive_types import DriveStatus
 from tests.support.samples.drive_status import drive_status
 
 

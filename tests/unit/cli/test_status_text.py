@@ -8,10 +8,10 @@ from sos.base.errors import Conflict
 from sos.base.text.times import format_iso_time, format_time
 from sos.cli.operations.status import show
 from sos.cli.quantities import PAST_TIME_S
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.health.retirement import plan_retirement
-from sos.cluster.health.status_types import parse_status
-from sos.cluster.health.stop_check import reasons_not_to_stop
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.retirement import plan_retirement
+from sos.status.status_types import parse_status
+from sos.status.stop_check import reasons_not_to_stop
 from tests.support.samples.drive_status import DOWN, drive_status
 
 DRIVES = drive_status({"d2": {"state": "absent", "reason": "is absent"}}, {"d2": DOWN})

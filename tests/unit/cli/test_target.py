@@ -17,7 +17,7 @@ from sos.host.running_nodes import record_running_node
 from sos.host.storage.atomic_file import encode_document
 from sos.node.drives.files import write_record
 from sos.node.drives.layout import Drive, Layout, Mount, Record
-from sos.service.cluster_names import host_id_prefix
+from sos.shared.cluster_names import host_id_prefix
 from tests.support.cluster import shell
 
 OWN, OTHER = "aa" * 16, "bb" * 16

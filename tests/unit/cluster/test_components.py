@@ -33,7 +33,6 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import AccessKeyId, BlobId, NodeId
 from sos.catalog.schema.results import Done, Rejection, Result
 from sos.cluster.health.leader_transfer import DiskReport
-from sos.cluster.health.status_types import LeaderTable, MemberStatus
 from sos.cluster.monitors.digests import check_digests, diverged_members
 from sos.cluster.peers import messages
 from sos.cluster.peers.messages import (
@@ -47,6 +46,7 @@ from sos.cluster.time.clocks import is_clock_off
 from sos.link.protocol import Answer
 from sos.link.server import GatewayConnection
 from sos.raft.api import Applied, ProposeOutcome, Refused, RefusedReason, Unknown
+from sos.status.status_types import LeaderTable, MemberStatus
 from tests.support.clock import ManualClock
 from tests.support.fakes.consensus import N1, N2, FakeConsensus, FakeOrigin
 

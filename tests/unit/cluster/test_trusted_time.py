@@ -3,10 +3,10 @@
 import pytest
 
 from sos.base.features import LEVEL_TEAMS
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.feed.change_tables import EVENTS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.history import TRIM_ROWS_MAX
+from sos.shared.lifecycle_rule import DAY_MS
 from tests.support.models.clocked_store import (
     EXPIRY_DAYS,
     HOUR_MS,

@@ -10,7 +10,6 @@ import pytest
 
 from sos.base.errors import ConfigProblems
 from sos.base.timing.slowdown import Slowdown
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.drive_paths import STORE_NAME, expand_paths
@@ -23,6 +22,7 @@ from sos.node.drives.health import DriveHealth, GatewayHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive
 from sos.node.drives.settings import absolute_paths, check_settings, drive_config
 from sos.node.drives.supervisor import check_drives
+from sos.shared.redundancy import Scheme
 
 DRIVES = tuple(Drive(path=path, mount=Mount(point=path, root="/")) for path in ("/a", "/b", "/c"))
 LAYOUT = Layout(store_id="1", cluster_key="k", listen="127.0.0.1:9300", founders=3, drives=DRIVES)

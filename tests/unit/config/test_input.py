@@ -16,7 +16,6 @@ from sos.cli.commands import sos
 from sos.cli.target.flags import admin_option
 from sos.cli.trials.demo_examples import show_endpoints
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
-from sos.cluster.doctor.diagnosis import diagnose
 from sos.config.cluster_key import plain_key
 from sos.config.loader import load
 from sos.config.model import compared_settings
@@ -24,6 +23,7 @@ from sos.config.rendering import describe
 from sos.host.cpu.cpu_count import usable_cpus
 from sos.host.storage.volumes import mount_id
 from sos.net.tls import tls_context
+from sos.status.doctor.diagnosis import diagnose
 from tests.support.s3.tls import make_certificate
 
 KEY = "0123456789abcdef0123"

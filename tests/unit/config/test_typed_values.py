@@ -12,7 +12,7 @@ from sos.cli.quantities import DURATION_S, PAST_TIME_S
 from sos.config.drive_paths import expand_paths
 from sos.config.environment_file import doubtful_lines, parse_assignments
 from sos.config.loader import load
-from sos.s3.protocol.dates import parse_iso_ms
+from sos.shared.dates import parse_iso_ms
 
 
 @pytest.fixture(autouse=True)

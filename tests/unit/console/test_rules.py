@@ -19,8 +19,8 @@ from sos.console.sessions import Sessions, SignInLimit
 from sos.console.share import s3_endpoint
 from sos.console.uploads import ABANDONED_AFTER_S, Upload, UploadTracker
 from sos.net.address import Address
-from sos.s3.auth.signer import Credentials
 from sos.s3.http.proxies import Origin
+from sos.shared.signer import Credentials
 from tests.support.clock import ManualClock
 
 KEY = Credentials("key", "secret")

@@ -9,7 +9,6 @@ import pytest
 
 from sos.base.errors import EXIT_DISK, EXIT_USAGE
 from sos.cluster.bootstrap.formation_rules import Phase
-from sos.cluster.health.drive_types import DriveState, DriveStatus
 from sos.host.storage.volumes import Volume
 from sos.node.drives.health import DriveHealth
 from sos.node.drives.layout import Drive, Finding, Layout, Mount, Record, UnusableDrive, identify
@@ -17,6 +16,7 @@ from sos.node.drives.report import DriveReport
 from sos.node.drives.returning import Roster, StoredNode
 from sos.node.drives.supervisor import _Slot, _Supervisor
 from sos.node.startup.banner import drive_range
+from sos.status.drive_types import DriveState, DriveStatus
 
 DRIVES = tuple(Drive(path=path, mount=Mount()) for path in ("/a", "/b"))
 LAYOUT = Layout(store_id="s", cluster_key="", listen="", founders=2, drives=DRIVES)

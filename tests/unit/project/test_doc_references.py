@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.runbooks import Runbook
 
 ROOT = Path(__file__).parents[3]
 _RUNBOOKS = "docs/operating/runbooks.md"

@@ -7,7 +7,7 @@ from functools import cache
 from sos.admin.client import AdminRefused, AdminResponse
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.runbooks import Runbook
 from sos.tools.transfer.s3_replies import Reply, S3Refused
 from tests.support.cluster import shell
 from tests.support.cluster.command_cases import visible
@@ -41,7 +41,7 @@ def places(pattern):
 
 def test_no_text_cites_a_file_of_the_source_tree():
     # The field `runbook` of doctor's JSON is released.
-    assert places(r"\b(docs|deploy|scripts)/[\w/-]+\.\w") == {"cluster/doctor/runbooks.py"}
+    assert places(r"\b(docs|deploy|scripts)/[\w/-]+\.\w") == {"status/doctor/runbooks.py"}
 
 
 def test_every_cited_help_topic_is_installed():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sos.s3.protocol.dates import format_amz_date, parse_request_date
+from sos.shared.dates import format_amz_date, parse_request_date
 
 
 @pytest.mark.parametrize(

@@ -8,9 +8,9 @@ import pytest
 from sos.base.limits import BLOCK_BYTES
 from sos.blob.erasure.codec import Coder
 from sos.blob.store.format import piece_stop
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import AgeMark
 from sos.service.erasure.encoding import encode
+from sos.shared.redundancy import Scheme
 from sos.workers.repair.blob_ages import next_marks
 
 

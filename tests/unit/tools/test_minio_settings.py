@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.minio.settings import MinioSettings, Target
+from sos.config.minio_settings import MinioSettings, Target
 from sos.tools.movers.importer.minio_iam import read_identities
 from sos.tools.movers.importer.minio_system import server_settings
 from tests.support.samples.minio_system import ANN, EVERYONE, FILES, config, stored_config, system

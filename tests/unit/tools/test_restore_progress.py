@@ -7,7 +7,7 @@ import pytest
 
 from sos.base.errors import SosError
 from sos.base.limits import MIB
-from sos.cluster.health.status_types import SnapshotDownload
+from sos.status.status_types import SnapshotDownload
 from sos.tools.movers import private_store
 from sos.tools.movers.restore.drives import remaining_growth
 from sos.tools.transfer.meter import Meter

@@ -2,8 +2,8 @@
 
 import pytest
 
-from sos.cluster.health.capacity_types import ReplicationStatus
-from sos.cluster.health.status_types import ClusterStatus
+from sos.status.capacity_types import ReplicationStatus
+from sos.status.status_types import ClusterStatus
 from sos.tools.movers.restore.missing import _check_room
 from sos.tools.movers.restore.staging import TooLittleSpace
 

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from sos.base.errors import StartRefused
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 from sos.tools.transfer import s3_keys
 from sos.tools.transfer.s3_replies import CredentialsExpired
 from sos.tools.transfer.s3_settings import settings_from_environment

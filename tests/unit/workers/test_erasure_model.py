@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.drop_tables import DropProgress
+from sos.shared.redundancy import Scheme
 from tests.support.models import erasure as model
 from tests.support.models.erasure import Instance, search
 

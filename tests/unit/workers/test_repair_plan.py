@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sos.catalog.placement import Placement
-from sos.catalog.schema.model import BlobRecord, Fragment, Member, Scheme
+from sos.catalog.schema.model import BlobRecord, Fragment, Member
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.service.replicas.plan import Conditions, Planner, Replace
+from sos.shared.redundancy import Scheme
 
 NODES = [f"n{number}@{number:016x}" for number in range(6)]
 BLOBS = [random.Random(seed).randbytes(16) for seed in range(200)]

@@ -23,8 +23,8 @@ from sos.cli.identity.client import Client, action
 from sos.cli.operations.status import fetch
 from sos.cli.options import admins_option
 from sos.cli.quantities import SIZE_LIMIT
-from sos.cluster.health.status_types import parse_status
 from sos.net.address import Address
+from sos.status.status_types import parse_status
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 from sos.tools.transfer.s3_settings import settings_from_environment

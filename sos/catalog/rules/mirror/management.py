@@ -45,7 +45,6 @@ from sos.catalog.schema.mirroring.mirror_tables import (
     Leftover,
 )
 from sos.catalog.schema.mirroring.mirrors import (
-    ALL_BUCKETS,
     HISTORY_DEFAULT_S,
     MIRRORS_MAX,
     AddMirror,
@@ -67,6 +66,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.snapshots.history import BucketSnapshot
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
+from sos.shared.mirrors import ALL_BUCKETS
 
 
 @rule_for(AddMirror)

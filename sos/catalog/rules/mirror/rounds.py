@@ -24,7 +24,6 @@ from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Wri
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import (
-    ALL_BUCKETS,
     HISTORY_STOPPED_S,
     ROUND_OWNER,
     BeginRound,
@@ -38,6 +37,7 @@ from sos.catalog.schema.mirroring.mirrors import (
 from sos.catalog.schema.model import ANONYMOUS, BucketRecord, Versioning
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.snapshots.bucket_tasks import TASKS_MAX, BucketTask, TaskKind, TaskPhase
+from sos.shared.mirrors import ALL_BUCKETS
 
 
 @rule_for(ReportMirror)

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NamedTuple
 
-from sos.catalog.schema.buckets.differences import Consequence
 from sos.catalog.schema.later_fields import document_level
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.security.condition_keys import policy_level
 from sos.catalog.schema.security.encryption_default import BucketEncryption
+from sos.shared.differences import Consequence
 
 
 class Owner(Enum):

@@ -9,9 +9,9 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from sos.base.packing import pack, unpack
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.fields import NUMBER_MAX, items, number
 from sos.catalog.schema.model import LockMode, ObjectLock
+from sos.shared.lifecycle_rule import DAY_MS
 
 _YEAR_DAYS: Final = 365
 

@@ -5,7 +5,7 @@ their commands there. ``Command`` lists all of them.
 
 A command carries everything that varies between nodes, such as times and random ids. Its codec,
 validation and feature level are derived from the annotations. Give a new field its level with
-``Since`` (see ``since``), and a new command its tag in ``command_registry``.
+``Since`` (see ``sos.shared.since``), and a new command its tag in ``command_registry``.
 
 These fields mean the same in every command:
 

@@ -9,7 +9,7 @@ from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.model import AccessKeyId, BucketSetting, Quota, Versioning
-from sos.catalog.schema.since import Since
+from sos.shared.since import Since
 
 
 @value()

@@ -11,7 +11,6 @@ from sos.base.values import value
 from sos.catalog.schema.commands.uploads import ListedPart
 from sos.catalog.schema.fields import (
     NO_HEADERS,
-    ORIGIN_BYTES,
     BucketName,
     Codec,
     Md5,
@@ -31,6 +30,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
 )
 from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
+from sos.shared.origins import ORIGIN_BYTES
 
 OriginDigest = Annotated[bytes, fixed_bytes(ORIGIN_BYTES)]
 _Encryption = Annotated[Encryption, Codec(encryption_from, encryption_fields)]

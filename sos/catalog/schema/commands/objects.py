@@ -24,7 +24,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
-from sos.catalog.schema.since import Since
+from sos.shared.since import Since
 
 
 @value()

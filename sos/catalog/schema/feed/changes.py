@@ -12,9 +12,9 @@ from sos.base.packing import pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, Codec, number, refuse
 from sos.catalog.schema.model import BucketRecord, BucketSetting, StoredHeaders, VersionNumber
+from sos.shared.events import KEEP_MAX_S
 
 KEEP_DEFAULT_S: Final = 7 * 86_400
-KEEP_MAX_S: Final = 100 * 365 * 86_400
 LISTENER_KEEP_S: Final = 300  # The retention of events that are recorded only for listeners.
 LEASE_S: Final = 60  # The leader ends a lease that was not renewed for this long.
 LEASE_RENEWAL_S: Final = 20  # A gateway that has a listener renews the lease this often.

@@ -16,7 +16,7 @@ from sos.catalog.schema.feed.changes import Cause, Event
 from sos.catalog.schema.feed.webhooks import WebhookName, webhook_arn
 from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import BucketRecord, FormationRecord
-from sos.catalog.schema.since import StoredEnum
+from sos.shared.since import StoredEnum
 
 NOTIFICATION_RULES_MAX: Final = 100
 

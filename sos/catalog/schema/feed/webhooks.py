@@ -11,10 +11,9 @@ from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.fields import BucketName, Codec, refuse, text
+from sos.shared.events import WEBHOOK_NAME
 
 WEBHOOKS_MAX: Final = 100
-SECRET_PREFIX: Final = "whsec_"  # noqa: S105 - not a secret
-WEBHOOK_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,63}")
 _ARN: Final = re.compile(f"arn:sos:sqs::({WEBHOOK_NAME.pattern}):webhook")
 # MinIO's form has a region, which may be empty, an id and the kind of the target.
 _MINIO_ARN: Final = re.compile(

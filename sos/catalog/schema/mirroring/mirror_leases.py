@@ -10,7 +10,6 @@ from sos.catalog.schema.model import AccessKeyId
 
 LEASES_MAX: Final = 16  # In one bucket.
 LEASE_S_MAX: Final = 86_400
-RENEWAL_S_MAX: Final = 300  # Renewals distinguish an idle mirror from one that no longer exists.
 SNAPSHOT_OWNER: Final = "lease"
 
 

@@ -9,7 +9,7 @@ from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
-from sos.catalog.schema.fields import ORIGIN_BYTES, BucketName, ObjectKey, Tags, fixed_bytes
+from sos.catalog.schema.fields import BucketName, ObjectKey, Tags, fixed_bytes
 from sos.catalog.schema.model import (
     BucketSetting,
     Checksum,
@@ -19,16 +19,16 @@ from sos.catalog.schema.model import (
     Versioning,
 )
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.since import Since, StoredEnum
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.shared.origins import ORIGIN_BYTES
+from sos.shared.since import Since, StoredEnum
 
 MIRRORS_MAX: Final = 1000
-CA_CHARS_MAX: Final = 16_384
 STAGED_MAX: Final = 256  # The keys that one command stages or sweeps.
 HISTORY_DEFAULT_S: Final = 86_400
 HISTORY_STOPPED_S: Final = 30 * 86_400
 # The source's rights count as current if they were read within this time of the last contact.
 RIGHTS_LAG_MS_MAX: Final = 300_000
-ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
 ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
 STAGING_PREFIX: Final = "~/"
 # Among a state's settings, this one holds the source's encoded ``Description``. Level 14 stores it

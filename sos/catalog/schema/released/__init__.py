@@ -1,6 +1,6 @@
 """The frozen forms of commands, results and rows up to feature level 20 (release 0.8.0).
 
-Do not add anything here. A new field, enum member or command declares its level with ``since``.
+Do not add anything here. A new field, enum member or command declares its level with ``Since``.
 Old logs and catalogs hold these bytes, and all replicas must accept and reject exactly the same
 ones, so even the quirks must stay. Only the rename of a class or a field needs an edit.
 

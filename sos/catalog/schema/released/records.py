@@ -37,7 +37,6 @@ from sos.catalog.schema.model import (
     Origin,
     PartRecord,
     Quota,
-    Scheme,
     Stored,
     Switch,
     UploadId,
@@ -55,6 +54,7 @@ from sos.catalog.schema.released.values import (
 )
 from sos.catalog.schema.rows import unseal_fields
 from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
+from sos.shared.redundancy import Scheme
 
 
 def encode_bucket(record: BucketRecord) -> bytes:

@@ -48,12 +48,12 @@ from sos.catalog.schema.model import (
     LockMode,
     NodeId,
     ObjectLock,
-    Scheme,
     StoredHeaders,
     UploadId,
     VersionNumber,
     WriteCondition,
 )
+from sos.shared.redundancy import Scheme
 
 # This exceeds any S3 object. It keeps the 64-bit counters from overflowing, which would make apply
 # fail on every node.

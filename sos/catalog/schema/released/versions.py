@@ -16,7 +16,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from sos.base.packing import pack
 from sos.catalog.schema.fields import refuse
 from sos.catalog.schema.layout import Computed, Layout, decode_versioned
-from sos.catalog.schema.since import field_levels
+from sos.shared.since import field_levels
 
 _Value = TypeVar("_Value")
 _Class = TypeVar("_Class", bound=type)

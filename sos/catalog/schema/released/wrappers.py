@@ -47,7 +47,6 @@ from sos.catalog.schema.model import (
     BlobBody,
     BlobId,
     Fragment,
-    Scheme,
 )
 from sos.catalog.schema.released.commands import (
     BYPASS_TAG,
@@ -63,6 +62,7 @@ from sos.catalog.schema.security.master_keys import wrapped_key_fields, wrapped_
 from sos.catalog.schema.security.signers import operator_account, operator_id
 from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
 from sos.catalog.schema.transaction import Transact
+from sos.shared.redundancy import Scheme
 
 
 def _join_lock(inner: PutObject | CopyObject | CreateUpload, lock: object) -> Command:

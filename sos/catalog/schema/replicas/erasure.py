@@ -5,30 +5,16 @@ A command that changes the form of a blob returns ``Done(existed=False)`` if app
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 from sos.base.values import value
 from sos.catalog.schema.fields import BucketName
-from sos.catalog.schema.model import FRAGMENTS_MAX, BlobId, Fragment, NodeId, Scheme
+from sos.catalog.schema.model import BlobId, Fragment, NodeId
 from sos.catalog.schema.replicas.placement import NodeCapacity
+from sos.shared.redundancy import Scheme
 
 ENCODED_BYTES_MIN: Final = 1 << 20  # Apply uses this, so a change needs a new feature level.
 MARKS_MAX: Final = 256  # For one command. Each blob blocks the apply loop of every member briefly.
-
-
-def parse_scheme(text: str) -> Scheme | None:
-    """Return the scheme that ``text`` names, or None for "off". Raises: ValueError."""
-    if text == "off":
-        return None
-    if not (found := re.fullmatch(r"([0-9]{1,9}) ?\+ ?([0-9]{1,9})", text)):
-        raise ValueError("expected the numbers of data and parity fragments, such as 4+2, or off")
-    if not (scheme := Scheme(int(found[1]), int(found[2]))).is_valid:
-        raise ValueError(
-            f"a scheme has at least 2 data fragments and 1 parity fragment, and at most "
-            f"{FRAGMENTS_MAX} in all"
-        )
-    return scheme
 
 
 @value()

@@ -16,8 +16,9 @@ from typing import Final
 from sos.base.features import LEVEL_HOLDER_INDEX
 from sos.base.values import value
 from sos.catalog.schema import keys, lives
-from sos.catalog.schema.model import BlobId, NodeId, Scheme
+from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.tables import Table, declare_table, state_key
+from sos.shared.redundancy import Scheme
 
 _DIGEST_BYTES: Final = 16
 

@@ -6,16 +6,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from typing import Annotated, Final, Protocol
+from typing import Annotated, Final
 
 from sos.base.values import value
 from sos.catalog.schema.fields import Codec, number, refuse, text
-from sos.catalog.schema.model import NodeId, Scheme
+from sos.catalog.schema.model import NodeId
+from sos.shared.redundancy import (
+    AWAY_MAX_S,
+    ERASURE_AFTER_DEFAULT_S,
+    Scheme,
+)
 
 AWAY_DEFAULT_S: Final = 600
-ERASURE_AFTER_DEFAULT_S: Final = 600
-AWAY_MAX_S: Final = 365 * 24 * 3600
 # Every release must accept the same log entries, so this does not follow the syntax of `--zone`.
 _ZONE: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 
@@ -151,27 +153,6 @@ class SetRetiring:
 
 
 PlacementCommand = SetReplicas | SetAwayTime | RecordCapacities | SetNodeOut | SetRetiring
-
-
-class ListedMember(Protocol):
-    """A member of the list, or its row in a census or a status."""
-
-    @property
-    def node(self) -> str: ...
-
-    @property
-    def leaving(self) -> bool: ...
-
-
-def write_quorum(members: Sequence[ListedMember], replicas: int | None) -> int:
-    """Return how many non-leaving members must hold a new blob.
-
-    That is a majority of ``replicas``, or all non-leaving members if those are fewer. With None it
-    is a majority of all members, and a leaving member counts toward the size of that majority.
-    """
-    staying = sum(not member.leaving for member in members)
-    majority = (replicas or len(members)) // 2 + 1
-    return max(1, min(majority, staying))
 
 
 @value()

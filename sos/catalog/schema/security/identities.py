@@ -17,14 +17,13 @@ from sos.base.values import value
 from sos.catalog.schema.fields import Codec, account_id, refuse, text
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.condition_keys import policy_level
-from sos.catalog.schema.since import Since, StoredEnum
+from sos.shared.since import Since, StoredEnum
 
 NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
 # Built-in policies that older nodes lack. A stored policy can have one of these names.
 LEVEL_16_POLICIES: Final = frozenset(
     {ADMINISTRATOR_POLICY, "SOSOwnKeysAccess", "SOSSnapshotReadAccess"}
 )
-DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _ID: Final = re.compile(r"[!-~]{1,128}")
 
 
@@ -149,11 +148,6 @@ class ProviderRecord:
     @property
     def mapped_policy_ids(self) -> set[str]:
         return {policy_id for _, policy_ids in self.grants for policy_id in policy_ids}
-
-
-def issuer_url(url: str) -> str:
-    """Return an issuer's URL, given that or the URL of its discovery document."""
-    return url.rstrip("/").removesuffix(DISCOVERY_PATH).rstrip("/")
 
 
 def provider_name(url: str) -> str:

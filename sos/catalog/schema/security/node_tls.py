@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sos.base.values import value
-from sos.catalog.schema.since import StoredEnum
+from sos.shared.since import StoredEnum
 
 
 class RotationPhase(StoredEnum):

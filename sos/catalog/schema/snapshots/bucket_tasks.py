@@ -14,8 +14,8 @@ from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import BucketName, Codec, key_text, number, refuse
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.since import Since
 from sos.catalog.schema.snapshots.history import SnapshotName
+from sos.shared.since import Since
 
 TASKS_MAX: Final = 64  # The tasks that can run at once in a cluster.
 TASK_KEPT_MS: Final = 86_400_000  # The outcome of a task can be read for at least this long.

@@ -13,7 +13,7 @@ from sos.base.names.snapshot_names import alias_of, is_snapshot_name
 from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, Codec, Tags, refuse, text
 from sos.catalog.schema.model import AccessKeyId
-from sos.catalog.schema.since import Since
+from sos.shared.since import Since
 
 SNAPSHOTS_MAX: Final = 10_000  # In one bucket.
 TRIM_ROWS_MAX: Final = 256  # The before-images or time marks that one command examines.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.catalog.schema.buckets.lifecycle import DAY_MS
 from sos.catalog.schema.model import EncryptionMode
 from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,
@@ -28,12 +27,14 @@ from sos.catalog.schema.security.condition_keys import (
 )
 from sos.s3.access.policy.trust import CLIENT_CLAIM
 from sos.s3.auth import sigv2
-from sos.s3.auth.sigv4 import ALGORITHM, has_sigv4_query
+from sos.s3.auth.sigv4 import has_sigv4_query
 from sos.s3.http.head import RequestHead, with_query_headers
-from sos.s3.protocol.dates import format_amz_date, parse_request_date
 from sos.s3.protocol.encryption import AES256, ALGORITHM_HEADER, AWS_KMS, SSE_HEADER
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import declaration_of
+from sos.shared.dates import format_amz_date, parse_request_date
+from sos.shared.lifecycle_rule import DAY_MS
+from sos.shared.signing_keys import ALGORITHM
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping

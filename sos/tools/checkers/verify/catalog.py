@@ -30,7 +30,6 @@ from sos.catalog.integrity.free_pages import check_pages
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.schema.replicas.placement import ListedMember
 from sos.catalog.store.catalog_store import check_format, read_boundary
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -44,6 +43,7 @@ from sos.cluster.bootstrap.identity import read_identity
 from sos.cluster.schedulers.snapshot_install import is_as_installed
 from sos.host.cpu.scheduling import lower_priority
 from sos.raft.messages import decode_members
+from sos.shared.redundancy import ListedMember
 from sos.tools.checkers.verify.findings import FINDINGS_MAX, Finding, shortage_message
 from sos.tools.checkers.verify.readonly import ReadOnlyDisk
 from sos.tools.checkers.verify.replay import replay_journal

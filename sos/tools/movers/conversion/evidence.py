@@ -18,8 +18,8 @@ from sos.base.concurrency import task_group
 from sos.base.errors import SosError, StartRefused
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.timing.progress_deadline import ProgressDeadline
-from sos.cluster.health.status_types import parse_status, work_position
 from sos.service.ingest.messages import ListedVersion
+from sos.status.status_types import parse_status, work_position
 from sos.tools.checkers.verify.directory import NotVerifiable, verify_directory
 from sos.tools.checkers.verify.findings import Progress
 from sos.tools.checkers.verify.supply import count_unavailable

@@ -15,7 +15,7 @@ from sos.admin.operations.declaration import Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.names.bucket_names import is_bucket_name
-from sos.minio.settings import MinioSettings
+from sos.config.minio_settings import MinioSettings
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
 from sos.net.address import Address

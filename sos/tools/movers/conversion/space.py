@@ -22,11 +22,11 @@ from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
 from sos.catalog.schema.security.encryption import stored_size
-from sos.cluster.health.drive_plan import REPLICAS, default_scheme
 from sos.config.disk_sizes import DiskSizes, sizes_for
 from sos.config.model import Config
 from sos.host.filesystem.files import allocated_bytes
 from sos.host.storage.volumes import existing_parent, volume_of
+from sos.status.drive_plan import REPLICAS, default_scheme
 
 _ROW_BYTES: Final = 2 * KIB  # For a version or a part in the catalog.
 # For a version in the map of ids, the manifest and the import's listings.

@@ -13,9 +13,9 @@ from pathlib import Path
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME, create_inner_store
+from sos.config.minio_settings import REGION_VARIABLES, MinioSettings
 from sos.config.model import Config, OverlookedAuthority
 from sos.host.platform import require_linux
-from sos.minio.settings import REGION_VARIABLES, MinioSettings
 from sos.minio.volume.files import find_object
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, as_created

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.limits import MIB
-from sos.cluster.health.drive_plan import REPLICAS
-from sos.cluster.health.status_types import ClusterStatus
 from sos.config.loader import load as load_config
 from sos.config.model import AdminConfig, Config, Provisioning
 from sos.node.modes import serve, serve_drives
 from sos.node.startup.launcher import PORT_FLAGS
+from sos.status.drive_plan import REPLICAS
+from sos.status.status_types import ClusterStatus
 from sos.tools.movers.conversion.probes import start_child
 from sos.tools.movers.conversion.source import RunningStore
 from sos.tools.movers.private_store import PrivateStore, private_addresses

@@ -21,8 +21,8 @@ from typing import Final
 from sos.base.errors import StartRefused
 from sos.base.text.durations import approximate_duration, parse_duration_s
 from sos.base.timing.clock import SystemClock
+from sos.config.minio_settings import MinioSettings, Target
 from sos.host.filesystem.path_events import file_openings
-from sos.minio.settings import MinioSettings, Target
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.tools.movers.conversion.request import Request, say
 from sos.tools.movers.conversion.source import effective_settings

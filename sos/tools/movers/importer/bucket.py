@@ -18,13 +18,13 @@ from sos.base.concurrency import for_each
 from sos.base.errors import SosError
 from sos.base.names.kms_key import KmsKey
 from sos.base.values import value
-from sos.catalog.schema.buckets.differences import Consequence
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.model import BucketSetting, Versioning
-from sos.s3.documents.leading_slash import DROP
 from sos.s3.protection.comparison import compare
 from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket, Outcome, Setting
+from sos.shared.differences import Consequence
+from sos.shared.leading_slash import DROP
 from sos.tools.movers.importer.comparison import Comparison
 from sos.tools.movers.importer.copier import VersionImport, kind_of
 from sos.tools.movers.importer.inventory import Inventory, State

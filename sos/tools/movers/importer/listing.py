@@ -11,9 +11,9 @@ from itertools import groupby
 from typing import Final, NamedTuple
 from urllib.parse import unquote_plus
 
-from sos.s3.protocol.dates import parse_iso_ms
 from sos.s3.protocol.version_ids import NULL_ID
-from sos.service.ingest.messages import origin_of
+from sos.shared.dates import parse_iso_ms
+from sos.shared.origins import origin_of
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused, S3Unreachable, XmlElement
 

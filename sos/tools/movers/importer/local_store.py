@@ -21,8 +21,8 @@ from sos.config.drive_paths import (
     expand_paths,
     has_store,
 )
+from sos.config.minio_settings import NO_VARIABLES
 from sos.host.process.running import Program, running_programs
-from sos.minio.settings import NO_VARIABLES
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume
 from sos.tools.movers.importer.folder_tree import FolderTree

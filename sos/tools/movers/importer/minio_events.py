@@ -8,11 +8,11 @@ from typing import Final
 from sos.catalog.schema.feed.minio_rules import never_fires
 from sos.catalog.schema.feed.notifications import NotificationRule
 from sos.catalog.schema.feed.webhooks import minio_target_of_arn, minio_webhook_name
-from sos.minio.settings import ADDRESS_KEYS, Target
+from sos.config.minio_settings import ADDRESS_KEYS, Target
 from sos.s3.documents.listener_records import MINIO_TYPES
 from sos.s3.documents.notification import parse_notification
 from sos.s3.errors import S3Error
-from sos.s3.protocol import xml
+from sos.shared import xml_text
 from sos.tools.movers.importer.report import BucketReport, Kind
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, XmlElement
 
@@ -76,7 +76,7 @@ def _parse_rule(element: XmlElement) -> tuple[NotificationRule, str]:
         if not MINIO_TYPES.fullmatch(event.text or ""):
             element.remove(event)
     try:
-        (rule,) = parse_notification(xml.document(_ROOT, _render(element)), minio_compat=True)
+        (rule,) = parse_notification(xml_text.document(_ROOT, _render(element)), minio_compat=True)
     except S3Error as error:
         raise ValueError(f"{error.message} Change or {_REMOVAL}") from error
     return rule, names
@@ -86,4 +86,4 @@ def _render(element: XmlElement) -> str:
     name = str(element.tag)
     if children := element.findall("*"):
         return f"<{name}>{''.join(map(_render, children))}</{name}>"
-    return xml.element(name, element.text or "")
+    return xml_text.element(name, element.text or "")

@@ -18,8 +18,8 @@ from msgspec import Struct
 
 from sos.base.errors import SosError
 from sos.base.timing.clock import SystemClock
+from sos.config.minio_settings import NO_VARIABLES
 from sos.iam.actions.minio import CANNED_POLICIES
-from sos.minio.settings import NO_VARIABLES
 from sos.tools.movers.importer.minio_source import (
     EXTERNAL_CLAIMS,
     Attachment,

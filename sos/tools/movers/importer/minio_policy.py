@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from sos.catalog.schema.buckets.differences import Consequence
 from sos.s3.access.policy.anonymous_only import (
     CALLER_TYPE,
     denies_of_versions,
@@ -21,6 +20,7 @@ from sos.s3.access.policy.parser import load_policy_json
 from sos.s3.access.policy.references import Row, values_of
 from sos.s3.access.policy.text import serialize_policy, statements_of
 from sos.s3.errors import S3Error
+from sos.shared.differences import Consequence
 from sos.tools.movers.importer.policy import readable_policy
 
 _REMEDY: Final = (

@@ -13,8 +13,8 @@ from msgspec import Struct
 
 from sos.base.errors import SosError
 from sos.base.limits import MIB
-from sos.minio.settings import LDAP, Authority
-from sos.s3.auth.signer import Query
+from sos.config.minio_settings import LDAP, Authority
+from sos.shared.signer import Query
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from sos.base.crypto.minio_encryption import decrypt_file
 from sos.base.errors import SosError
-from sos.minio.settings import NO_VARIABLES, MinioSettings, Target
+from sos.config.minio_settings import NO_VARIABLES, MinioSettings, Target
 from sos.tools.movers.importer.minio_source import Quota
 
 _T = TypeVar("_T")

@@ -8,11 +8,11 @@ from typing import Final, NamedTuple
 from sos.base.errors import SosError
 from sos.base.packing import PackingError
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
-from sos.catalog.schema.buckets.differences import Consequence
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
 from sos.s3.errors import S3Error
 from sos.s3.handlers.bucket_config import stored_setting
+from sos.shared.differences import Consequence
 from sos.tools.movers.importer.acls import stored_acl
 from sos.tools.movers.importer.minio_policy import translate_policy
 from sos.tools.movers.importer.policy import readable_policy

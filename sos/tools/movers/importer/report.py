@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
 from sos.base.text.units import format_count
-from sos.catalog.schema.buckets.differences import Consequence, ProtectionDifference
+from sos.shared.differences import Consequence, ProtectionDifference
 from sos.tools.movers.importer.pairs import Pair
 
 # A conversion reports a lost setting before SOS serves, so the remedy must not assume that it does.

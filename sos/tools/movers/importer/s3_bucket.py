@@ -12,10 +12,10 @@ from functools import partial
 from typing import Final
 
 from sos.base.limits import PARTS_MAX
-from sos.catalog.schema.buckets.differences import Consequence
 from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import Versioning
 from sos.service.ingest.messages import NewVersion
+from sos.shared.differences import Consequence
 from sos.tools.movers.importer.acls import translate_acl
 from sos.tools.movers.importer.digests import (
     Contradiction,

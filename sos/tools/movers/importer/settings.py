@@ -10,9 +10,9 @@ from typing import Final
 
 from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
-from sos.catalog.schema.buckets.differences import Consequence
 from sos.catalog.schema.model import BucketSetting, Versioning
-from sos.s3.documents import leading_slash
+from sos.shared import leading_slash
+from sos.shared.differences import Consequence
 from sos.tools.movers.importer.listing import header_time_ms, is_object_listing, is_unsupported
 from sos.tools.movers.importer.report import BucketReport, Kind
 from sos.tools.transfer.s3_client import S3Client

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
-from sos.catalog.schema.buckets.differences import Consequence
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.acl import accounts_in, is_public
@@ -24,6 +23,7 @@ from sos.s3.protection.comparison import (
     missing_statements,
 )
 from sos.service.ingest.messages import BucketInfo, Setting, Status
+from sos.shared.differences import Consequence
 from sos.tools.movers.importer.acls import translate_acl
 from sos.tools.movers.importer.protection import SourceProtection
 from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport, Kind

@@ -13,8 +13,8 @@ from sos.base.concurrency import batches, for_each
 from sos.base.failpoints import hit
 from sos.base.limits import MIB
 from sos.catalog.schema.model import BlobId
-from sos.cluster.health.status_types import ClusterStatus
 from sos.service.ingest.messages import WHOLE_BYTES_MAX, Status
+from sos.status.status_types import ClusterStatus
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.body_reader import Piece, Unreadable, read_bodies
 from sos.tools.movers.backup.repository import Repository

@@ -20,7 +20,6 @@ from sos.base.values import value
 from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.buckets.bucket_aspects import Owner
-from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.model import BlobId, BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.snapshots.history_tables import (
     IMAGE_KEYS,
@@ -31,6 +30,7 @@ from sos.catalog.schema.snapshots.history_tables import (
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
 from sos.s3.protection.kms import with_plain_default
+from sos.shared.differences import ProtectionDifference
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository

@@ -30,8 +30,8 @@ from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.net.address import Address
-from sos.s3.protocol.dates import format_iso_ms
 from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
+from sos.shared.dates import format_iso_ms
 from sos.tools.movers.restore.staging import Omission, OnOmission, decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.protection_writer import ProtectionWriter

@@ -7,20 +7,20 @@ from collections.abc import Iterator, Set
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema.all_tables import ALL_TABLES
-from sos.catalog.schema.buckets.differences import (
-    AspectDifference,
-    Consequence,
-    ProtectionDifference,
-    in_bucket,
-)
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
-from sos.catalog.schema.mirroring.mirrors import ALL_BUCKETS
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, WHOLE_CLUSTER
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
 from sos.s3.protection.mistyped_denies import mistyped_denies
+from sos.shared.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
+from sos.shared.mirrors import ALL_BUCKETS
 
 
 class ClusterChanges:

@@ -18,8 +18,6 @@ from sos.base.values import value
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from sos.cluster.bootstrap.identity import RESTORING_NAME
-from sos.cluster.health.capacity import fitting_bytes
-from sos.cluster.health.drive_plan import REPLICAS, default_scheme
 from sos.host.filesystem import files
 from sos.host.storage.atomic_file import write_file
 from sos.host.storage.disk import OwnerPreservingDisk
@@ -27,6 +25,8 @@ from sos.host.storage.volumes import volume_of
 from sos.node.drives.files import read_record
 from sos.node.drives.settings import absolute_paths
 from sos.node.startup.launcher import prepare_directory
+from sos.status.capacity import fitting_bytes
+from sos.status.drive_plan import REPLICAS, default_scheme
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository
 from sos.tools.movers.backup.runs import read_rows

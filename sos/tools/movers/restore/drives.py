@@ -22,10 +22,10 @@ from sos.base.limits import MIB
 from sos.base.reporting.status_warnings import WarningCode
 from sos.base.text.units import format_count
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
-from sos.cluster.health.drive_plan import REPLICAS, voter_count
-from sos.cluster.health.status_types import ClusterStatus
 from sos.config import loader, root_keys_file
 from sos.net.address import Address
+from sos.status.drive_plan import REPLICAS, voter_count
+from sos.status.status_types import ClusterStatus
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository

@@ -21,8 +21,8 @@ from sos.base.errors import StartRefused
 from sos.base.text.units import format_bytes
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId
-from sos.cluster.health.status_types import ClusterStatus, parse_status
 from sos.net.address import Address
+from sos.status.status_types import ClusterStatus, parse_status
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository

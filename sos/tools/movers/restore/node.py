@@ -23,7 +23,6 @@ from sos.base.failpoints import hit
 from sos.base.features import check_level
 from sos.base.timing.clock import SystemClock, SystemIds
 from sos.base.values import value
-from sos.catalog.schema.buckets.differences import ProtectionDifference
 from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.model import AccessKeyRecord, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
@@ -47,6 +46,7 @@ from sos.host.storage.atomic_file import write_file
 from sos.net.address import Address
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import open_journal
+from sos.shared.differences import ProtectionDifference
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository

@@ -8,12 +8,6 @@ from itertools import chain
 
 from sos.base.errors import StartRefused
 from sos.base.names.kms_key import KmsKey
-from sos.catalog.schema.buckets.differences import (
-    AspectDifference,
-    Consequence,
-    ProtectionDifference,
-    in_bucket,
-)
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, ObjectRecord
@@ -26,6 +20,12 @@ from sos.s3.protection.description import describe
 from sos.s3.protection.kms import policy_differences
 from sos.s3.protection.mirror_source import may_have_object_acls
 from sos.s3.protection.mirrors import MirrorProtection
+from sos.shared.differences import (
+    AspectDifference,
+    Consequence,
+    ProtectionDifference,
+    in_bucket,
+)
 from sos.tools.movers.restore.staging import visible_versions
 
 _Versions = Callable[[], Iterator[ObjectRecord]]

@@ -16,7 +16,7 @@ from sos.catalog.schema.results import Done
 from sos.catalog.schema.security.identities import PolicyVersion
 from sos.catalog.schema.security.signers import operator_id
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, SessionClaims, SessionKind, seal_token
-from sos.s3.auth.signer import Credentials
+from sos.shared.signer import Credentials
 from tests.support.samples.identities import (
     GROUP,
     KEY,

@@ -12,11 +12,12 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.catalog.schema.buckets.lifecycle import LifecycleRule, pack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
 from sos.catalog.schema.results import Rejection, Result
 from sos.service.encryption.key_requests import SSE_S3
 from sos.service.objects.requests import CreateUploadRequest, ObjectRef, PutRequest
+from sos.shared.lifecycle_rule import LifecycleRule
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.bank import repeat
 from tests.support.node_sim.workloads.clients import (

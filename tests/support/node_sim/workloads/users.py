@@ -17,10 +17,10 @@ from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.evaluation import SharedState
 from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.authenticate import Authenticator
-from sos.s3.auth.signer import Signer
 from sos.s3.errors import InvalidAccessKeyId, InvalidToken, SignatureDoesNotMatch
 from sos.s3.settings import S3Settings
 from sos.service.objects.requests import CreateUploadRequest, ObjectRef, PutRequest
+from sos.shared.signer import Signer
 from tests.support.node_sim.recording import Refused
 from tests.support.node_sim.workloads.access_changes import Administrator
 from tests.support.node_sim.workloads.bank import repeat

@@ -10,10 +10,10 @@ from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.cli.commands import sos
 from sos.cli.verbs import RELEASED
-from sos.cluster.health.capacity_types import DiskRow
-from sos.cluster.health.status_types import ClusterStatus
 from sos.iam.actions import ACTIONS
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
+from sos.status.capacity_types import DiskRow
+from sos.status.status_types import ClusterStatus
 from sos.tools.movers.importer.report import IdentityCounts
 from tests.support.cluster.nodes import REPOSITORY
 

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from sos.catalog.census import CensusMember, Scope, Tally, census_from_counters
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.holder_sets import HolderSet
+from sos.shared.redundancy import Scheme
 
 
 def scope(replicas=3, *, zones="vwxyz", down="", leaving="", uncompared="", full=""):

@@ -14,10 +14,10 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Idempotent, RaiseGcWatermark, RaiseLevel
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.erasure import AbandonFragments, SetBucketErasure, SetErasure
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.views import View
+from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import (
     CHECKSUM,
     NODES,

@@ -12,7 +12,7 @@ from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.drops import drop_progress
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.commands import DeleteBucket, RaiseGcWatermark, ReportHolders, SetVersioning
-from sos.catalog.schema.model import Scheme, Versioning
+from sos.catalog.schema.model import Versioning
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.erasure import (
     AbandonFragments,
@@ -29,6 +29,7 @@ from sos.catalog.store.environment import begin, open_writer
 from sos.catalog.store.views import View
 from sos.catalog.store.writer import RowWriter
 from sos.service.buckets.erasure_exemption import MarkBlobs, mark_blobs
+from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import (
     NODES,
     ROOT,

@@ -4,8 +4,8 @@ from collections import Counter
 
 from sos.catalog.placement import PLACEMENT_GROUPS, Placement
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.placement import NodePlacement, PlacementPolicy
+from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import blob_id, member
 
 SCHEME = Scheme(4, 2)

@@ -17,8 +17,8 @@ from sos.catalog.schema.replicas.placement import (
     SetReplicas,
 )
 from sos.catalog.schema.results import Done, Rejection, Stored
-from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.schedulers.capacities import changed_capacities
+from sos.status.capacity_types import BlobDisk, StorageReport
 from tests.support.catalog.master_keys import UNCHANGED, Catalog
 from tests.support.samples.catalog import NODES, blob_body, blob_id, member, put
 

@@ -5,13 +5,13 @@ from sos.catalog.schema.commands import DeleteBucket, SetBucketQuota
 from sos.catalog.schema.model import Quota
 from sos.catalog.schema.snapshots.bucket_tasks import StartFork
 from sos.cli.operations.status import render
-from sos.cluster.health.status_types import ClusterStatus, to_document
 from sos.cluster.reporting.catalog_metrics import (
     BUCKETS_EXAMINED_MAX,
     BUCKETS_EXPORTED_MAX,
     BucketMetrics,
 )
 from sos.cluster.reporting.history import history_status
+from sos.status.status_types import ClusterStatus, to_document
 from tests.support.samples.catalog import ROOT, create_bucket, put, run
 from tests.support.samples.uploads import open_catalog
 

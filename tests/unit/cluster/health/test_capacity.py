@@ -5,15 +5,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from sos.cluster.health.capacity import balance_ratios, fitting_bytes, raw_space, usable_bytes
-from sos.cluster.health.capacity_types import (
+from sos.status.capacity import balance_ratios, fitting_bytes, raw_space, usable_bytes
+from sos.status.capacity_types import (
     BlobDisk,
     FailureTolerance,
     ReplicationStatus,
     StorageReport,
 )
-from sos.cluster.health.status_types import MemberStatus
-from sos.cluster.health.tolerance import failure_tolerance
+from sos.status.status_types import MemberStatus
+from sos.status.tolerance import failure_tolerance
 
 
 def row(name, room=100, *, disks=None, **changes):

@@ -3,8 +3,8 @@
 import pytest
 
 from sos.base.limits import GIB
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.doctor.runbooks import Runbook
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.doctor.runbooks import Runbook
 
 
 def findings(count=1, *, is_drive=False, sync_ms=None, **changes):

@@ -2,9 +2,9 @@
 
 import pytest
 
-from sos.catalog.schema.model import Scheme
 from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.cluster.health.conversion import EncodedSpace
+from sos.shared.redundancy import Scheme
 
 
 def convert(target, encodable_bytes=0, **room_bytes):

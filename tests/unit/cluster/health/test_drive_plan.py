@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from sos.base.errors import Conflict
-from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus, StorageReport
-from sos.cluster.health.drive_plan import growth_note
-from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.retirement import plan_retirement
-from sos.cluster.health.status_types import ClusterStatus, MemberStatus
 from sos.node.drives.growth import lacking_bytes
+from sos.status.capacity_types import BlobDisk, ReplicationStatus, StorageReport
+from sos.status.drive_plan import growth_note
+from sos.status.drive_types import DriveStatus
+from sos.status.retirement import plan_retirement
+from sos.status.status_types import ClusterStatus, MemberStatus
 
 
 def store(roles, erasure, free=1000):

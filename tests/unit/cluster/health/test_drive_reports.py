@@ -10,18 +10,18 @@ import pytest
 from sos.admin.stores.space_findings import space_findings
 from sos.base.reporting.telemetry import Log
 from sos.cli.operations.status import show
-from sos.cluster.doctor.diagnosis import diagnose
-from sos.cluster.health.capacity_types import BlobDisk, StorageReport
-from sos.cluster.health.drive_types import DriveStatus
-from sos.cluster.health.drives import with_drives
-from sos.cluster.health.status_types import (
+from sos.cluster.recovery.rollback_detection import can_spare
+from sos.cluster.reporting.status import _damaged_blob_warnings
+from sos.status.capacity_types import BlobDisk, StorageReport
+from sos.status.doctor.diagnosis import diagnose
+from sos.status.drive_types import DriveStatus
+from sos.status.drives import with_drives
+from sos.status.status_types import (
     ResyncProgress,
     UnformedStatus,
     parse_status,
     to_document,
 )
-from sos.cluster.recovery.rollback_detection import can_spare
-from sos.cluster.reporting.status import _damaged_blob_warnings
 from tests.support.samples.drive_status import DOWN, GIB, REBUILDING, drive_status
 
 FAILURES = (

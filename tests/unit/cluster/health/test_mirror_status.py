@@ -4,15 +4,11 @@ import pytest
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.text.times import format_time
-from sos.catalog.schema.mirroring.mirrors import (
-    ALL_BUCKETS,
-    MirrorRecord,
-    MirrorSource,
-    SourceState,
-)
-from sos.cluster.doctor.findings import Severity
-from sos.cluster.doctor.mirrors import check_mirrors
+from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource, SourceState
 from sos.cluster.monitors.mirrors import mirror_status
+from sos.shared.mirrors import ALL_BUCKETS
+from sos.status.doctor.findings import Severity
+from sos.status.doctor.mirrors import check_mirrors
 
 NOW_MS = 1_800_000_000_000
 SOURCE = MirrorSource(

@@ -2,9 +2,9 @@
 
 import pytest
 
-from sos.cluster.doctor.findings import Severity
-from sos.cluster.doctor.mirrors import check_remote_mirrors
 from sos.cluster.monitors.remote_mirrors import by_cluster, remote_mirrors
+from sos.status.doctor.findings import Severity
+from sos.status.doctor.mirrors import check_remote_mirrors
 from tests.support.catalog.history import expire, lease, take
 from tests.support.samples.catalog import put
 from tests.support.samples.uploads import open_catalog

@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sos.catalog.schema.model import Scheme
-from sos.cluster.health.capacity import raw_space, usable_bytes
-from sos.cluster.health.capacity_types import BlobDisk, ReplicationStatus, StorageReport
-from sos.cluster.health.shared_disks import shared_disk_warnings
-from sos.cluster.health.status_types import MemberStatus
-from sos.cluster.health.tolerance import failure_tolerance, survives_disk_loss
+from sos.shared.redundancy import Scheme
+from sos.status.capacity import raw_space, usable_bytes
+from sos.status.capacity_types import BlobDisk, ReplicationStatus, StorageReport
+from sos.status.shared_disks import shared_disk_warnings
+from sos.status.status_types import MemberStatus
+from sos.status.tolerance import failure_tolerance, survives_disk_loss
 
 
 def drives(layout, *, pool=None, is_drive=True, **flags):

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 import pytest
 
 from sos.base.timing.slowdown import Slowdown
-from sos.cluster.health.capacity_types import BlobDisk, StorageReport
 from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.peers.state import PeerState
+from sos.status.capacity_types import BlobDisk, StorageReport
 
 PEER = "n2@0"
 

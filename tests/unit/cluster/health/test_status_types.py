@@ -3,7 +3,8 @@
 import pytest
 
 from sos.base.packing import pack, unpack
-from sos.cluster.health.status_types import (
+from sos.cluster.peers import messages
+from sos.status.status_types import (
     ClusterStatus,
     LeaderTable,
     MemberStatus,
@@ -13,7 +14,6 @@ from sos.cluster.health.status_types import (
     parse_status,
     to_document,
 )
-from sos.cluster.peers import messages
 
 ROW = MemberStatus(
     name="n1",

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from sos.cluster.health.capacity_types import FailureTolerance, ReplicationStatus
-from sos.cluster.health.status_types import ClusterStatus, MemberStatus
-from sos.cluster.health.stop_check import reasons_not_to_stop
+from sos.status.capacity_types import FailureTolerance, ReplicationStatus
+from sos.status.status_types import ClusterStatus, MemberStatus
+from sos.status.stop_check import reasons_not_to_stop
 
 
 def reasons(name, third, **changes):

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from sos.cluster.health.status_types import ClusterStatus, MemberStatus
-from sos.cluster.health.summary import health_of
+from sos.status.status_types import ClusterStatus, MemberStatus
+from sos.status.summary import health_of
 
 GOOD = MemberStatus(name="n1", reachable=True, in_sync=True, free_bytes=500)
 

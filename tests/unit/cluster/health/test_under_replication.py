@@ -7,9 +7,9 @@ import pytest
 
 from sos.catalog.census import Census
 from sos.catalog.schema.replicas.placement import SetReplicas
-from sos.cluster.health.capacity_types import StorageReport
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.schedulers.resync import MemberView
+from sos.status.capacity_types import StorageReport
 from sos.workers.replicas.unindexed import holder_sets
 from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway

@@ -12,7 +12,6 @@ import pytest
 from sos.catalog.census import Census, Departure
 from sos.catalog.schema import model
 from sos.catalog.schema.model import NodeId, Removal
-from sos.catalog.schema.replicas.placement import write_quorum
 from sos.cluster.membership.addresses import misplaced, moved
 from sos.cluster.membership.change_types import Action, BadChange, Change, ChangeState, parse_change
 from sos.cluster.membership.pending_change import PendingChange
@@ -28,6 +27,7 @@ from sos.cluster.membership.requests import ChangeRequests
 from sos.cluster.membership.rules import evaluate_change
 from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.member_list import MemberList
+from sos.shared.redundancy import write_quorum
 from tests.support.samples.membership import leader_view as _situation
 from tests.support.samples.membership import learner as _candidate
 from tests.support.samples.membership import member_list as _list

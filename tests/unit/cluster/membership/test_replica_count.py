@@ -6,13 +6,14 @@ import pytest
 
 from sos.base.limits import MIB
 from sos.catalog.census import Census, CensusMember, Scope, Tally, estimate_room
-from sos.catalog.schema.model import Member, Scheme
+from sos.catalog.schema.model import Member
 from sos.catalog.schema.replicas.holder_sets import HolderSet
-from sos.cluster.health.capacity_types import MoveProgress
 from sos.cluster.membership.change_types import Action, Change, ChangeState
 from sos.cluster.membership.promotion import LeaderView, ProposeList
 from sos.cluster.membership.rules import evaluate_change
 from sos.raft.member_list import MemberList
+from sos.shared.redundancy import Scheme
+from sos.status.capacity_types import MoveProgress
 
 REMOVE = Change(action=Action.REMOVE, name="n5")
 ADD = Change(action=Action.ADD, name="n5", address="10.0.0.5:7000")

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from sos.base.packing import pack
-from sos.cluster.health.status_types import LeaderTable, MemberStatus
 from sos.cluster.peers import messages
 from sos.cluster.recovery.rebuild_quorum import RebuildQuorum
 from sos.raft.messages import APP_BYTE
+from sos.status.status_types import LeaderTable, MemberStatus
 
 A, B, C = (f"{name}@{0:016x}" for name in ("n1", "n2", "n3"))
 

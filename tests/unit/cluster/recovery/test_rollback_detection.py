@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from sos.base.timing.slowdown import Slowdown
-from sos.cluster.health.status_types import MemberStatus
 from sos.cluster.recovery.rollback_detection import ClusterObservation, RollbackDetector, can_spare
+from sos.status.status_types import MemberStatus
 from tests.support.clock import ManualClock
 
 

@@ -10,12 +10,12 @@ import pytest
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.cluster.health.status_types import ResyncProgress
 from sos.cluster.inventory.state import InventoryState
 from sos.cluster.peers.messages import Comparison
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.raft.node import RaftNode
+from sos.status.status_types import ResyncProgress
 from sos.workers.repair.messages import Backlog, Counts, Lost
 from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway

@@ -11,7 +11,6 @@ from sos.s3.auth.sigv4 import (
     Anonymous,
     Claim,
     PayloadMode,
-    SigningKeys,
     Verified,
     parse_authorization,
     parse_payload,
@@ -19,6 +18,7 @@ from sos.s3.auth.sigv4 import (
 )
 from sos.s3.errors import S3Error
 from sos.s3.http.head import RequestHead
+from sos.shared.signing_keys import SigningKeys
 from tests.support.s3.requests import (
     ACCESS_KEY,
     EMPTY_SHA256,
@@ -554,7 +554,7 @@ def test_order_of_failures() -> None:
 
 def test_signing_key_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Many access keys cannot grow the cache, and an evicted key is derived again."""
-    monkeypatch.setattr("sos.s3.auth.sigv4.SIGNING_KEYS_MAX", 4)
+    monkeypatch.setattr("sos.shared.signing_keys.SIGNING_KEYS_MAX", 4)
     keys = SigningKeys()
     first = keys.derive("s", "20261125", REGION)
     for number in range(20):

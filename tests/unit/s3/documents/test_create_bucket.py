@@ -11,8 +11,8 @@ from sos.s3.documents.create_bucket import (
     initial_settings,
     parse_create_bucket,
 )
-from sos.s3.protocol.xml import NAMESPACE
 from sos.s3.settings import S3Settings
+from sos.shared.xml_text import NAMESPACE
 from tests.support.s3.requests import refusal
 
 

@@ -6,13 +6,9 @@ import pytest
 
 from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.model import Expiry
-from sos.s3.documents.lifecycle import (
-    abort_headers,
-    expiration_headers,
-    parse_lifecycle,
-    render_lifecycle,
-)
+from sos.s3.documents.lifecycle import abort_headers, expiration_headers, parse_lifecycle
 from sos.s3.errors import S3Error
+from sos.shared.lifecycle_document import render_lifecycle
 from tests.support.s3.boto3_calls import parse_response as read
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"

@@ -4,10 +4,12 @@ import json
 
 import pytest
 
-from sos.catalog.schema.buckets.lifecycle import DAY_MS, pack_rules, unpack_rules
+from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules
 from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy
 from sos.s3.access.policy.text import normalize_policy
-from sos.s3.documents.lifecycle import parse_lifecycle, render_lifecycle
+from sos.s3.documents.lifecycle import parse_lifecycle
+from sos.shared.lifecycle_document import render_lifecycle
+from sos.shared.lifecycle_rule import DAY_MS
 from tests.support.s3.requests import refusal
 
 HINT = "--s3-compat minio"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sos.s3.auth.sigv4 import Payload, PayloadMode, SigningKey, Verified, parse_payload
+from sos.s3.auth.sigv4 import Payload, PayloadMode, Verified, parse_payload
 from sos.s3.errors import S3Error
 from sos.s3.protocol.chunked import (
     CHUNK_BYTES_MIN,
@@ -12,6 +12,7 @@ from sos.s3.protocol.chunked import (
     AwsChunkedDecoder,
     ChunkSigning,
 )
+from sos.shared.signing_keys import SigningKey
 from tests.support.s3.chunks import KEY, SCOPE, SEED, STAMP, TRAILER, decode, encode
 from tests.support.s3.requests import refusal
 

@@ -15,7 +15,7 @@ from sos.s3.protocol.conditional import (
     parse_source_condition,
     parse_write_condition,
 )
-from sos.s3.protocol.dates import format_http_date, parse_http_date
+from sos.shared.dates import format_http_date, parse_http_date
 from tests.support.s3.requests import refusal
 
 MODIFIED_S = 1_790_000_000

@@ -30,7 +30,6 @@ from sos.s3.documents.subresources import render_subresource, states_default
 from sos.s3.errors import InvalidArgument, NoSuchKey, S3Error
 from sos.s3.protocol.xml import (
     DeleteRequest,
-    escape,
     parse_delete,
     render_copy_result,
     render_delete_result,
@@ -46,6 +45,7 @@ from sos.s3.routing.operations import (
     ListObjectVersions,
 )
 from sos.s3.routing.operations.bucket_config import SUBRESOURCES
+from sos.shared.xml_text import escape
 from tests.support.s3.boto3_calls import DECLARATION
 from tests.support.s3.boto3_calls import parse_response as read
 from tests.support.s3.requests import find_operation, refusal

@@ -10,8 +10,9 @@ from sos.s3.access.bucket_settings import parse_block
 from sos.s3.documents.lifecycle import parse_lifecycle
 from sos.s3.documents.multipart import parse_complete
 from sos.s3.documents.object_lock import parse_legal_hold, parse_lock_configuration, parse_retention
-from sos.s3.protocol.xml import NAMESPACE, parse_delete, parse_document, parse_versioning
+from sos.s3.protocol.xml import parse_delete, parse_document, parse_versioning
 from sos.s3.protocol.xml_schema import SCHEMAS
+from sos.shared.xml_text import NAMESPACE
 from tests.support.s3.requests import refusal
 
 WEEK = "<Expiration><Days>7</Days></Expiration>"
