@@ -35,10 +35,12 @@ from sos.admin.operations.buckets import (
     PublicPrefix,
 )
 from sos.base.errors import SosError
+from sos.base.text.durations import describe_duration
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
 from sos.cli.buckets import losses
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT
+from sos.cli.buckets.creation import HISTORY_DEFAULT_S, history_advice, turn_history_on
 from sos.cli.buckets.leading_slash import drop_leading_slash
 from sos.cli.buckets.overview import overview
 from sos.cli.buckets.retention import expiry, versioning
@@ -46,7 +48,7 @@ from sos.cli.buckets.snapshot import fork, history
 from sos.cli.buckets.website import website
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option
-from sos.cli.options import TRIMMED, Function, fail
+from sos.cli.options import TRIMMED, CommandFailed, Function, fail
 from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
 from sos.cli.repetition import one_value_option
@@ -56,6 +58,7 @@ from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
+_HISTORY_DEFAULT = describe_duration(HISTORY_DEFAULT_S)
 _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
 _DISABLE_ACLS = "disable all ACLs with PutBucketOwnershipControls and BucketOwnerEnforced"
 
@@ -121,14 +124,58 @@ def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 @bucket.command()
 @_common_options
 @one_value_option("--account", type=TRIMMED, help="The bucket's owner (default: the root account).")
+@click.option(
+    "--history",
+    "has_history",
+    is_flag=True,
+    help=f"Turn history on, so that any delete or overwrite can be undone for {_HISTORY_DEFAULT}.",
+)
+@one_value_option(
+    "--keep", "keep_s", type=DURATION_S, help="Turn history on for another period, such as 30d."
+)
 @_name_argument
-def create(admin: Address, data: str | None, as_json: bool, account: str | None, name: str) -> None:
-    """Create the bucket NAME."""
+def create(
+    *,
+    admin: Address,
+    data: str | None,
+    as_json: bool,
+    account: str | None,
+    has_history: bool,
+    keep_s: int | None,
+    name: str,
+) -> None:
+    """Create the bucket NAME. Without history, its deletes and overwrites are permanent.
+
+    If the bucket is created but history cannot be turned on, the exit code is 1.
+    """
     if account == "":
         raise click.UsageError("--account is empty: leave it out for the root account")
     body = NewBucket(name, account or ROOT_ACCOUNT)
+    if has_history and keep_s is None:
+        keep_s = HISTORY_DEFAULT_S
+    if keep_s and body.account != ROOT_ACCOUNT:
+        advice = history_advice(name, body.account, keep_s)
+        raise click.UsageError(f"only the owner can set history: create the bucket, then {advice}")
     row, document = ask(admin, data, CREATE_BUCKET, body)
-    print_reply(document, as_json, f"created {name} in the account {row.account}")
+    created = f"created {name} in the account {row.account}"
+    if keep_s is None:
+        print_reply(document, as_json, created)
+        if not as_json:
+            advice = history_advice(name, row.account)
+            click.echo(f"sos: history is off, so deletes are permanent: {advice}", err=True)
+        return
+    try:
+        turn_history_on(name, keep_s)
+    except (SosError, CommandFailed, KeyboardInterrupt) as error:
+        print_reply(document, as_json, created)
+        # A request without an answer may have been applied.
+        outcome = f"{name} exists, but its history may be off; "
+        outcome += history_advice(name, row.account, keep_s)
+        if isinstance(error, KeyboardInterrupt):
+            fail(f"interrupted: {outcome}", 130)
+        fail(f"{outcome}. Cause: {error}")
+    document["history_keep_s"] = keep_s
+    print_reply(document, as_json, f"{created}, with history for {describe_duration(keep_s)}")
 
 
 @bucket.command()

@@ -290,7 +290,7 @@ def history(api: SnapshotApi, keep_s: int | None, off: bool) -> Output:
         raise click.UsageError("--disable contradicts --keep: give one or the other")
     if off or keep_s:
         confirm(lambda: losses.shorter_history(api.bucket, readable_listing(api), keep_s or 0))
-        api.change("PUT", "history", {"keep-s": keep_s or 0})
+        api.set_history(keep_s or 0)
     window = api.overview()["history"]
     return Output({"history": window}, [f"history of {api.bucket}: {_window(window)}"])
 

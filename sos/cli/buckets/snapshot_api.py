@@ -66,6 +66,10 @@ class SnapshotApi:
                 raise
         return self._send(method, resource, arguments)
 
+    def set_history(self, keep_s: int) -> None:
+        """Set how long the bucket keeps every state. 0 turns history off."""
+        self.change("PUT", "history", {"keep-s": keep_s})
+
     def setting(self, method: str, resource: str, body: bytes = b"") -> Reply:
         """Read, write or delete one of S3's bucket settings, such as ``lifecycle``."""
         query = [(name, "") for name in resource.split("&")]
@@ -138,7 +142,7 @@ def command_line(*words: str, flags: tuple[str, ...] = ("endpoint", *_ADMIN_FLAG
     """Return a command with the flags by which the running one has selected its cluster."""
     line = ["sos", *words]
     for flag in flags:
-        if value := click.get_current_context().params[flag]:
+        if value := click.get_current_context().params.get(flag):
             line += [f"--{flag.replace('_', '-')}", value]
     if flags and (profile := profile_flag()):
         line += ["--profile", profile]

@@ -57,6 +57,14 @@ def s3_settings(endpoint: str | None) -> S3Settings:
     return settings
 
 
+def s3_settings_beside_admin() -> S3Settings:
+    """Like ``s3_settings``, for a command whose admin port may be the default one."""
+    target = current_target()
+    if target.is_admin_given or target.directory or target.aws_sources:
+        return s3_settings(None)
+    return _through_admin(target)[0]
+
+
 def _at_endpoint(target: Target, url: str) -> tuple[S3Settings, str | None]:
     @cache
     def settings() -> S3Settings:

@@ -1,13 +1,15 @@
 """`sos bucket` against real nodes."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from urllib.parse import quote
 
 import pytest
 
-from tests.support.cluster.nodes import Cluster
+from tests.support.cluster import shell
+from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import metric
 from tests.support.cluster.operator import (
     error_code,
@@ -105,6 +107,59 @@ def test_commands_cover_an_account_without_keys(node):
 
     assert run_json(node, "bucket", "delete", "theirs", "--force")["deleted_versions"] == 1
     assert theirs.list_buckets()["Buckets"] == []
+
+
+def history_of(node, bucket):
+    return run_json(node, "bucket", "show", bucket)["history_keep_s"]
+
+
+def test_create_says_that_history_is_off_and_its_command_works(node):
+    done = run(node, "bucket", "create", "forgetful")
+    assert done.stdout == "created forgetful in the account root\n"
+    assert history_of(node, "forgetful") is None
+    advice = re.fullmatch(r"sos: history is off.*`sos (.*) --admin \S+` turns it on\n", done.stderr)
+    run_json(node, *advice[1].split())
+    assert history_of(node, "forgetful") == 7 * 86400
+    assert run(node, "bucket", "create", "scripted", "--json").stderr == ""
+
+
+def test_create_turns_history_on_for_the_period_of_the_console(node):
+    script = (REPOSITORY / "sos/console/static/snapshots/requests.js").read_text()
+    days = int(re.search(r"HISTORY_DEFAULT_DAYS = (\d+)", script)[1])
+    done = run(node, "bucket", "create", "week", "--history")
+    assert done.stdout == f"created week in the account root, with history for {days} days\n"
+    assert "history is off" not in done.stderr
+    assert history_of(node, "week") == days * 86400
+    assert run_json(node, "bucket", "create", "hour", "--keep", "1h")["history_keep_s"] == 3600
+    assert history_of(node, "hour") == 3600
+    assert "already exists" in refusal(node, "bucket", "create", "week", "--keep", "1h")
+    assert history_of(node, "week") == days * 86400
+
+
+@pytest.mark.parametrize("flags", ["--keep 0s", "--keep soon", "--history --account other"])
+def test_create_refuses_impossible_history_before_it_creates(node, flags):
+    assert run(node, "bucket", "create", "refused", *flags.split()).exit_code == 2
+    assert "no bucket refused" in refusal(node, "bucket", "show", "refused")
+
+
+def test_create_reports_a_bucket_that_did_not_get_its_history(node, tmp_path):
+    statements = [{"Effect": "Allow", "Action": ["sos:AdminBuckets"], "Resource": "*"}]
+    policy = tmp_path / "policy.json"
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    run_json(node, "policy", "create", "buckets-only", str(policy))
+    key = run_json(node, "user", "create", "creator", "--policy", "buckets-only")
+
+    done = shell.run(
+        f"bucket create half --keep 2d --json --admin {node.host}:{node.admin_port}",
+        default_port=node.admin_port,
+        AWS_ACCESS_KEY_ID=key["access_key"],
+        AWS_SECRET_ACCESS_KEY=key["secret_key"],
+    )
+
+    assert done.code == 1
+    assert json.loads(done.out)["history_keep_s"] is history_of(node, "half") is None
+    assert "half exists, but its history may be off; `sos bucket history half --keep 2d" in done.err
+    assert "AccessDenied" in done.err
 
 
 def test_created_bucket_has_the_settings_of_minio_mode(tmp_path):

@@ -188,13 +188,8 @@ def test_both_choices_in_the_advice_work(run, own, other, add_profile, name, com
     choices = re.findall(r"give (--.*?)(?:\. |\n)", refusal)
     assert len(choices) == 2
     for flags in choices:  # The second one would fail in the cluster of the first.
-        assert (
-            run(
-                f"{line} {flags.replace('HOST', '').replace('PORT', str(other.admin_port))}",
-                **variables,
-            ).err
-            == ""
-        )
+        chosen = flags.replace("HOST", "").replace("PORT", str(other.admin_port))
+        assert run(f"{line} {chosen} --json", **variables).err == ""
 
 
 def test_advice_for_two_flags_names_no_third(run, own, other, add_profile):
