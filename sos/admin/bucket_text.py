@@ -18,8 +18,6 @@ _ENCRYPTION = {
 
 def settings_in(row: BucketRow) -> list[SettingRow]:
     """Describe the settings that a bucket's row holds. An older node reports no others."""
-    scope = row.lifecycle_paused
-    pause = f"paused for the {scope}; `sos lifecycle show` says why" if scope else "none"
     facts = (
         ("owner", "account", row.account),
         ("quota", "quota", describe_quota(row)),
@@ -30,9 +28,17 @@ def settings_in(row: BucketRow) -> list[SettingRow]:
         ("erasure", "erasure", describe_erasure(row)),
         ("changes", "change feed", describe_feed(row.changes)),
         ("leading_slash", "keys", describe_slash(is_dropped=row.drops_leading_slash)),
-        ("lifecycle_pause", "expiry pause", pause),
+        ("lifecycle_pause", "expiry pause", _pause(row)),
     )
     return [SettingRow(name, label, (text,)) for name, label, text in facts]
+
+
+def _pause(row: BucketRow) -> str:
+    if row.lifecycle_paused is None:
+        return "none"
+    if row.is_lifecycle_pause_idle:
+        return "only for rules that you add; `sos lifecycle show` says why"
+    return f"paused for the {row.lifecycle_paused}; `sos lifecycle show` says why"
 
 
 def describe_exposure(row: BucketRow) -> tuple[str, str]:

@@ -52,6 +52,7 @@ _ALL_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
     "public_grants": ("policy", "acl"),
     "exposure_text": ("policy", "acl"),
     "lifecycle_paused": ("lifecycle",),
+    "is_lifecycle_pause_idle": ("lifecycle",),
     "default_encryption": ("encryption",),
     "default_kms_key": ("encryption",),
     "has_master_key": ("encryption",),

@@ -396,7 +396,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     last_backup: BackupStatus | None = None
     backups_running: int = 0
     lifecycle_paused: bool = False  # The pause of the whole cluster.
-    lifecycle_paused_buckets: int = 0
+    lifecycle_paused_buckets: int = 0  # Without those whose pause is idle.
     master_key: MasterKeyStatus | None = None
     node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
     webhooks: list[WebhookStatus] = []
@@ -413,6 +413,9 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     drives: list[DriveStatus] = []  # Empty unless this is a store on several drives.
     advice: str = ""  # What to do about the most urgent drive, or else the first warning.
     clock: ClockStatus | None = None  # None while the clocks agree with the trusted time.
+    # The cluster's pause stops no rule. See ``sos.catalog.rules.lifecycle.is_idle_pause``.
+    is_lifecycle_pause_idle: bool = False
+    is_history_paused: bool = False  # The cluster's pause holds a history window or a schedule.
 
     @property
     def replica_number(self) -> int | None:
@@ -420,9 +423,11 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
         return None if self.replication is None else self.replication.number
 
     def describe_pauses(self) -> str:
-        """Return a sentence that says where lifecycle rules are paused, or "" if nowhere."""
-        if self.lifecycle_paused:
+        """Return a sentence that says what is paused where, or "" if nothing is held back."""
+        if self.lifecycle_paused and not self.is_lifecycle_pause_idle:
             return "lifecycle rules are paused in the whole cluster"
+        if self.is_history_paused:
+            return "the expiry of history and scheduled snapshots is paused in the whole cluster"
         if count := self.lifecycle_paused_buckets:
             return f"lifecycle rules are paused in {count} bucket{'' if count == 1 else 's'}"
         return ""

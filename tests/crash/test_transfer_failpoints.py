@@ -141,5 +141,5 @@ def test_killed_import_resumes_without_duplicates(site, empty_node, failpoint):
     backups.succeed(*command)
     for bucket in BUCKETS:
         assert contents(read_state(empty_node, bucket), bucket) == contents(site.live, bucket)
-    assert empty_node.status()["lifecycle_paused_buckets"] == 0
+    assert backups.succeed("lifecycle", "show", *backups.admin(empty_node))["buckets"] == []
     site.check_cluster()

@@ -63,6 +63,7 @@ class PauseRow:
     name: str
     reason: str
     since: str
+    is_idle: bool = False  # SOS set the pause as a precaution, and there is no rule to pause.
 
 
 @value()

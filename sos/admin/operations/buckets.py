@@ -148,6 +148,7 @@ class BucketRow:
     # An ``ExposureKind`` and its explanation. A node of an older release reports neither.
     exposure: str = ""
     exposure_text: str = ""
+    is_lifecycle_pause_idle: bool = False  # The pause is a precaution, and there is no rule.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -22,6 +22,7 @@ from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.cluster.local_member import LocalMember
+from sos.cluster.reporting.pauses import cluster_pause, is_bucket_pause_idle
 from sos.shared.dates import format_iso_ms
 
 _PAGE_ROWS: Final = 1000
@@ -91,13 +92,17 @@ class LifecyclePauses:
     async def of_cluster(self) -> PauseRow | None:
         """Return the pause of the whole cluster."""
         with await self._catalog.view() as view:
-            pause = view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER)
-        return None if pause is None else _row(WHOLE_CLUSTER, pause)
+            if (pause := view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER)) is None:
+                return None
+            return _row(WHOLE_CLUSTER, pause, is_idle=cluster_pause(view).is_idle)
 
     async def of_buckets(self, after: str) -> list[PauseRow]:
         """Return the page of paused buckets after the name ``after``. An empty page is the end."""
         with await self._catalog.view() as view:
-            return [_row(*paused) for paused in view.paused_buckets(after=after, limit=_PAGE_ROWS)]
+            return [
+                _row(name, pause, is_idle=is_bucket_pause_idle(view, name, pause))
+                for name, pause in view.paused_buckets(after=after, limit=_PAGE_ROWS)
+            ]
 
     async def pause(self, bucket: str | None, reason: str) -> bool:
         """Pause the rules, and return whether that changed anything."""
@@ -120,6 +125,6 @@ class LifecyclePauses:
             raise Conflict(f"pausing lifecycle rules {_UPGRADE_ADVICE}") from error
 
 
-def _row(name: str, pause: LifecyclePause) -> PauseRow:
+def _row(name: str, pause: LifecyclePause, *, is_idle: bool) -> PauseRow:
     since = format_iso_ms(pause.since_ms)
-    return PauseRow(name=name, reason=pause.reason.name.lower(), since=since)
+    return PauseRow(name=name, reason=pause.reason.name.lower(), since=since, is_idle=is_idle)

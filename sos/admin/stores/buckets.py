@@ -35,7 +35,7 @@ from sos.catalog.rules.encryption_default import (
     has_cluster_default,
 )
 from sos.catalog.rules.feed.feed_state import feed_setting, has_notifications, retention_s
-from sos.catalog.rules.lifecycle import pause_scope
+from sos.catalog.rules.lifecycle import has_only_idle_pauses, pause_scope
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.commands import (
     AbortUpload,
@@ -315,6 +315,7 @@ def _row(
         public_prefixes=public.prefixes,
         allows_public_acls=public.allows_acls,
         lifecycle_paused=pause_scope(view, bucket.name),
+        is_lifecycle_pause_idle=has_only_idle_pauses(view, bucket),
         default_encryption=default_scope(view, bucket),
         default_kms_key=kms_key_name if encryption and encryption.is_kms else None,
         changes=_feed_row(view, bucket),

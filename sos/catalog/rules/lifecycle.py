@@ -7,6 +7,7 @@ the scan are therefore respected.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, Literal
 
 from sos.catalog.rules.bucket import recounted
@@ -29,7 +30,7 @@ from sos.catalog.rules.view import (
     Rows,
     Write,
 )
-from sos.catalog.schema.backups import PauseReason
+from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.buckets.lifecycle import is_due
 from sos.catalog.schema.buckets.object_lock import is_locked
 from sos.catalog.schema.commands import (
@@ -41,7 +42,13 @@ from sos.catalog.schema.commands import (
     SetLifecycleProgress,
 )
 from sos.catalog.schema.feed.changes import Cause
-from sos.catalog.schema.model import BucketRecord, FinishedUpload, UploadId, UploadRecord
+from sos.catalog.schema.model import (
+    BucketRecord,
+    BucketSetting,
+    FinishedUpload,
+    UploadId,
+    UploadRecord,
+)
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, LIFECYCLE_SCANS, WHOLE_CLUSTER
 from sos.shared.lifecycle_rule import LifecycleRule
@@ -65,6 +72,24 @@ def pause_scope(view: Rows, bucket: str) -> Literal["bucket", "cluster"] | None:
     if view.get(LIFECYCLE_PAUSES, bucket) is not None:
         return "bucket"
     return "cluster" if is_paused(view, bucket) else None
+
+
+def is_idle_pause(pause: LifecyclePause, buckets: Iterable[BucketRecord]) -> bool:
+    """Return whether SOS set the pause as a precaution, and none of ``buckets`` has a rule.
+
+    Such a pause stays, because a later rule would count from the original times of restored
+    objects. Until then it stops no rule, so no report may say that rules are paused. An operator's
+    pause is never idle: the operator expects to see it.
+    """
+    has_rules = any(bucket.has(BucketSetting.LIFECYCLE) for bucket in buckets)
+    return pause.reason is not PauseReason.OPERATOR and not has_rules
+
+
+def has_only_idle_pauses(view: Rows, bucket: BucketRecord) -> bool:
+    """Return whether a pause applies to the bucket, and each one that does is idle for it."""
+    found = (view.get(LIFECYCLE_PAUSES, scope) for scope in (WHOLE_CLUSTER, bucket.name))
+    pauses = [pause for pause in found if pause is not None]
+    return bool(pauses) and all(is_idle_pause(pause, [bucket]) for pause in pauses)
 
 
 @rule_for(PauseLifecycle)

@@ -131,6 +131,12 @@ def _show_pauses(admin: Address, data: str | None, bucket: str | None, *, as_jso
 def _describe(row: PauseRow) -> str:
     cause = _CAUSES.get(row.reason, row.reason)
     command = f"sos lifecycle resume {row.name}".rstrip()
+    if row.is_idle:
+        history = "" if row.name else ", history windows and snapshot schedules"
+        return (
+            f"{row.name or 'the cluster'} has no lifecycle rules; because of {cause} at "
+            f"{format_iso_time(row.since)}, new rules{history} delete nothing until `{command}`"
+        )
     return (
         f"lifecycle rules are paused in {row.name or 'the whole cluster'} by {cause}, "
         f"since {format_iso_time(row.since)}: `{command}` ends that"

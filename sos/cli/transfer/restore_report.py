@@ -138,14 +138,7 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
         yield "The keys are those of the backup. Without the master key, root-keys was not written."
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
     yield "Users and policies are as in the backup too. Temporary credentials must be renewed."
-    resume = f"sos lifecycle resume --data {join_words([node.data])}"
-    yield f"Lifecycle rules are paused. Check them, then run `{resume}`."
-    if manifest.feature_level >= LEVEL_SNAPSHOTS:
-        yield "Until then, snapshot schedules and history windows delete nothing either."
-        yield (
-            "A history window counts back from now. To use or keep the backup's older states, "
-            "lengthen it with `sos bucket history BUCKET --keep` before you resume."
-        )
+    yield from _describe_pause(node)
     if not node.drives:
         yield "Before you add nodes with --join, choose another cluster key than the old cluster's."
         yield from _describe_replicas(node)
@@ -163,6 +156,20 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
                 "hold the only copy of other objects."
             )
     yield from (f"warning: {warning}" for warning in node.warnings)
+
+
+def _describe_pause(node: RestoredNode) -> Iterator[str]:
+    resume = f"sos lifecycle resume --data {join_words([node.data])}"
+    if node.has_lifecycle_rules:
+        yield f"Lifecycle rules are paused. Check them, then run `{resume}`."
+    else:
+        yield f"No bucket has lifecycle rules. New ones delete nothing until you run `{resume}`."
+    yield "Until then, snapshot schedules and history windows delete nothing either."
+    if node.expires_history:
+        yield (
+            "A history window counts back from now. To use or keep the backup's older states, "
+            "lengthen it with `sos bucket history BUCKET --keep` before you resume."
+        )
 
 
 def _describe_minio_start(node: RestoredNode, user: str | None) -> Iterator[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,12 +16,13 @@ from sos.base.text.advice import OTHER_DRIVES_ADVICE, OTHER_REPLICAS_ADVICE
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, RETIREMENTS, WHOLE_CLUSTER
+from sos.catalog.schema.tables import RETIREMENTS
 from sos.catalog.schema.trusted_time import TOLERANCE_MS
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.status import master_key_status
 from sos.cluster.reporting.history import history_status
 from sos.cluster.reporting.member_status import member_rows, member_views, waiting_nodes
+from sos.cluster.reporting.pauses import cluster_pause, count_paused_buckets
 from sos.cluster.reporting.replication import (
     configured_replication,
     counted_replication,
@@ -54,8 +55,6 @@ from sos.status.tolerance import (
     failure_tolerance,
     survives_disk_loss,
 )
-
-_PAUSES_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
 
 
 class UnderReplication(NamedTuple):
@@ -97,8 +96,8 @@ def formed_status(
         digests = view.digests()
         backups = view.backups()
         history = history_status(view)
-        is_paused = view.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None
-        paused_buckets = len(view.paused_buckets(limit=_PAUSES_COUNTED_MAX))
+        pause = cluster_pause(view)
+        paused_buckets = count_paused_buckets(view)
     waiting = _table(member).waiting
     if waiting is None:
         waiting = waiting_nodes(member)
@@ -147,7 +146,9 @@ def formed_status(
         backups_running=len(backups.holds),
         history=history,
         clock=_clock_status(member),
-        lifecycle_paused=is_paused,
+        lifecycle_paused=pause.is_set,
+        is_lifecycle_pause_idle=pause.is_idle,
+        is_history_paused=pause.holds_history,
         lifecycle_paused_buckets=paused_buckets,
         node_tls=member.consensus.node_tls.status(),
         master_key=master_key_status(member),

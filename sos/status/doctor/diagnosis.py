@@ -412,7 +412,7 @@ def _check_lifecycle(status: ClusterStatus) -> Iterator[Finding]:
             severity=Severity.NOTE,
             runbook=Runbook.LIFECYCLE_PAUSED,
             what=pauses,
-            do="see `sos lifecycle show`; `sos lifecycle resume` lets the rules delete again",
+            do="see `sos lifecycle show`; `sos lifecycle resume` ends the pause",
         )
 
 

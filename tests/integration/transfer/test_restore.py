@@ -14,7 +14,7 @@ from sos.tools.movers.restore.target import Target
 from tests.support.cluster.membership import address_of, join
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import catalog_view, check_disk, content
-from tests.support.cluster.operator import run_json, s3_client
+from tests.support.cluster.operator import run, run_json, s3_client
 from tests.support.cluster.restores import (
     LARGE,
     LAST_PART,
@@ -100,6 +100,37 @@ def test_node_reports_its_s3_port_before_a_leader_records_it(tmp_path):
         rows = cluster.wait(lambda: (node.status() or {}).get("members"), "members are shown")
         (row,) = (row for row in rows if row["name"] == node.name)
         assert row["s3"] == f"{node.host}:{node.s3_port}"
+
+
+def test_restored_cluster_reports_only_what_its_pause_holds(tmp_path):
+    with Cluster(tmp_path / "old", count=1) as cluster:
+        cluster.start()
+        run_json(cluster.nodes[0], "bucket", "create", "plain")
+        back_up(cluster.nodes[0], tmp_path / "backup")
+    with Cluster(tmp_path / "new", count=1) as cluster:
+        text = sos("restore", tmp_path / "backup", "--data", cluster.nodes[0].data).stdout
+        assert "No bucket has lifecycle rules" in text
+        assert "are paused" not in text
+        node = start(cluster)
+        cluster.wait(lambda: run(node, "doctor").exit_code == 0, "the first checks end")
+
+        def pauses():
+            notes = [row["what"] for row in run_json(node, "doctor") if "paused" in row["what"]]
+            lines = [line for line in run(node, "status").stdout.splitlines() if "paused" in line]
+            assert lines == notes
+            return notes
+
+        assert pauses() == []
+        assert "the cluster has no lifecycle rules" in run(node, "lifecycle", "show").stdout
+        run_json(node, "bucket", "history", "plain", "--keep", "1d")
+        assert pauses() == [
+            "the expiry of history and scheduled snapshots is paused in the whole cluster"
+        ]
+        rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+        s3_client(node).put_bucket_lifecycle_configuration(
+            Bucket="plain", LifecycleConfiguration={"Rules": [rule]}
+        )
+        assert pauses() == ["lifecycle rules are paused in the whole cluster"]
 
 
 def test_restored_node_has_everything_and_grows_to_three(old, tmp_path):

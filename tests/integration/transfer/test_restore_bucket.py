@@ -8,7 +8,7 @@ import pytest
 
 from sos.s3.protection.named_policy import renamed
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.operator import error_code, http_status, run_json, s3_client
+from tests.support.cluster.operator import error_code, http_status, run, run_json, s3_client
 from tests.support.cluster.restores import (
     LARGE,
     LONG_KEY,
@@ -103,6 +103,27 @@ def test_report_of_one_version_in_a_bucket_without_rules(site):
     assert "Restored 1 version (" in text
     assert "Lifecycle rules are paused" not in text
     assert "If you add some, run `sos lifecycle resume single`" in text
+
+
+def test_pause_is_reported_once_the_restored_bucket_has_a_rule(site):
+    node = site.node
+    for row in run_json(node, "lifecycle", "show")["buckets"]:
+        run_json(node, "lifecycle", "resume", row["name"])
+    sos_json(*command(site, "plain", "ruleless", "--prefix", "1/299"))
+    reports = ("status", "doctor", "bucket show ruleless", "lifecycle show")
+
+    for report in reports:
+        assert "paused" not in run(node, *report.split()).stdout, report
+    assert node.status()["lifecycle_paused_buckets"] == 0
+    assert "`sos lifecycle resume ruleless`" in run(node, "lifecycle", "show").stdout
+
+    rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+    site.team.put_bucket_lifecycle_configuration(
+        Bucket="ruleless", LifecycleConfiguration={"Rules": [rule]}
+    )
+    for report in reports:
+        assert "paused" in run(node, *report.split()).stdout, report
+    assert node.status()["lifecycle_paused_buckets"] == 1
 
 
 def test_deleted_objects_return_to_the_original_bucket(site):

@@ -23,7 +23,7 @@ from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.history.website_pin import snapshots_in_use
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Write
+from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Rows, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Rejection
@@ -146,3 +146,8 @@ def _delete_surplus(
         bucket, removal = remove_snapshot(view, bucket, snapshot, position)
         writes += removal
     return [*writes, PutBucket(bucket)]
+
+
+def expires_history(view: Rows, bucket: BucketRecord) -> bool:
+    """Return whether the bucket has a window or a schedule, which a pause of the cluster holds."""
+    return bucket.window is not None or view.get(SCHEDULES, bucket.name) is not None

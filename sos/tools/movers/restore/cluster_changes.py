@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Set
 
+from sos.catalog.rules.history.schedules import expires_history
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.model import BucketRecord, BucketSetting
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, SCHEDULES, WHOLE_CLUSTER
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
@@ -68,7 +69,7 @@ class ClusterChanges:
         if names := ", ".join(self._webhooks(bucket.name)):
             text = f"Events wait until `sos webhook create` adds {names} again."
             yield "notification", Consequence.OTHER, text
-        if not self._was_paused and (bucket.window or rows.get(SCHEDULES, bucket.name)):
+        if not self._was_paused and expires_history(rows, bucket):
             text = "Old states and scheduled snapshots are kept until `sos lifecycle resume`."
             yield "history", Consequence.STRICTER, text
 

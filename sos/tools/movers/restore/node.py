@@ -23,8 +23,9 @@ from sos.base.failpoints import hit
 from sos.base.features import check_level
 from sos.base.timing.clock import SystemClock, SystemIds
 from sos.base.values import value
+from sos.catalog.rules.history.schedules import expires_history
 from sos.catalog.schema.codec import encode_formation
-from sos.catalog.schema.model import AccessKeyRecord, Member, NodeId
+from sos.catalog.schema.model import AccessKeyRecord, BucketSetting, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.tables import PLACEMENT
@@ -117,6 +118,8 @@ class RestoredNode:
     listen: str | None = None  # The `--listen` that the drives need.
     erasure: str = "off"
     backup_has_erasure_after: bool = False  # The operator had set ``backup_erasure_after_s``.
+    has_lifecycle_rules: bool = False
+    expires_history: bool = False  # A bucket has a history window or a snapshot schedule.
 
 
 async def restore_node(
@@ -180,6 +183,8 @@ async def restore_node(
                     )
                 with staging.reading() as rows:
                     root = rows.root_key()
+                    buckets = rows.buckets()
+                    has_expiring_history = any(expires_history(rows, bucket) for bucket in buckets)
                     differences = changes.differences(rows)
                     warnings = changes.warnings() + disks.set_aside(rows.has_blob_file)
             if master_keys.key_ids():
@@ -206,6 +211,8 @@ async def restore_node(
         missing_count=bodies.deferred_count,
         missing_bytes=bodies.deferred_bytes,
         protection_differences=tuple(differences),
+        has_lifecycle_rules=any(bucket.has(BucketSetting.LIFECYCLE) for bucket in buckets),
+        expires_history=has_expiring_history,
     )
 
 
