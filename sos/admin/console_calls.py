@@ -16,7 +16,9 @@ import msgspec
 
 from sos.admin.console_messages import Person, Questions
 from sos.admin.messages import JsonObject, Request, Response, error_response, json_response
+from sos.admin.operations.usage import UsageRange
 from sos.admin.routing import AdminBackend, NotInCluster, Stores
+from sos.admin.stores.usage import usage_report
 from sos.base.errors import Refusal
 
 IS_ROOT: Final = "/console-calls/is-root"
@@ -28,6 +30,7 @@ SIGN_IN: Final = "/console-calls/sign-in"
 BUCKETS: Final = "/console-calls/buckets"
 GRANTED_BUCKETS: Final = "/console-calls/granted-buckets"
 BUCKET: Final = "/console-calls/bucket"
+USAGE: Final = "/console-calls/usage"
 ABORT_UPLOAD: Final = "/console-calls/abort"
 
 
@@ -84,6 +87,11 @@ async def _bucket(stores: Stores, name: str) -> JsonObject:
     return {**asdict(row), "has_master_key": stores.buckets.has_master_key()}
 
 
+async def _usage(stores: Stores, usage_range: UsageRange) -> JsonObject:
+    report: JsonObject = msgspec.to_builtins(await usage_report(stores.member, usage_range))
+    return report
+
+
 async def _abort_upload(stores: Stores, **upload: str) -> JsonObject:
     await stores.buckets.abort_upload(**upload)
     return {}
@@ -99,5 +107,6 @@ _CALLS: Final[dict[str, Callable[..., Awaitable[JsonObject]]]] = {
     BUCKETS: _buckets,
     GRANTED_BUCKETS: _granted_buckets,
     BUCKET: _bucket,
+    USAGE: _usage,
     ABORT_UPLOAD: _abort_upload,
 }

@@ -29,6 +29,7 @@ from sos.cluster.schedulers.compaction_turns import CompactionTurns
 from sos.cluster.schedulers.log_holds import LogHolds
 from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
+from sos.cluster.usage.exchange import UsageExchange
 from sos.raft.node import RaftNode
 
 _Message = TypeVar("_Message", bound=m.Message)
@@ -54,6 +55,7 @@ class Inbox:
         compaction_turns: CompactionTurns,
         traces: TraceRelay,
         drive_scrape: DriveScrape,
+        usage_exchange: UsageExchange,
         write_checks: WriteChecks,
         key_commands: KeyCommandRuns,
     ) -> None:
@@ -99,6 +101,8 @@ class Inbox:
         on(m.TraceBatch, lambda peer, sent: traces.take_batch(peer, sent.batch))
         on(m.MetricsQuestion, drive_scrape.take_question)
         on(m.MetricsAnswer, drive_scrape.take_answer)
+        on(m.UsageQuestion, usage_exchange.take_question)
+        on(m.UsageAnswer, usage_exchange.take_answer)
         on(m.WriteCheck, write_checks.take_request)
         on(m.WriteChecked, write_checks.take_answer)
         on(m.RunKeyCommand, key_commands.take_request)

@@ -55,6 +55,8 @@ from sos.cluster.schedulers.snapshot_install import SnapshotFetch
 from sos.cluster.time.clocks import ClusterClock
 from sos.cluster.time.ticker import Ticker
 from sos.cluster.time.trusted_clock import TrustedClock
+from sos.cluster.usage.exchange import UsageExchange
+from sos.cluster.usage.records import UsageRecords
 from sos.link.server import LinkServer
 from sos.raft.api import BarrierDone
 from sos.raft.log.journal import FileJournal
@@ -167,6 +169,8 @@ class LocalMember:
     # The drives as their supervisor sees them, in a store on several drives.
     drives: Callable[[], list[DriveStatus]]
     drive_scrape: DriveScrape
+    usage: UsageRecords
+    usage_exchange: UsageExchange
     write_checks: WriteChecks
     slowdown: Slowdown
 

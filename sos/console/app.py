@@ -139,6 +139,7 @@ class Console:
                 partial(predict_denials, admin, config.s3), _KeyCheck.IF_AVAILABLE
             ),
             ("GET", "cluster"): _Route(cluster.overview, _KeyCheck.IF_AVAILABLE),
+            ("GET", "usage"): _Route(cluster.usage, _KeyCheck.IF_AVAILABLE),
             ("GET", "doctor"): _Route(cluster.doctor, _KeyCheck.IF_AVAILABLE),
             ("POST", "admin"): _Route(cluster.admin, _KeyCheck.IF_AVAILABLE),
             ("POST", "demo"): _Route(cluster.demo, _KeyCheck.IF_AVAILABLE),

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
-from collections import Counter, deque
 from contextlib import suppress
-from dataclasses import asdict, dataclass
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, get_args
 
 import msgspec
 from aiohttp import web
 
+from sos.admin import console_calls
 from sos.admin.console_messages import CLUSTER_ACTION
 from sos.admin.messages import JsonObject
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
-from sos.admin.operations.public import METRICS_PATH, SCRUB_PATH, STATUS_PATH
+from sos.admin.operations.public import SCRUB_PATH, STATUS_PATH
+from sos.admin.operations.usage import UsageRange
 from sos.admin.routes import ROUTES
 from sos.base.errors import Unavailable
 from sos.base.names.admin_actions import Admin
@@ -32,14 +31,7 @@ from sos.console.responses import ConsoleError, NodeUnavailable, respond, respon
 from sos.status.doctor.diagnosis import diagnose
 from sos.status.doctor.findings import Finding
 
-SAMPLE_INTERVAL_S: Final = 1.5
-_GAP_S_MAX: Final = 90.0  # browsers run the timers of a hidden tab once a minute
 _PROTECTION_INTERVAL_S: Final = 20.0  # That check reads every policy and every mirror.
-_HISTORY_S: Final = 300.0
-_SAMPLE: Final = re.compile(
-    r"^(sos_s3_(?:requests_total|request_seconds_bucket)\{.*\}) (\S+)$", re.MULTILINE
-)
-_BOUND: Final = re.compile(r'\ble="([^"]+)"')
 
 
 class _AdminRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,27 +53,26 @@ class ClusterRoutes:
         self._admin = admin
         self._logins = logins
         self._clock = clock
-        self._traffic = Traffic()
-        self._scraping = asyncio.Lock()
         self._protection: list[Finding] = []  # These need sos:AdminCluster.
         self._protection_due_s = 0.0
 
     async def overview(self, call: Call) -> web.StreamResponse:
-        """Return the cluster's status, findings and scrub progress, and this node's traffic."""
+        """Return the cluster's status, findings and scrub progress."""
         await self._require_cluster_access(call)
-        status, scrub, _ = await asyncio.gather(
-            self._document(STATUS_PATH), self._document(SCRUB_PATH), self._sample_traffic()
+        status, scrub = await asyncio.gather(
+            self._document(STATUS_PATH), self._document(SCRUB_PATH)
         )
-        traffic = [asdict(point) for point in self._traffic.points]
-        return respond_json(
-            {
-                "status": status,
-                "findings": await self._findings(call, status),
-                "scrub": scrub,
-                "traffic": traffic,
-                "traffic_scope": "node",
-            }
-        )
+        findings = await self._findings(call, status)
+        return respond_json({"status": status, "findings": findings, "scrub": scrub})
+
+    async def usage(self, call: Call) -> web.StreamResponse:
+        """Return the whole store's usage records for the `range` in the query."""
+        await self._require_cluster_access(call)
+        usage_range = call.raw.query.get("range", "hour")
+        if usage_range not in get_args(UsageRange):
+            raise ConsoleError(400, f"The range must be one of: {', '.join(get_args(UsageRange))}.")
+        arguments = {"usage_range": usage_range}
+        return respond_json(await self._admin.ask_core("GET", console_calls.USAGE, arguments))
 
     async def doctor(self, call: Call) -> web.StreamResponse:
         """Return the findings of `sos doctor`."""
@@ -142,19 +133,6 @@ class ClusterRoutes:
         document: JsonObject = json.loads((await self._admin.read_state(path)).body)
         return document
 
-    async def _sample_traffic(self) -> None:
-        """Scrape the metrics at most once per interval, however many pages are open."""
-        if self._scraping.locked() or not self._traffic.is_due(self._clock.monotonic()):
-            return
-        async with self._scraping:
-            with suppress(ConsoleError):  # The status is worth showing without a new point.
-                scrape = await self._admin.read_state(METRICS_PATH)
-                self._traffic.add_scrape(
-                    scrape.body.decode(),
-                    now_s=self._clock.monotonic(),
-                    wall_s=self._clock.wall_ms() / 1000,
-                )
-
 
 def _finding_json(finding: Finding) -> JsonObject:
     return {
@@ -163,78 +141,3 @@ def _finding_json(finding: Finding) -> JsonObject:
         "advice": finding.do,
         "runbook": finding.runbook.location,
     }
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TrafficPoint:
-    """The interval that ends at ``time``, in Unix seconds. Errors are responses with status 5xx."""
-
-    time: float
-    requests_per_s: float
-    errors_per_s: float
-    p50_ms: float | None
-    p99_ms: float | None
-
-
-class Traffic:
-    """The recent points. The console scrapes only while somebody has the cluster page open."""
-
-    def __init__(self) -> None:
-        self.points: deque[TrafficPoint] = deque()
-        self._counts: dict[str, float] = {}
-        self._scraped_s = -_GAP_S_MAX
-
-    def is_due(self, now_s: float) -> bool:
-        return now_s - self._scraped_s >= SAMPLE_INTERVAL_S
-
-    def add_scrape(self, text: str, *, now_s: float, wall_s: float) -> None:
-        """Add a scrape in the Prometheus text format. ``now_s`` is monotonic."""
-        counts = {name: float(value) for name, value in _SAMPLE.findall(text)}
-        elapsed_s = now_s - self._scraped_s
-        if elapsed_s < _GAP_S_MAX:
-            # A gateway that has restarted counts from zero.
-            increases = {
-                name: count - before if count >= (before := self._counts.get(name, 0)) else count
-                for name, count in counts.items()
-            }
-            self.points.append(_point(increases, elapsed_s, wall_s))
-        # A busy gateway can miss a scrape. Its earlier counts must stay, or they would count again.
-        self._counts |= counts
-        self._scraped_s = now_s
-        while self.points and not 0 <= wall_s - self.points[0].time <= _HISTORY_S:
-            self.points.popleft()
-
-
-def _point(increases: dict[str, float], elapsed_s: float, wall_s: float) -> TrafficPoint:
-    requests = errors = 0.0
-    cumulative: Counter[float] = Counter()
-    for name, increase in increases.items():
-        if bound := _BOUND.search(name):
-            cumulative[float(bound[1])] += round(increase)
-        else:
-            requests += increase
-            errors += increase if 'status="5' in name else 0
-    return TrafficPoint(
-        time=wall_s,
-        requests_per_s=round(requests / elapsed_s, 2),
-        errors_per_s=round(errors / elapsed_s, 2),
-        p50_ms=_quantile_ms(cumulative, 0.5),
-        p99_ms=_quantile_ms(cumulative, 0.99),
-    )
-
-
-def _quantile_ms(cumulative: Counter[float], quantile: float) -> float | None:
-    """Interpolate within the histogram bucket that holds the quantile, as Prometheus does."""
-    rank = quantile * max(cumulative.values(), default=0)
-    if not rank:
-        return None
-    lower_s = 0.0
-    below = 0
-    for upper_s, count in sorted(cumulative.items())[:-1]:  # The last bucket is unbounded.
-        if count >= rank:
-            return round(
-                1000 * (lower_s + (upper_s - lower_s) * (rank - below) / (count - below)), 2
-            )
-        lower_s = upper_s
-        below = count
-    return 1000 * lower_s

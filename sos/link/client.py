@@ -13,6 +13,7 @@ from sos.base.errors import NodeFull, NoMajority, OutcomeUnknown, QueueFull, Slo
 from sos.base.limits import COMMIT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.reporting.trace import Batch, Poll
+from sos.base.reporting.traffic import NO_TRAFFIC, Traffic
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.codec import decode_result, encode_command
@@ -90,6 +91,7 @@ class CoreLink:
         self._jobs: dict[int, asyncio.Task[None]] = {}
         self._job_handler: JobHandler | None = None
         self._metrics: Callable[[], list[Any]] | None = None
+        self._take_traffic: Callable[[], Traffic] = lambda: NO_TRAFFIC
         self._answer_trace: Callable[[Poll], Batch | None] = lambda _: None
         self._state_callbacks: list[Callable[[NodeState], None]] = []
         self._watches: dict[int, tuple[Watch, Callable[[], None]]] = {}
@@ -297,6 +299,15 @@ class CoreLink:
         """Answer the core's metrics scrapes with the plain values that ``collect()`` returns."""
         self._metrics = collect
 
+    def report_traffic(self, take_increase: Callable[[], Traffic]) -> None:
+        """Send the core the result of ``take_increase()`` with each heartbeat."""
+        self._take_traffic = take_increase
+
+    def send_traffic(self) -> None:
+        """Send the new traffic, if there is any. It accumulates while the link is down."""
+        if self._transport is not None and (traffic := self._take_traffic()).requests:
+            self.send(m.NewTraffic(traffic))
+
     def on_trace(self, answer: Callable[[Poll], Batch | None]) -> None:
         """Answer the polls of `sos trace` with the batch that ``answer`` returns, if any."""
         self._answer_trace = answer
@@ -347,6 +358,7 @@ class CoreLink:
                 self.refused_uploads(),
             )
         )
+        self.send_traffic()
 
     def _schedule_sweep(self) -> None:
         if self._sweeper is None:

@@ -21,6 +21,7 @@ from sos.base.features import LEVEL
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.reporting.trace import Batch, Poll
+from sos.base.reporting.traffic import Traffic
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
@@ -212,6 +213,12 @@ class CatchUp(Message, frozen=True, tag=14):
 class TraceBatch(Message, frozen=True, tag=15):
     origin: NodeId
     batch: Batch
+
+
+class NewTraffic(Message, frozen=True, tag=16):
+    """The S3 requests that have ended since the last such message."""
+
+    traffic: Traffic
 
 
 class LossesReported(Message, frozen=True, tag=20):

@@ -7,6 +7,7 @@ import socket
 from typing import Protocol, cast
 
 from sos.base.reporting.refused_uploads import RefusedUploads
+from sos.base.reporting.traffic import NO_TRAFFIC, Traffic
 from sos.link import protocol as m
 from sos.link.address import Address
 from sos.link.protocol import (
@@ -109,6 +110,8 @@ class GatewayConnection(asyncio.Protocol):
             self.disk_checked_at_ms = message.disk_checked_at_ms
             self.is_disk_unchecked = message.is_disk_unchecked
             self.refused_uploads = message.refused_uploads
+        elif type(message) is m.NewTraffic:
+            self._server.traffic += message.traffic
         elif type(message) is m.Serving:
             self.is_serving = True
         elif type(message) is m.LossesReported:
@@ -148,6 +151,7 @@ class LinkServer:
         self.connections: dict[GatewayConnection, None] = {}  # Ordered by the time of the hello.
         self.state = NodeState()
         self.applied_index = 0  # Sent with every frame of results.
+        self.traffic = NO_TRAFFIC  # Of all gateways, since the last ``take_traffic``.
         self._handler = handler
         self._address = address
         self._listener: socket.socket | None = None
@@ -191,6 +195,12 @@ class LinkServer:
         for connection in self.connections:
             connection.is_alive = False
         return silent
+
+    def take_traffic(self) -> Traffic:
+        """Return the traffic that the gateways have reported since the last call."""
+        traffic = self.traffic
+        self.traffic = NO_TRAFFIC
+        return traffic
 
     def first_gateway(self) -> GatewayConnection | None:
         """Return the connection of gateway 0 if it accepts jobs."""

@@ -199,6 +199,7 @@ async def serve(
         _watch_disk(
             gateway, DeviceProbe(config, clock, slowdown.cpu, platform.die), link, health, stack
         )
+        stack.callback(link.send_traffic)
         # The last callback runs first, so requests drain before the components close.
         drain = partial(health.drain_together, front.server) if health else front.server.close
         stack.push_async_callback(drain, _DRAIN_S)
@@ -250,6 +251,7 @@ async def _open_front_end(
         tracer=tracer,
         upload_health=uploads,
     )
+    link.report_traffic(app.traffic.take_increase)
     tls = None
     if config.s3.tls_cert:
         certificate = _watch_certificate(config, stack)

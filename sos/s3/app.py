@@ -16,6 +16,7 @@ from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Un
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER
 from sos.base.reporting.telemetry import REQUEST_ID, log
+from sos.base.reporting.traffic import TrafficCounters
 from sos.catalog.schema.model import ANONYMOUS
 from sos.host.memory.memory_budget import MemoryBudget
 from sos.s3.audit import ChangeAudit
@@ -140,12 +141,7 @@ class S3App:
         self._shows_index = shows_index
         self._date_s = 0
         self._date_text = ""
-        self._requests = metrics.counter(
-            "sos_s3_requests", "S3 requests that were answered", "operation", "status"
-        )
-        self._seconds = metrics.histogram(
-            "sos_s3_request_seconds", "Time from request head to end of response", "operation"
-        )
+        self.traffic = TrafficCounters(metrics)
 
     def open(
         self,
@@ -234,17 +230,21 @@ class S3App:
             return
         ended = time.perf_counter()
         seconds = ended - started
-        self._requests.add(1, record.operation, str(status))
+        sent_bytes = 0 if body_start is None else connection.written_bytes - body_start
+        traffic = self.traffic
+        traffic.requests.add(1, record.operation, str(status))
+        traffic.received_bytes.add(body.received_bytes)
+        traffic.sent_bytes.add(sent_bytes)
         # Time spent waiting for events is not latency.
         waited_s = 0.0 if record.waiting_since_s is None else ended - record.waiting_since_s
-        self._seconds.observe(seconds - waited_s, record.operation)
+        traffic.seconds.observe(seconds - waited_s, record.operation)
         if log.is_enabled("info") or self._tracer.recordings:
             fields = record.log_fields(
                 wire,
                 status=status,
                 seconds=seconds,
                 received_bytes=body.received_bytes,
-                sent_bytes=0 if body_start is None else connection.written_bytes - body_start,
+                sent_bytes=sent_bytes,
             )
             if record.audit is not None:
                 for line in record.key_lines(fields):
@@ -268,11 +268,11 @@ class S3App:
         request_id = self._ids.next()
         response = self._error_response(failure, "", request_id)
         connection.write(self._render(response, request_id, closes=True) + response.body)
-        self._requests.add(1, "None", str(failure.status))
+        self.traffic.requests.add(1, "None", str(failure.status))
 
     def count_refused(self) -> None:
         """Count the 503 for a connection that was rejected at the connection limit."""
-        self._requests.add(1, "None", "503")
+        self.traffic.requests.add(1, "None", "503")
 
     # --- one request ----------------------------------------------------------------------------
     def _failure_response(

@@ -21,6 +21,7 @@ from sos.admin.routes import (
     scrub,
     tasks,
     trace,
+    usage,
     webhooks,
 )
 from sos.admin.routes.table import ROUTES
@@ -40,5 +41,6 @@ __all__ = [
     "scrub",
     "tasks",
     "trace",
+    "usage",
     "webhooks",
 ]

@@ -123,6 +123,16 @@ class ConsoleLogins:
         )
         return self._context_of(request)
 
+    @staticmethod
+    def may_see_cluster(login: Login) -> bool:
+        """Whether a login may see the cluster's state. A key of `sos key` always may."""
+        caller = login.caller
+        return (
+            caller.is_plain
+            or not all(login.denials.values())
+            or decide(caller.principal, CLUSTER_ACTION, "*", login.context).is_allowed
+        )
+
     def profile(self, access_key: str, session_token: str, address: str, scheme: str) -> Profile:
         """Describe credentials that a gateway has accepted, for a browser at ``address``."""
         with self._member.store.view() as view:
@@ -146,12 +156,12 @@ class ConsoleLogins:
             ended_ms = last_ended_ms(reader, caller.user.unique_id) if caller.user else None
             account = view.get(ACCOUNTS, caller.principal.number)
         context = self._console_context(address, scheme)
-        actions = tuple(name for name, why in admin_denials(caller, context).items() if not why)
-        has_server_info = decide(caller.principal, CLUSTER_ACTION, "*", context).is_allowed
+        denials = admin_denials(caller, context)
+        login = Login(caller=caller, context=context, bucket_context=context, denials=denials)
         return Profile(
             is_plain_key=False,
-            may_see_cluster=has_server_info or bool(actions),
-            admin_actions=actions,
+            may_see_cluster=self.may_see_cluster(login),
+            admin_actions=tuple(name for name, why in denials.items() if not why),
             buckets=caller.key.buckets,
             prefixes=caller.key.prefixes,
             expires_ms=caller.expires_ms,

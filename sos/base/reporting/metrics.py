@@ -43,6 +43,10 @@ class Counter:
     def add(self, amount: float = 1.0, *label_values: str) -> None:
         self._values[label_values] = self._values.get(label_values, 0.0) + amount
 
+    def total(self, includes: Callable[[tuple[str, ...]], bool] = lambda _: True) -> float:
+        """Return the sum over the combinations of label values that ``includes`` selects."""
+        return sum(value for labels, value in self._values.items() if includes(labels))
+
     def sample(self) -> list[Any]:
         rows = [[list(labels), value] for labels, value in self._values.items()]
         return ["counter", self.name, self.help, list(self.labels), rows]
@@ -90,6 +94,11 @@ class Histogram:
             row = self._rows[label_values] = ([0] * (len(self._bounds) + 1), [0.0])
         row[0][bisect_left(self._bounds, value)] += 1
         row[1][0] += value
+
+    def bucket_totals(self) -> tuple[int, ...]:
+        """Return the number of observations in each bucket, summed over all label values."""
+        rows = [counts for counts, _ in self._rows.values()]
+        return tuple(sum(row[bucket] for row in rows) for bucket in range(len(self._bounds) + 1))
 
     def sample(self) -> list[Any]:
         rows = [[list(labels), counts, total[0]] for labels, (counts, total) in self._rows.items()]

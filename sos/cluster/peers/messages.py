@@ -546,6 +546,20 @@ class MetricsAnswer(Message, frozen=True, tag=91):
     page: bytes  # Compressed with zlib.
 
 
+class UsageQuestion(Message, frozen=True, tag=92):
+    """A request for the usage steps of one length that start from ``first_s`` to ``last_s``."""
+
+    number: int
+    step_s: int
+    first_s: int
+    last_s: int
+
+
+class UsageAnswer(Message, frozen=True, tag=93):
+    number: int
+    steps: bytes | None  # As in the usage file, without checksums. None while it is being loaded.
+
+
 # --- Test writes ----------------------------------------------------------------------------------
 class WriteCheck(Message, frozen=True, tag=100):
     """A request to make a synced write in each blob directory now."""

@@ -393,9 +393,11 @@ class CoreProcess:
         await self._link.close()
         await self._transport.close()
         if replica is not None:
+            saving_usage = asyncio.create_task(replica.usage_recorder.close())
             await self._write_clean_mark(replica.member)
             if (time := replica.member.consensus.trusted_clock.running_time()) is not None:
                 await self._stop_record(replica.member.record).write(time)
+            await saving_usage
             replica.close()
             # The reason tells the operator what to do next, so it is repeated as the last line.
             if (reason := replica.member_list.removal_reason) is not None:

@@ -19,6 +19,7 @@ from sos.cluster.peers.messages import LogEnd
 from sos.cluster.peers.state import ApplyBacklog
 from sos.cluster.requests.prefetch import Prefetcher
 from sos.cluster.root_key_sync import RootKeySync
+from sos.cluster.usage.recorder import UsageRecorder
 from sos.node.core.epoch_fencing import EpochFence
 from sos.node.core.first_readiness import FirstReadiness
 from sos.node.core.gateway_state import GatewayState
@@ -46,6 +47,7 @@ class Replica:
     position: PositionPublisher
     leader_tasks: LeaderTasks
     reporter: Reporter
+    usage_recorder: UsageRecorder
     prefetcher: Prefetcher | None
     tasks: Sequence[PeriodicTask]
 
@@ -70,6 +72,7 @@ class Replica:
         self.gateway_state.publish()
         self.master_key.start()
         self.first_readiness.start()
+        self.usage_recorder.start()
 
     async def transfer_leadership(self, timeout_s: float) -> None:
         """Step down before a shutdown, if this node leads and another member can take over."""

@@ -77,6 +77,8 @@ from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.time.clocks import ClusterClock
 from sos.cluster.time.ticker import Ticker
 from sos.cluster.time.trusted_clock import RunningTime, TrustedClock
+from sos.cluster.usage.exchange import UsageExchange
+from sos.cluster.usage.recorder import RECORD_S
 from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
 from sos.config.drive_paths import INSIDE_RESTORE
@@ -94,6 +96,7 @@ from sos.node.core.periodic import PeriodicTask, Reporter, periodic_tasks
 from sos.node.core.position_publisher import PositionPublisher
 from sos.node.core.provisioner import Provisioner
 from sos.node.core.replica import Replica
+from sos.node.core.usage_wiring import build_usage_recorder, build_usage_records
 from sos.node.gateway_wiring.s3_settings import s3_settings
 from sos.raft.api import RaftListener, RaftSettings
 from sos.raft.log.journal import FileJournal
@@ -161,6 +164,7 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
     consensus = _build_consensus(given, events, formation, disk_space.floor_bytes)
     replication = _build_replication(given, jobs, consensus)
     membership = _build_membership(given, events, jobs, consensus, replication)
+    usage = build_usage_records(consensus, given.clock)
     return LocalMember(
         consensus=consensus,
         replication=replication,
@@ -176,6 +180,8 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
         mirrors=MirrorMonitor(given.store.view, given.clock),
         drives=given.drives,
         drive_scrape=DriveScrape(consensus.raft, given.scrape, slowdown=given.slowdown),
+        usage=usage,
+        usage_exchange=UsageExchange(consensus.raft, usage, slowdown=given.slowdown),
         write_checks=WriteChecks(
             consensus.raft,
             ids=given.ids,
@@ -533,6 +539,7 @@ def _build_drivers(
     key_commands = KeyCommandRuns(
         member, ids=given.ids, report=reporter.report, is_drive=config.drive is not None
     )
+    usage_recorder = build_usage_recorder(member, config=config, disk=given.disk, clock=clock)
     return Replica(
         member=member,
         prefetcher=prefetcher,
@@ -565,6 +572,7 @@ def _build_drivers(
             compaction_turns=member.storage.compaction_turns,
             traces=member.traces,
             drive_scrape=member.drive_scrape,
+            usage_exchange=member.usage_exchange,
             write_checks=member.write_checks,
             key_commands=key_commands,
         ),
@@ -575,9 +583,11 @@ def _build_drivers(
         ),
         leader_tasks=leader_tasks,
         reporter=reporter,
+        usage_recorder=usage_recorder,
         tasks=[
             *periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
             *_checkpoint_tasks(given, member),
+            PeriodicTask(RECORD_S, usage_recorder.record),
         ],
     )
 

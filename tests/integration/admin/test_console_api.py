@@ -285,8 +285,8 @@ def test_upload_of_a_revoked_key_is_aborted(cluster, root):
 def test_cluster_page_shows_status_traffic_and_findings(cluster, root):
     def busy_point():
         root.s3("GET", "files", query="list-type=2")
-        points = root.api("GET", "cluster").json["traffic"]
-        return next((point for point in points if point["requests_per_s"]), None)
+        usage = root.api("GET", "usage").json
+        return usage["totals"] if any(usage["requests_per_s"]) else None
 
     point = cluster.wait(busy_point, "the traffic shows requests")
     assert 0 < point["p50_ms"] <= point["p99_ms"]

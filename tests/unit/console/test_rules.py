@@ -7,11 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from sos.base.reporting.metrics import Metrics, render
 from sos.config import parsers
 from sos.console import sessions
 from sos.console.call import Call
-from sos.console.cluster import Traffic
 from sos.console.origin import OriginPolicy
 from sos.console.responses import ConsoleError
 from sos.console.s3_client import S3Reply
@@ -108,34 +106,6 @@ def test_upload_is_aborted_once_its_tab_has_gone(tmp_path):
     for _ in range(3):
         asyncio.run(tracker.abort_abandoned())
     assert aborted == [("DELETE", "key", {"uploadId": "id"})] * 2
-
-
-def scrape(ok=0, failed=0):
-    metrics = Metrics()
-    requests = metrics.counter("sos_s3_requests", "", "operation", "status")
-    seconds = metrics.histogram("sos_s3_request_seconds", "", "operation")
-    for count, operation, status, time_s in (
-        (ok, "GetObject", "200", 0.004),
-        (failed, "PutObject", "503", 60),
-    ):
-        for _ in range(count):
-            requests.add(1, operation, status)
-            seconds.observe(time_s, operation)
-    return render({"gateway-0": metrics.samples()}).decode()
-
-
-def test_traffic_is_the_difference_between_scrapes():
-    traffic = Traffic()
-    texts = [scrape(100), scrape(118, 2), "", scrape(118, 2), scrape(4)]
-    for number, text in enumerate(texts):
-        traffic.add_scrape(text, now_s=2.0 * number, wall_s=2.0 * number)
-    busy, missed, idle, restarted = traffic.points
-    assert (busy.requests_per_s, busy.errors_per_s, busy.p99_ms) == (10, 1, 10_000)
-    assert 2 < busy.p50_ms <= 5
-    assert (missed.requests_per_s, idle.requests_per_s, idle.p50_ms) == (0, 0, None)
-    assert restarted.requests_per_s == 2
-    traffic.add_scrape(scrape(9), now_s=1000, wall_s=1000)
-    assert not traffic.points
 
 
 def test_link_takes_the_browsers_host_if_s3_listens_everywhere():

@@ -1,0 +1,62 @@
+"""Connects the usage records of a core to its clocks, its counters and its data directory."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from sos.base.names.node_id import name_of
+from sos.base.timing.clock import Clock
+from sos.cluster.health.disk_latency import MeasuredDisk
+from sos.cluster.local_member import Consensus, LocalMember
+from sos.cluster.reporting.status import capacity_summary, leader_rows
+from sos.cluster.usage.file import UsageFile
+from sos.cluster.usage.recorder import Sources, UsageRecorder
+from sos.cluster.usage.records import UsageRecords
+from sos.cluster.usage.steps import Space
+from sos.config.model import Config
+from sos.service.catalog_access.dating_clock import DatingClock
+
+
+def build_usage_records(consensus: Consensus, clock: Clock) -> UsageRecords:
+    """Build records that are dated like writes, or by the majority if this node's clock is off."""
+    dating_clock = DatingClock(clock, lambda: consensus.trusted_clock.offset_ms)
+    clocks = consensus.cluster_clock
+
+    def now_s() -> int:
+        majority_ms = clocks.majority_time_ms() if clocks.is_own_clock_off else None
+        return (majority_ms or dating_clock.wall_ms()) // 1000
+
+    return UsageRecords(now_s)
+
+
+def build_usage_recorder(
+    member: LocalMember, *, config: Config, disk: MeasuredDisk, clock: Clock
+) -> UsageRecorder:
+    file = UsageFile(
+        disk, config.node.data, cluster_id=member.record.cluster_id, node_name=name_of(member.node)
+    )
+    has_threads = disk.worker("usage", lambda: None) is not None  # A simulated disk has none.
+    sources = Sources(
+        take_traffic=member.link.take_traffic,
+        space=partial(_store_space, member),
+        applied_index=lambda: member.raft.applied_index,
+        is_disk_full=lambda: member.storage.disk.is_full,
+        samplers=[],
+    )
+    return UsageRecorder(
+        member.usage,
+        file if has_threads else None,
+        sources,
+        clock=clock,
+        may_disk_sleep=config.node.let_disks_sleep,
+    )
+
+
+def _store_space(member: LocalMember) -> Space | None:
+    """Return the figures of the status, or None while they are unknown."""
+    if (rows := leader_rows(member)) is None:
+        return None
+    summary = capacity_summary(member, rows)
+    if summary.usable_bytes is None or summary.raw_bytes is None or summary.raw_used_bytes is None:
+        return None
+    return Space(summary.usable_bytes, summary.raw_bytes, summary.raw_used_bytes)
