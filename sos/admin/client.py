@@ -13,6 +13,7 @@ import msgspec
 
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.fallback_server import CONVERTING_FIELD, HTTPS_FIELD, WAITING_FIELD
+from sos.admin.http_client import AdminConnection, RequestFailed
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
 from sos.admin.older_nodes import error_fields
 from sos.admin.operations.codes import Code
@@ -21,8 +22,8 @@ from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.reporting.level_notice import RAISED_LEVEL_FIELD, announce_rise
-from sos.host.imports import preload
 from sos.net.address import Address, is_loopback
+from sos.net.http_connection import HandshakeFailed
 
 # A node accepts a connection without using a disk, so a dead address fails within this time. Its
 # response may first have to wait for a disk that spins up.
@@ -304,16 +305,12 @@ class _Connection:
     """An HTTP connection that recognizes the servers that may answer in place of a node."""
 
     def __init__(self, address: Address, method: str, timeout_s: float) -> None:
-        preload(["sos.admin.http_client"])  # A command's --help must not wait for aiohttp.
-        from sos.admin import http_client
-
         endpoint = AdminEndpoint.of(address)
         if endpoint.check is not None:
             endpoint.check(method, timeout_s)
         self._address = address
-        self._http = http_client.HttpConnection(endpoint, timeout_s, connect_s=CONNECT_S_MAX)
-        self._handshake_failed = http_client.HandshakeFailed
-        self._request_failed = http_client.RequestFailed
+        self._endpoint = endpoint
+        self._http = AdminConnection(endpoint, timeout_s, connect_s=CONNECT_S_MAX)
 
     def request(
         self, method: str, path: str, payload: bytes, headers: dict[str, str]
@@ -321,11 +318,11 @@ class _Connection:
         """Return the status and the body of the response. Raises: AdminUnreachable, TlsFailed."""
         try:
             status, body = self._http.request(method, path, payload, headers)
-        except self._handshake_failed as error:
-            raise TlsFailed(str(error)) from error
-        except self._request_failed as error:
+        except HandshakeFailed as error:
+            raise TlsFailed(self._endpoint.describe_tls_error(error.cause)) from error
+        except RequestFailed as error:
             message = f"no answer from the admin listener at {self._address}: {error}"
-            advice = AdminEndpoint.of(self._address).advice
+            advice = self._endpoint.advice
             raise AdminUnreachable(f"{message} ({advice})" if advice else message) from error
         if body.startswith(b"<?xml"):
             raise AdminUnreachable(f"{self._address} is an S3 port: {_ADDRESS_ADVICE}")

@@ -1,116 +1,79 @@
-"""A blocking HTTP connection to an admin port, built on aiohttp."""
+"""Sends requests to an admin port within a deadline, and says why one failed."""
 
 from __future__ import annotations
 
-import asyncio
 import ssl
-from typing import Final
-
-import aiohttp
+import time
+from collections.abc import Callable
+from concurrent.futures import wait
+from typing import Final, TypeVar
 
 from sos.admin.endpoint import AdminEndpoint
-from sos.net.resolver import reason_of
+from sos.net.connection_errors import reason_of
+from sos.net.http_connection import ConnectFailed, HandshakeFailed, HttpConnection, start_thread
+
+_T = TypeVar("_T")
 
 _RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
+_WAIT_S_MAX: Final = 0.1  # On Windows, Ctrl-C does not interrupt a wait for a thread.
 
 
 class RequestFailed(Exception):
     """No complete HTTP response arrived. The message gives the cause."""
 
 
-class HandshakeFailed(Exception):
-    """TLS failed before the request was sent. The message gives the cause and the next step."""
-
-
-class HttpConnection:
-    """Sends requests one at a time. It ignores proxy variables, and never redirects or retries.
-
-    The connection runs its own event loop during a request, so the calling thread must not be
-    running one. Ctrl-C cancels the request and raises KeyboardInterrupt.
-    """
+class AdminConnection:
+    """Sends requests one at a time. Ctrl-C raises KeyboardInterrupt, and ``close`` cancels."""
 
     def __init__(self, endpoint: AdminEndpoint, timeout_s: float, *, connect_s: float) -> None:
         """``timeout_s`` bounds each request, from connecting to the last byte of the response.
 
         ``connect_s`` bounds the part until the connection is open, including TLS.
         """
-        self._endpoint = endpoint
         self._timeout_s = timeout_s
         self._connect_s = connect_s
-        self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
-        self._session: aiohttp.ClientSession | None = None
+        self._http = HttpConnection(endpoint.host, endpoint.port, endpoint.tls)
 
     def request(
         self, method: str, path: str, payload: bytes, headers: dict[str, str]
     ) -> tuple[int, bytes]:
         """Return the response's status and body. Raises: RequestFailed, HandshakeFailed."""
-        try:
-            return self._runner.run(self._request(method, path, payload, headers))
-        except aiohttp.ConnectionTimeoutError as error:
-            raise RequestFailed(f"no connection within {self._connect_s:.0f} s") from error
-        except TimeoutError as error:
-            raise RequestFailed(f"none within {self._timeout_s:.0f} s") from error
-        except aiohttp.ClientSSLError as error:
-            cause = error.__cause__
-            assert isinstance(cause, ssl.SSLError)
-            raise HandshakeFailed(self._endpoint.describe_tls_error(cause)) from error
-        except (OSError, UnicodeError, aiohttp.ClientError) as error:
-            raise RequestFailed(_cause(error)) from error
+
+        def exchange() -> tuple[int, bytes]:
+            fields = {"Content-Type": "application/json", **headers}
+            head = self._http.request(method, path, fields, payload)
+            return head.status, self._http.read(_RESPONSE_BYTES_MAX)
+
+        start_s = time.monotonic()
+        connect_s = min(self._connect_s, self._timeout_s)
+        late = f"none within {self._timeout_s:.0f} s"
+        _run_until(
+            start_s + connect_s,
+            lambda: self._http.connect(connect_s, self._timeout_s),
+            f"no connection within {connect_s:.0f} s" if connect_s < self._timeout_s else late,
+        )
+        return _run_until(start_s + self._timeout_s, exchange, late)
 
     def close(self) -> None:
-        try:
-            if self._session is not None:
-                self._runner.run(self._session.close())
-        finally:
-            self._runner.close()
-
-    async def _request(
-        self, method: str, path: str, payload: bytes, headers: dict[str, str]
-    ) -> tuple[int, bytes]:
-        self._session = self._session or aiohttp.ClientSession(
-            trust_env=False,
-            timeout=aiohttp.ClientTimeout(connect=self._connect_s),
-            auto_decompress=False,
-            skip_auto_headers=("Accept-Encoding",),
-            middlewares=(_without_retry,),
-        )
-        async with (
-            asyncio.timeout(self._timeout_s),
-            self._session.request(
-                method,
-                self._endpoint.url + path,
-                data=payload,
-                headers={"Content-Type": "application/json", **headers},
-                allow_redirects=False,
-                ssl=self._endpoint.tls or True,
-            ) as response,
-        ):
-            body = bytearray()
-            while chunk := await response.content.read(_RESPONSE_BYTES_MAX - len(body)):
-                body += chunk
-            return response.status, bytes(body)
+        self._http.close()
 
 
-async def _without_retry(
-    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
-) -> aiohttp.ClientResponse:
-    """Keep aiohttp from resending a GET after a disconnect: its challenge may have been used."""
+def _run_until(deadline_s: float, call: Callable[[], _T], late: str) -> _T:
+    """Run ``call``. ``late`` is the cause to report after the deadline."""
+    result = start_thread(call)
+    while not result.done():
+        if (left_s := deadline_s - time.monotonic()) <= 0:
+            raise RequestFailed(late)
+        wait([result], min(left_s, _WAIT_S_MAX))
     try:
-        return await send(request)
-    except aiohttp.ClientSSLError:
+        return result.result()
+    except HandshakeFailed:
         raise
-    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as error:
-        raise RequestFailed(_cause(error)) from error
-
-
-def _cause(error: Exception) -> str:
-    """Describe an error briefly, without any text that the other side has sent."""
-    if not isinstance(error, OSError):
-        return type(error).__name__
-    if isinstance(error.__cause__, ssl.SSLError):  # Its errno is not that of the system.
-        return "the TLS connection failed"
-    if error.errno and not isinstance(error, aiohttp.ClientConnectorDNSError):
-        # aiohttp's copy of the error lacks the error code of Windows.
-        original = error.__cause__ if isinstance(error.__cause__, OSError) else error
-        return reason_of(original)
-    return error.strerror or type(error).__name__
+    except OSError as error:
+        match error.cause if isinstance(error, ConnectFailed) else error:
+            case TimeoutError():
+                raise RequestFailed(late) from error
+            case ssl.SSLError():  # Its errno is not that of the system.
+                raise RequestFailed("the TLS connection failed") from error
+            case cause:
+                raise RequestFailed(reason_of(cause)) from error

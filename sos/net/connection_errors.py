@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import socket
 import ssl
+import sys
 from typing import Final
-
-from sos.net.resolver import reason_of
 
 _WRONG_HOST_CODES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH and IP_ADDRESS_MISMATCH
 
@@ -28,3 +29,14 @@ def connection_cause(error: OSError, timeout_s: float) -> str:
             return f"the connection failed: {reason_of(error)}"
         case _:
             return "the connection closed without a response"
+
+
+def reason_of(error: OSError) -> str:
+    """The system's error text, without the address that asyncio adds and callers print anyway."""
+    if error.errno is not None and error.errno > 0:
+        if sys.platform == "win32" and (error.winerror or error.errno >= errno.WSABASEERR):
+            import ctypes  # Only Windows needs it.
+
+            return ctypes.FormatError(error.winerror or error.errno).rstrip(".")
+        return os.strerror(error.errno)
+    return str(error.strerror or error)  # Name resolution errors have a negative errno.

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
-import errno
 import ipaddress
-import os
 import socket
-import sys
 import threading
 from typing import Final
+
+from sos.net.connection_errors import reason_of
 
 _ADDRESSES_MAX: Final = 8
 # How long to wait for a new answer. Connecting may take one second in total.
@@ -90,12 +88,3 @@ def _settle(answer: asyncio.Future[Resolved], found: Resolved, failure: OSError 
         answer.set_exception(failure or OSError("no address"))
     else:
         answer.set_result(found)
-
-
-def reason_of(error: OSError) -> str:
-    """The system's error text, without the address that asyncio adds and callers print anyway."""
-    if error.errno is not None and error.errno > 0:
-        if sys.platform == "win32" and (error.winerror or error.errno >= errno.WSABASEERR):
-            return ctypes.FormatError(error.winerror or error.errno).rstrip(".")
-        return os.strerror(error.errno)
-    return str(error.strerror or error)  # Name resolution errors have a negative errno.

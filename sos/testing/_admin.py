@@ -5,8 +5,6 @@ from __future__ import annotations
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-# Otherwise the client would load it with ``preload``, which hides the system's CAs from aiohttp.
-import sos.admin.http_client  # noqa: F401
 from sos.admin.client import attempt
 from sos.admin.messages import JsonObject
 from sos.admin.operations.declaration import Body, Operation

@@ -127,11 +127,8 @@ class SnapshotApi:
 
 @contextmanager
 def connect(settings: S3Settings, bucket: str) -> Iterator[SnapshotApi]:
-    async def new_client() -> S3Client:  # aiohttp needs a running loop.
-        return S3Client(settings, RETRY)
-
     with asyncio.Runner() as runner:
-        client = runner.run(new_client())
+        client = S3Client(settings, RETRY)
         try:
             yield SnapshotApi(runner, client, bucket)
         finally:

@@ -103,10 +103,11 @@ class ProfileKey:
 
     def _source(self) -> KeySource:
         preload(["sos.tools.transfer.s3_settings"])
+        from sos.tools.transfer.direct_transport import DirectTransport
         from sos.tools.transfer.s3_settings import key_source
 
         profile = read_profile(os.environ, self._flag)
-        return key_source(os.environ, profile, "the admin port", uses_proxy=False)
+        return key_source(os.environ, profile, "the admin port", transport=DirectTransport)
 
 
 def chosen_profile_key() -> ProfileKey | None:

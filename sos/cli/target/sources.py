@@ -20,7 +20,6 @@ from concurrent.futures import Future, wait
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from threading import Thread
 from typing import Final, NamedTuple
 
 from sos.admin.client import (
@@ -32,6 +31,7 @@ from sos.admin.client import (
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.public import STATUS_PATH
 from sos.cli.target.directories import cluster_of
+from sos.net.http_connection import HandshakeFailed, HttpConnection, start_thread
 from sos.shared.cluster_names import public_name
 
 _CONNECT_S_MAX: Final = 1.0
@@ -147,47 +147,31 @@ def get_anonymously(
     host: str, port: int, tls: ssl.SSLContext | None, path: str, timeout_s: float
 ) -> Response | Finding:
     """Send one GET without any credential, and follow no redirect."""
-    # Unlike aiohttp, this client resolves the name in the calling thread, which can be abandoned.
-    from http import client
-
-    connection = client.HTTPConnection(host, port, timeout=_CONNECT_S_MAX)
-    with closing(connection):
+    with closing(HttpConnection(host, port, tls)) as connection:
         try:
-            connection.connect()
-        except (OSError, ValueError):
+            # The handshake needs the server's CPU, so it gets the longer wait.
+            connection.connect(_CONNECT_S_MAX, timeout_s)
+            head = connection.request("GET", path, {})
+            is_verified = tls is None or tls.verify_mode is not ssl.CERT_NONE
+            return Response(head.headers, connection.read(_BODY_BYTES_MAX), is_verified)
+        except HandshakeFailed as error:
+            if isinstance(error.cause, ssl.SSLCertVerificationError):
+                return get_anonymously(host, port, unverifying_context(), path, timeout_s)
             return Finding.NOTHING
-        try:
-            connection.sock.settimeout(timeout_s)
-            if tls is not None:  # The handshake needs the server's CPU, so it gets the longer wait.
-                connection.sock = tls.wrap_socket(connection.sock, server_hostname=host)
-            connection.request("GET", path, headers={"User-Agent": "sos"})
-            with connection.getresponse() as response:
-                headers = {name.lower(): text for name, text in response.getheaders()}
-                is_verified = tls is None or tls.verify_mode is not ssl.CERT_NONE
-                return Response(headers, response.read(_BODY_BYTES_MAX), is_verified)
-        except ssl.SSLCertVerificationError:
-            return get_anonymously(host, port, unverifying_context(), path, timeout_s)
         except TimeoutError:
             return Finding.SILENT
-        except (OSError, ValueError, client.HTTPException):
+        except OSError:
             return Finding.NOTHING
 
 
 def probe_all(sources: Iterable[Source], timeout_s: float) -> dict[Source, Cluster | Finding]:
     """Probe the sources concurrently, for at most ``timeout_s`` in all."""
-
-    def run(probe: Callable[[float], Cluster | Finding], result: Future[Cluster | Finding]) -> None:
-        try:
-            result.set_result(probe(timeout_s))
-        except Exception as error:  # noqa: BLE001 - the caller raises it
-            result.set_exception(error)
-
     results: dict[Source, Future[Cluster | Finding]] = {source: Future() for source in sources}
-    for source, result in results.items():
+    for source in results:
         if isinstance(source.probe, Cluster | Finding):
-            result.set_result(source.probe)
-        else:  # A pool would wait on exit for a thread that hangs in a name lookup.
-            Thread(target=run, args=(source.probe, result), daemon=True).start()
+            results[source].set_result(source.probe)
+        else:
+            results[source] = start_thread(partial(source.probe, timeout_s))
     wait(results.values(), timeout_s)
     return {
         source: result.result() if result.done() else Finding.SILENT

@@ -17,7 +17,6 @@ from sos.admin.operations.trace import POLL_TRACE, StrictPoll, TracePage
 from sos.base.errors import SosError
 from sos.base.reporting.trace import LEASE_S
 from sos.base.timing.backoff import Backoff
-from sos.host.imports import preload
 from sos.net.address import Address
 
 _PAGES_MAX: Final = 8
@@ -31,7 +30,6 @@ class Poller:
     """Polls the first of ``admins`` that answers, from now until ``close``."""
 
     def __init__(self, admins: Sequence[Address], root_secret_key: str, poll: StrictPoll) -> None:
-        preload(["sos.admin.http_client"])  # This is faster while there is only one thread.
         self._admins = deque(admins)
         self._root_secret_key = root_secret_key
         self._poll = poll

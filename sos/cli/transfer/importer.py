@@ -36,6 +36,7 @@ from sos.tools.movers.importer.report import Report
 from sos.tools.movers.importer.run import run_import
 from sos.tools.movers.importer.s3_store import open_endpoint
 from sos.tools.movers.importer.source import SourceStore
+from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_settings import settings_from_environment
 
 _IMPORT_INTERRUPTED: Final = "the import was interrupted: run it again to continue"
@@ -264,7 +265,7 @@ def _open_source(
         if len(sources) > 1:
             raise click.UsageError("--from takes one endpoint, or only directories")
         settings = settings_from_environment(
-            trim(sources[0]), os.environ, profile_flag=profile_flag()
+            trim(sources[0]), os.environ, transport=PooledTransport, profile_flag=profile_flag()
         )
         if has_identities:  # MinIO's admin API has no host name of its own.
             settings = replace(settings, is_virtual_hosted=False)

@@ -14,7 +14,6 @@ from sos.cli.options import DIRECTORY
 from sos.cli.quantities import Count
 from sos.cli.trials.demo_node import run_node
 from sos.cli.trials.demo_running import Walk
-from sos.host.imports import preload
 from sos.host.platform import can_supervise, require_linux
 
 _DEFAULT_NODES: Final = 3 if can_supervise() else 1
@@ -70,9 +69,6 @@ def run_demo(
     """
     if nodes > 1:
         require_linux("a demo of several nodes")
-    # A thread would load CA certificates during this import, and OpenSSL crashes if the process
-    # exits meanwhile.
-    preload(["sos.admin.http_client"])
     console = Console(highlight=False, soft_wrap=True)
     directory = data or tempfile.mkdtemp(prefix="sos-demo-")
     try:

@@ -13,8 +13,8 @@ from typing import Final, Protocol
 
 from sos.base.limits import KIB, MIB, PEER_UNACKED_BYTES_MAX
 from sos.base.values import value
+from sos.net.connection_errors import reason_of
 from sos.net.listener import adopt
-from sos.net.resolver import reason_of
 from sos.peer.compat.node_codec import Downgraded, OtherSpelling
 from sos.peer.compat.node_frames import PAYLOAD_BYTES_MAX
 from sos.peer.credentials import NodeCredentials

@@ -17,7 +17,8 @@ from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import IdSource
 from sos.base.timing.slowdown import Slowdown
 from sos.net.address import parse_address
-from sos.net.resolver import Resolver, reason_of
+from sos.net.connection_errors import reason_of
+from sos.net.resolver import Resolver
 from sos.peer.credentials import NodeCredentials
 from sos.peer.dialer import connect, dial
 from sos.peer.stream import NoTlsAnswer, Role

@@ -60,11 +60,14 @@ async def open_destination(
             f"the prefix of an S3 location must be text of at most {_PREFIX_BYTES_MAX} bytes"
         )
     # These modules take 10 MiB, which a backup to a directory may lack in its node's container.
-    preload(["sos.tools.transfer.s3_client"])
+    preload(["sos.tools.transfer.pooled_transport", "sos.tools.transfer.s3_client"])
+    from sos.tools.transfer.pooled_transport import PooledTransport
     from sos.tools.transfer.s3_client import S3Client
     from sos.tools.transfer.s3_destination import S3Destination
     from sos.tools.transfer.s3_settings import settings_from_environment
 
-    settings = settings_from_environment(endpoint, environ, profile_flag=profile)
+    settings = settings_from_environment(
+        endpoint, environ, transport=PooledTransport, profile_flag=profile
+    )
     async with S3Client(settings) as client:
         yield S3Destination(client, bucket, f"{prefix}/" if prefix else "")

@@ -10,14 +10,13 @@ import asyncio
 import hashlib
 import random
 import re
+import ssl
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final, Self
 
-import aiohttp
-from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from sos.base.errors import StartRefused
@@ -25,9 +24,9 @@ from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER, announce_rise
 from sos.base.reporting.log_text import printable
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
+from sos.net.http_connection import ConnectFailed, HandshakeFailed
 from sos.shared.signer import Query, Signer, encode_query
 from sos.shared.signing_keys import EMPTY_SHA256, UNSIGNED_PAYLOAD
-from sos.tools.transfer.reply_reader import read_reply
 from sos.tools.transfer.s3_keys import KeyCache, Keys
 from sos.tools.transfer.s3_replies import (
     CredentialsExpired,
@@ -36,16 +35,14 @@ from sos.tools.transfer.s3_replies import (
     S3Unreachable,
 )
 from sos.tools.transfer.s3_settings import REGION_NAME, S3Settings
+from sos.tools.transfer.transport import ProxyRefused, Response, read_reply
 
 _DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
 _ERROR_BYTES_MAX: Final = 1024 * 1024
-_SLICE_BYTES: Final = 256 * 1024
-_HEADER_BYTES_MAX: Final = 64 * 1024
-_HEADERS_MAX: Final = 4096  # Each item of user metadata is a header.
+_HASHED_IN_LOOP_BYTES_MAX: Final = 256 * 1024
 _REGION_CHANGES_MAX: Final = 2
 _RENEWALS_MAX: Final = 2
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d{1,20})-(\d{1,20})/")
-_NETWORK_ERRORS: Final = (aiohttp.ClientError, HttpProcessingError, OSError)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,13 +70,6 @@ class _Request:
     stored_bytes: int | None = None
 
 
-class _ProxyRefused(aiohttp.ClientError):
-    """The proxy answered in place of the store."""
-
-    def __init__(self, status: int) -> None:
-        self.status = status
-
-
 class S3Client:
     """A pool of connections to one store. Use it with ``async with``.
 
@@ -96,25 +86,18 @@ class S3Client:
         self._keys = KeyCache(settings.keys)
         self._has_answered = False
         self._has_succeeded = False
-        self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0, ssl=settings.tls or True),
-            timeout=aiohttp.ClientTimeout(
-                connect=self._retry.connect_s, sock_read=self._retry.stall_s
-            ),
-            cookie_jar=aiohttp.DummyCookieJar(),
-            headers={"User-Agent": "sos"},
-            auto_decompress=False,
-            read_bufsize=_SLICE_BYTES,
-            max_line_size=_HEADER_BYTES_MAX,
-            max_field_size=_HEADER_BYTES_MAX,
-            max_headers=_HEADERS_MAX,
+        self._transport = settings.transport(
+            settings.tls,
+            settings.proxy,
+            connect_s=self._retry.connect_s,
+            stall_s=self._retry.stall_s,
         )
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._session.close()
+        await self._transport.close()
 
     async def access_key(self) -> str:
         """Return the id of the key that signs requests."""
@@ -134,19 +117,20 @@ class S3Client:
         """Send one request and return its whole 2xx reply. The store verifies ``body`` by MD5."""
         headers = dict(headers or {})
         if method in ("PUT", "POST"):
-            is_large = len(body) > _SLICE_BYTES
+            is_large = len(body) > _HASHED_IN_LOOP_BYTES_MAX
             headers["content-md5"] = await asyncio.to_thread(_md5, body) if is_large else _md5(body)
             headers["content-length"] = str(len(body))
         request = _Request(method, bucket, key, query, headers, body, accepts_gzip=method == "HEAD")
         backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
         while True:
             try:
-                reply = await read_reply(await self._send(request), reply_bytes_max)
+                response = await self._send(request)
+                reply = await read_reply(response, reply_bytes_max, self._describe(request))
                 may_be_object = method == "GET" and key
                 if not may_be_object and reply.is_error_document:
                     raise self._refusal(request, reply)
                 return reply
-            except (S3Refused, *_NETWORK_ERRORS) as error:
+            except (S3Refused, OSError) as error:
                 await self._back_off(request, error, backoff)
 
     @asynccontextmanager
@@ -174,16 +158,14 @@ class S3Client:
                 status=response.status,
                 headers=response.headers,
                 raw_headers=response.raw_headers,
-                size=response.content_length,
+                size=_length_of(response),
                 chunks=chunks,
             )
         finally:
             await chunks.aclose()
             response.release()
 
-    async def _stream(
-        self, request: _Request, response: aiohttp.ClientResponse
-    ) -> AsyncGenerator[bytes, None]:
+    async def _stream(self, request: _Request, response: Response) -> AsyncGenerator[bytes, None]:
         """Yield the body. After a broken connection, request the rest of the same object."""
         etag = response.headers.get("etag")
         offset, last = _range_of(response)
@@ -191,12 +173,12 @@ class S3Client:
         backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
         while True:
             try:
-                while chunk := await response.content.readany():
+                while chunk := await response.read_chunk():
                     offset += len(chunk)
                     backoff.reset()
                     yield chunk
                 return
-            except _NETWORK_ERRORS as error:
+            except OSError as error:
                 if etag is None:
                     raise self._unreachable(request, error) from error
                 await self._back_off(request, error, backoff)
@@ -210,15 +192,15 @@ class S3Client:
                 response.release()
                 raise S3Unreachable(f"cannot resume the download ({self._describe(request)})")
 
-    async def _open(self, request: _Request) -> aiohttp.ClientResponse:
+    async def _open(self, request: _Request) -> Response:
         backoff = Backoff(self._retry.first_pause_s, self._retry.pause_s_max)
         while True:
             try:
                 return await self._send(request)
-            except (S3Refused, *_NETWORK_ERRORS) as error:
+            except (S3Refused, OSError) as error:
                 await self._back_off(request, error, backoff)
 
-    async def _send(self, request: _Request) -> aiohttp.ClientResponse:
+    async def _send(self, request: _Request) -> Response:
         """Make one attempt, with valid keys. Returns a 2xx response with an unread body."""
         for _ in range(_RENEWALS_MAX + 1):
             keys = await self._keys.current()
@@ -246,7 +228,7 @@ class S3Client:
             return await self._keys.current() != used
         return False
 
-    async def _send_in_region(self, request: _Request, keys: Keys) -> aiohttp.ClientResponse:
+    async def _send_in_region(self, request: _Request, keys: Keys) -> Response:
         changes = 0
         while True:
             region = self._regions.get(request.bucket, self._settings.region)
@@ -255,7 +237,8 @@ class S3Client:
             if 200 <= response.status < 300:
                 self._has_answered = self._has_succeeded = True
                 return response
-            refusal = self._refusal(request, await read_reply(response, _ERROR_BYTES_MAX))
+            reply = await read_reply(response, _ERROR_BYTES_MAX, self._describe(request))
+            refusal = self._refusal(request, reply)
             self._check_route(request, refusal)
             self._has_answered = True
             is_elsewhere = refusal.region != region and REGION_NAME.fullmatch(refusal.region)
@@ -270,13 +253,13 @@ class S3Client:
         """Raise a better error than ``refusal`` if the proxy or the endpoint's path is at fault."""
         is_from_store = refusal.code or refusal.region or "x-amz-request-id" in refusal.headers
         if self._settings.proxy and not is_from_store and not self._has_answered:
-            raise _ProxyRefused(refusal.status)
+            raise ProxyRefused(refusal.status)
         if self._settings.has_path and not request.key and refusal.code == "NoSuchKey":
             raise StartRefused(
                 f"{self.endpoint!r} is not an S3 endpoint: remove the bucket's name from it"
             )
 
-    async def _send_to(self, region: str, request: _Request, keys: Keys) -> aiohttp.ClientResponse:
+    async def _send_to(self, region: str, request: _Request, keys: Keys) -> Response:
         if region not in self._signers:
             self._signers[region] = Signer(region)
         scheme, host, path = self._settings.locate(region, request.bucket, request.key)
@@ -295,35 +278,9 @@ class S3Client:
         )
         # Proxies rewrite this header, so the signature does not cover it.
         signed["accept-encoding"] = "gzip" if request.accepts_gzip else "identity"
-        proxy = self._settings.proxy
-        if proxy and scheme == "http":  # With HTTPS, only the CONNECT request is for the proxy.
-            signed |= proxy.headers
         query = f"?{encode_query(request.query)}" if request.query else ""
         url = URL(f"{scheme}://{host}{path}{query}", encoded=True)  # Keeps "." and ".." segments.
-        stall_s = self._retry.stall_s
-        async with asyncio.timeout(self._retry.connect_s + stall_s) as deadline:
-            is_waiting = True
-
-            async def slices() -> AsyncIterator[memoryview]:
-                # aiohttp has no timeout for writes, so each slice extends the deadline.
-                view = memoryview(request.body)
-                for start in range(0, len(view), _SLICE_BYTES):
-                    if is_waiting and not deadline.expired():
-                        deadline.reschedule(asyncio.get_running_loop().time() + stall_s)
-                    yield view[start : start + _SLICE_BYTES]
-
-            try:
-                return await self._session.request(
-                    request.method,
-                    url,
-                    headers=signed,
-                    data=slices() if len(request.body) > _SLICE_BYTES else request.body or None,
-                    allow_redirects=False,
-                    proxy=proxy.url if proxy else None,
-                    proxy_headers=proxy.headers if proxy else None,
-                )
-            finally:
-                is_waiting = False
+        return await self._transport.send(request.method, url, signed, request.body)
 
     async def _back_off(self, request: _Request, error: Exception, backoff: Backoff) -> None:
         """Pause before the next attempt, or raise if there must be none."""
@@ -333,7 +290,7 @@ class S3Client:
         if isinstance(error, S3Refused):
             if not error.is_transient or backoff.failures >= attempts:
                 raise error
-        elif isinstance(error, aiohttp.ClientSSLError) or backoff.failures >= attempts:
+        elif isinstance(error, HandshakeFailed) or backoff.failures >= attempts:
             raise self._unreachable(request, error) from error
         await asyncio.sleep(pause_s * random.uniform(0.5, 1))  # noqa: S311 - only jitter
 
@@ -346,21 +303,23 @@ class S3Client:
             step += ", and that BUCKET.HOST has an address"
         if self._settings.proxy:
             step += f"; {self._settings.proxy.advice}"
-        if isinstance(error, aiohttp.ClientConnectorCertificateError):
-            cause = str(error.certificate_error)
+        if isinstance(error, HandshakeFailed) and isinstance(
+            error.cause, ssl.SSLCertVerificationError
+        ):
+            cause = str(error.cause)
             step = (
                 "check the certificate's names and dates, and for a private certificate"
                 " authority, set AWS_CA_BUNDLE to its certificate"
             )
-        elif isinstance(error, _ProxyRefused | aiohttp.ClientHttpProxyError):
+        elif isinstance(error, ProxyRefused):
             cause = f"the proxy answered with the status {error.status}"
-        elif isinstance(error, aiohttp.ClientSSLError):
+        elif isinstance(error, HandshakeFailed):
             cause = "the TLS handshake failed"
             step = "check whether the endpoint uses http://"
         elif isinstance(error, TimeoutError):
             cause = "the store did not answer in time"
-        elif isinstance(error, aiohttp.ClientConnectorError):
-            cause = f"cannot connect ({error.os_error.strerror or error.os_error})"
+        elif isinstance(error, ConnectFailed):
+            cause = f"cannot connect ({error.cause.strerror or error.cause})"
         else:
             cause = "the connection broke, or the reply is not valid HTTP"
         return S3Unreachable(f"{printable(cause)} for {self._describe(request)}; {step}")
@@ -381,21 +340,26 @@ class Download:
     chunks: AsyncIterator[bytes]
 
 
-def _is_gzip(response: aiohttp.ClientResponse) -> bool:
+def _is_gzip(response: Response) -> bool:
     return "gzip" in response.headers.get("content-encoding", "").lower()
 
 
-def _is_compressed_in_transit(request: _Request, response: aiohttp.ClientResponse) -> bool:
+def _is_compressed_in_transit(request: _Request, response: Response) -> bool:
     """Whether a proxy has compressed the body. Most proxies drop the length or change the ETag."""
     if not _is_gzip(response):
         return False
     etag = response.headers.get("etag", "")
-    if response.content_length is None or etag.startswith("W/") or "gzip" in etag:
+    if _length_of(response) is None or etag.startswith("W/") or "gzip" in etag:
         return True
-    return response.status == 200 and request.stored_bytes not in (None, response.content_length)
+    return response.status == 200 and request.stored_bytes not in (None, _length_of(response))
 
 
-def _range_of(response: aiohttp.ClientResponse) -> tuple[int, str]:
+def _length_of(response: Response) -> int | None:
+    length = response.headers.get("content-length", "")
+    return int(length) if length.isdecimal() else None
+
+
+def _range_of(response: Response) -> tuple[int, str]:
     """The offsets of the body's first and last byte. The last is empty for a whole object."""
     found = _CONTENT_RANGE.match(response.headers.get("content-range", ""))
     return (int(found[1]), found[2]) if found else (0, "")

@@ -6,12 +6,13 @@ import html
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
-
-from lxml import etree
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from sos.base.errors import SosError
 from sos.base.reporting.log_text import printable
+
+if TYPE_CHECKING:
+    from lxml import etree
 
 XmlElement: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
 
@@ -102,7 +103,7 @@ class S3Refused(S3ClientError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reply:
-    """A complete reply. ``headers`` ignores case, and ``raw_headers`` has the bytes as sent."""
+    """A complete reply. ``headers`` takes lower-case names. ``raw_headers`` is as sent."""
 
     status: int
     headers: Mapping[str, str]
@@ -119,6 +120,8 @@ class Reply:
 
         Raises: S3ClientError.
         """
+        from lxml import etree  # Most commands get only JSON.
+
         parser = etree.XMLParser(
             resolve_entities=False, no_network=True, remove_comments=True, remove_pis=True
         )

@@ -14,8 +14,6 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Final
 
-import aiohttp
-from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from sos.base.errors import StartRefused
@@ -24,15 +22,17 @@ from sos.base.text.text_input import decode_text, trim
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
 from sos.host.filesystem.user_files import read_file
+from sos.net.http_connection import HandshakeFailed
 from sos.shared.signer import Signer, encode_query
-from sos.tools.transfer.reply_reader import read_reply
 from sos.tools.transfer.s3_keys import Keys, KeySource, checked_keys
 from sos.tools.transfer.s3_proxy import Proxy
 from sos.tools.transfer.s3_replies import Reply, S3ClientError, S3Refused
+from sos.tools.transfer.transport import Transport, read_reply
 
 _API_VERSION: Final = "2011-06-15"
 _REPLY_BYTES_MAX: Final = 256 * 1024
-_TIMEOUT: Final = aiohttp.ClientTimeout(total=60.0, connect=10.0)
+_CONNECT_S_MAX: Final = 10.0
+_CALL_S_MAX: Final = 60.0
 _FIRST_PAUSE_S: Final = 0.1
 _PAUSE_S_MAX: Final = 2.0
 _ATTEMPTS: Final = 12  # Together, these take longer than an election.
@@ -47,6 +47,7 @@ class StsSettings:
     region: str
     tls: ssl.SSLContext | None
     proxy: Proxy | None
+    transport: type[Transport]
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,14 +126,14 @@ class _StsCall:
             attempts = _ATTEMPTS if self._has_answered else _FIRST_CONTACT_ATTEMPTS
             try:
                 reply = await self._post(body, keys)
-            except aiohttp.ClientSSLError as error:
+            except HandshakeFailed as error:
                 raise self._failure(
                     f"TLS with {self._sts.url} failed; check its scheme, and for a private"
                     " certificate authority, set AWS_CA_BUNDLE"
                 ) from error
             except S3ClientError as error:
                 raise self._failure(str(error)) from error
-            except (aiohttp.ClientError, HttpProcessingError, OSError) as error:
+            except OSError as error:
                 if backoff.failures >= attempts:
                     raise self._failure(
                         f"no answer from {self._sts.url}; check that the store is running"
@@ -148,7 +149,6 @@ class _StsCall:
 
     async def _post(self, body: bytes, keys: Keys | None) -> Reply:
         url = self._sts.url
-        proxy = self._sts.proxy
         headers = {"content-type": "application/x-www-form-urlencoded; charset=utf-8"}
         if keys is not None:
             headers = Signer(self._sts.region).sign(
@@ -161,21 +161,16 @@ class _StsCall:
                 service="sts",
                 now_ms=SystemClock().wall_ms(),
             )
-        if proxy and url.scheme == "http":  # With HTTPS, only the CONNECT request is for the proxy.
-            headers |= proxy.headers
-        async with aiohttp.ClientSession(
-            timeout=_TIMEOUT, headers={"User-Agent": "sos"}
-        ) as session:
-            response = await session.post(
-                url,
-                data=body,
-                headers=headers,
-                allow_redirects=False,
-                ssl=self._sts.tls or True,
-                proxy=proxy.url if proxy else None,
-                proxy_headers=proxy.headers if proxy else None,
-            )
-            return await read_reply(response, _REPLY_BYTES_MAX)
+        transport = self._sts.transport(
+            self._sts.tls, self._sts.proxy, connect_s=_CONNECT_S_MAX, stall_s=_CALL_S_MAX
+        )
+        try:
+            async with asyncio.timeout(_CALL_S_MAX):
+                headers["accept-encoding"] = "identity"
+                response = await transport.send("POST", url, headers, body)
+                return await read_reply(response, _REPLY_BYTES_MAX, f"POST {url}")
+        finally:
+            await transport.close()
 
     def _keys_in(self, reply: Reply) -> Keys:
         try:

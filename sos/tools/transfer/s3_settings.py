@@ -20,6 +20,7 @@ from sos.tools.transfer.s3_keys import KeySource
 from sos.tools.transfer.s3_profiles import Profile, applicable_profile, s3_endpoints, sts_endpoint
 from sos.tools.transfer.s3_proxy import Proxy, choose_proxy
 from sos.tools.transfer.s3_roles import Role, StsSettings
+from sos.tools.transfer.transport import Transport
 
 DEFAULT_REGION: Final = "us-east-1"
 REGION_NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
@@ -39,6 +40,7 @@ class S3Settings:
     tls: ssl.SSLContext | None  # None if no connection uses TLS.
     proxy: Proxy | None
     is_virtual_hosted: bool
+    transport: type[Transport]
 
     @property
     def has_path(self) -> bool:
@@ -72,8 +74,8 @@ def settings_from_environment(
     endpoint: str | None,
     environ: Mapping[str, str],
     *,
+    transport: type[Transport],
     profile_flag: str = "",
-    uses_proxy: bool = True,
 ) -> S3Settings:
     """The flags override the variables, which override AWS_PROFILE. Raises: StartRefused."""
     profile = applicable_profile(environ, profile_flag)
@@ -91,19 +93,20 @@ def settings_from_environment(
             f"{style!r} is not an addressing style: set AWS_S3_ADDRESSING_STYLE or the profile's"
             " addressing_style to path or virtual"
         )
-    proxy = choose_proxy(url, environ) if uses_proxy else None
+    proxy = choose_proxy(url, environ) if transport.supports_proxy else None
     return S3Settings(
         endpoint=endpoint,
-        keys=key_source(environ, profile, endpoint, uses_proxy=uses_proxy),
+        keys=key_source(environ, profile, endpoint, transport=transport),
         region=region,
         tls=tls_for(url, environ, profile, proxy),
         proxy=proxy,
         is_virtual_hosted=style == "virtual" and not _IP_ADDRESS.fullmatch(url.raw_host or ""),
+        transport=transport,
     )
 
 
 def key_source(
-    environ: Mapping[str, str], profile: Profile, store: str, *, uses_proxy: bool
+    environ: Mapping[str, str], profile: Profile, store: str, *, transport: type[Transport]
 ) -> KeySource:
     """Choose the keys for ``store``, an S3 endpoint or a name. Raises: StartRefused."""
 
@@ -119,9 +122,13 @@ def key_source(
                 " port"
             )
         url = URL(parse_endpoint(endpoint or f"https://sts.{region}.amazonaws.com"))
-        proxy = choose_proxy(url, environ) if uses_proxy else None
+        proxy = choose_proxy(url, environ) if transport.supports_proxy else None
         return StsSettings(
-            url=url, region=region, tls=tls_for(url, environ, profile, proxy), proxy=proxy
+            url=url,
+            region=region,
+            tls=tls_for(url, environ, profile, proxy),
+            proxy=proxy,
+            transport=transport,
         )
 
     return choose_key_source(environ, profile, store, find_sts)

@@ -10,6 +10,7 @@ import pytest
 
 from sos.base.errors import SosError
 from sos.tools.movers.importer.minio_source import read_export
+from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_settings import settings_from_environment
 from tests.support.cluster.identity import allow, policy
@@ -244,7 +245,9 @@ BAD_REPLIES = {
 @pytest.mark.parametrize("message", BAD_REPLIES)
 def test_reply_that_is_no_complete_export_is_refused(minio, message):
     async def read(url):
-        async with S3Client(settings_from_environment(url, minio.variables)) as source:
+        async with S3Client(
+            settings_from_environment(url, minio.variables, transport=PooledTransport)
+        ) as source:
             await read_export(source, "root")
 
     with (

@@ -30,7 +30,7 @@ from sos.host.platform import can_supervise
 
 _REPOSITORY: Final = Path(__file__).parents[3]
 _NODE_MODULES: Final = (
-    "sos.admin.http_client",
+    "sos.admin.client",
     "sos.admin.http_server",
     "sos.base.crypto.certificates",
     "sos.cli.commands",
@@ -41,7 +41,7 @@ _NODE_MODULES: Final = (
     "sos.node.gateway",
 )
 _COMMAND_MODULES: Final = (
-    "sos.admin.http_client",
+    "sos.admin.client",
     "sos.cli.commands",
     "sos.cli.operations.status",
     "sos.cli.transfer.backup",

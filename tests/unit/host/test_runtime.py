@@ -11,7 +11,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from sos.admin.endpoint import AdminEndpoint
-from sos.admin.http_client import HttpConnection, RequestFailed
+from sos.admin.http_client import AdminConnection, RequestFailed
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
 from sos.host.cpu import event_loop
@@ -20,7 +20,7 @@ from sos.host.memory.memory_monitor import MemoryMonitor
 from sos.host.resources import raise_open_files_limit
 from sos.net.address import Address
 from sos.net.binding import open_listener
-from sos.net.resolver import reason_of
+from sos.net.connection_errors import reason_of
 
 _STOPPED = """
 import asyncio, signal, sys, threading
@@ -128,7 +128,7 @@ def test_command_for_a_silent_address_does_not_wait_for_a_spin_up():
         endpoint = AdminEndpoint(host="127.0.0.1", port=listener.getsockname()[1])
         with (
             socket.create_connection(listener.getsockname()),
-            closing(HttpConnection(endpoint, 60, connect_s=0.1)) as admin,
+            closing(AdminConnection(endpoint, 60, connect_s=0.1)) as admin,
             pytest.raises(RequestFailed, match="no connection within"),
         ):
             admin.request("GET", "/status", b"", {})
@@ -139,7 +139,7 @@ def test_command_for_a_stopped_node_reports_the_refusal():
         endpoint = AdminEndpoint(host="127.0.0.1", port=listener.getsockname()[1])
 
     with (
-        closing(HttpConnection(endpoint, 60, connect_s=60)) as admin,
+        closing(AdminConnection(endpoint, 60, connect_s=60)) as admin,
         pytest.raises(RequestFailed) as raised,
     ):
         admin.request("GET", "/status", b"", {})

@@ -11,6 +11,7 @@ from botocore.exceptions import BotoCoreError
 
 from sos.base.errors import StartRefused
 from sos.tools.transfer import s3_keys
+from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_settings import settings_from_environment
 from tests.support.s3.sts import loopback_sts
 from tests.support.seeds import seed_of
@@ -118,7 +119,9 @@ def keys_of_botocore(variables, explicit):
 def keys_of_sos(variables, explicit):
     variables = variables | {"PATH": os.environ["PATH"]}
     try:
-        settings = settings_from_environment(None, variables, profile_flag=explicit or "")
+        settings = settings_from_environment(
+            None, variables, profile_flag=explicit or "", transport=PooledTransport
+        )
         keys = asyncio.run(settings.keys.load())
     except StartRefused:
         return None
@@ -144,7 +147,9 @@ def test_random_profiles_give_the_keys_and_sts_calls_of_botocore(case, sts, tmp_
 def source_of(tmp_path, config, store="http://127.0.0.1:1", **variables):
     (tmp_path / "config").write_text(config)
     variables |= {"HOME": str(tmp_path), "AWS_CONFIG_FILE": str(tmp_path / "config")}
-    return settings_from_environment(store, variables, profile_flag="p").keys
+    return settings_from_environment(
+        store, variables, profile_flag="p", transport=PooledTransport
+    ).keys
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from sos.base.errors import StartRefused
+from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import (
     CredentialsExpired,
@@ -34,7 +35,7 @@ def error(status, code, more=""):
 
 
 @asynccontextmanager
-async def scripted(*replies, environ=None, tls=None, retry=QUICK):
+async def scripted(*replies, environ=None, tls=None, retry=QUICK, transport=PooledTransport):
     """Yield a client of a server that sends ``replies`` in order, and the heads it received."""
     heads, script, finished = [], iter(replies), asyncio.Event()
 
@@ -51,7 +52,9 @@ async def scripted(*replies, environ=None, tls=None, retry=QUICK):
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls) as server:
         url = f"http{'s' if tls else ''}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        async with S3Client(settings_from_environment(url, KEYS | (environ or {})), retry) as s3:
+        async with S3Client(
+            settings_from_environment(url, KEYS | (environ or {}), transport=transport), retry
+        ) as s3:
             try:
                 yield s3, heads
             finally:
@@ -183,7 +186,9 @@ def test_region_is_discovered(redirect):
 
 def test_only_aws_has_an_endpoint_for_each_region():
     def endpoint(url):
-        return settings_from_environment(url, KEYS).endpoint_for("eu-west-3")
+        return settings_from_environment(url, KEYS, transport=PooledTransport).endpoint_for(
+            "eu-west-3"
+        )
 
     assert endpoint("https://s3.amazonaws.com") == "https://s3.eu-west-3.amazonaws.com"
     assert endpoint("https://s3.us-east-2.amazonaws.com/") == "https://s3.eu-west-3.amazonaws.com"
@@ -255,4 +260,4 @@ def test_web_page_is_not_taken_for_an_empty_listing():
 )
 def test_bad_settings_are_refused(endpoint, environ, message):
     with pytest.raises(StartRefused, match=message):
-        settings_from_environment(endpoint, environ)
+        settings_from_environment(endpoint, environ, transport=PooledTransport)

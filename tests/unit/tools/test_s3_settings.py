@@ -8,6 +8,7 @@ import pytest
 from sos.base.errors import StartRefused
 from sos.shared.signer import Credentials
 from sos.tools.transfer import s3_keys
+from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_replies import CredentialsExpired
 from sos.tools.transfer.s3_settings import settings_from_environment
 
@@ -33,7 +34,9 @@ def aws(tmp_path):
 
 
 def settings_in(aws, endpoint="http://store.test", **variables):
-    return settings_from_environment(endpoint, {"HOME": str(aws.parent), **variables})
+    return settings_from_environment(
+        endpoint, {"HOME": str(aws.parent), **variables}, transport=PooledTransport
+    )
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
@@ -114,7 +117,9 @@ def test_process_is_run_again_before_and_after_expiry(aws, monkeypatch):
     ],
 )
 def test_addressing(endpoint, style, bucket, expected):
-    settings = settings_from_environment(endpoint, KEYS | {"AWS_S3_ADDRESSING_STYLE": style})
+    settings = settings_from_environment(
+        endpoint, KEYS | {"AWS_S3_ADDRESSING_STYLE": style}, transport=PooledTransport
+    )
     assert "".join(settings.locate("r", bucket, "k")[1:]) == expected
 
 
@@ -133,9 +138,13 @@ def test_addressing(endpoint, style, bucket, expected):
 )
 def test_choice_of_proxy(endpoint, no_proxy, is_direct):
     environ = KEYS | {"HTTP_PROXY": "proxy.test:3128", "no_proxy": no_proxy}
-    assert (settings_from_environment(endpoint, environ).proxy is None) == is_direct
+    assert (
+        settings_from_environment(endpoint, environ, transport=PooledTransport).proxy is None
+    ) == is_direct
 
 
 def test_socks_proxy_is_refused():
     with pytest.raises(StartRefused, match="http_proxy does not name an HTTP proxy"):
-        settings_from_environment("http://store.test", KEYS | {"http_proxy": "socks5://p.test"})
+        settings_from_environment(
+            "http://store.test", KEYS | {"http_proxy": "socks5://p.test"}, transport=PooledTransport
+        )

@@ -25,6 +25,7 @@ from sos.cli.options import admins_option
 from sos.cli.quantities import SIZE_LIMIT
 from sos.net.address import Address
 from sos.status.status_types import parse_status
+from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 from sos.tools.transfer.s3_settings import settings_from_environment
@@ -86,7 +87,7 @@ class BucketSettings:
             "AWS_CA_BUNDLE": os.environ.get("SOS_ADMIN_CA", ""),
             "AWS_REGION": region,
         }
-        self._store = settings_from_environment(endpoint, variables)
+        self._store = settings_from_environment(endpoint, variables, transport=PooledTransport)
         # The Service routes to a new node only after its next readiness probe.
         self._retry = RetryPolicy(first_contact_attempts=RetryPolicy().attempts)
 
