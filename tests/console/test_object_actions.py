@@ -23,6 +23,7 @@ from tests.support.console.objects_page import (
     names,
     open_object,
     put,
+    shorten_listings,
     stored_keys,
 )
 from tests.support.console_client import ConsoleClient
@@ -63,6 +64,7 @@ def version_keys(s3, bucket):
 
 
 def test_rows_load_on_scrolling_and_scans_can_be_stopped(page, long_bucket):
+    shorten_listings(page, 200)  # The browser starts with five pages.
     browse(page, long_bucket, "logs/")
     shows(page, "Loaded the first 1,000 items")
     assert names(page).count() < 100
@@ -72,6 +74,7 @@ def test_rows_load_on_scrolling_and_scans_can_be_stopped(page, long_bucket):
     page.keyboard.press("End")
     expect(page.get_by_role("link", name=LONG[-1], exact=True)).to_be_focused()
 
+    page.unroute_all()
     page.route(re.compile("continuation-token"), lambda _: None, times=1)
     with page.expect_request(re.compile("continuation-token")):
         visit(page, "/buckets/long/objects?prefix=logs/&filter=009")

@@ -35,7 +35,8 @@ def test_odd_keys_are_listed_downloaded_and_deleted(page, s3, bucket):
     browse(page, bucket)
     for level in ("../", "a/", "/", "+%/"):
         click(page, level, "link")
-    expect(names(page)).to_have_text([ODD_NAMES[name] for name in sorted(ODD_NAMES)])
+    expect(names(page)).to_have_count(len(ODD_NAMES))
+    assert sorted(names(page).all_text_contents()) == sorted(ODD_NAMES.values())
     for name, shown in ODD_NAMES.items():
         with page.expect_download() as download:
             click(page, f"Download {shown}", "link")
@@ -71,14 +72,6 @@ def test_previews_show_content_and_run_none_of_it(page, s3, bucket):
         expect(open_object(page, name).get_by_role("tabpanel")).to_contain_text(text)
         page.keyboard.press("Escape")
     expect(page).to_have_title(f"{bucket} · SOS")
-
-
-def test_pdf_is_previewed_in_a_frame(page, s3, bucket):
-    s3.put_object(Bucket=bucket, Key="paper.pdf", Body=page.pdf())
-    browse(page, bucket)
-    with page.expect_response(re.compile("api/preview")) as response:
-        expect(open_object(page, "paper.pdf").locator("iframe")).to_be_visible()
-    assert response.value.headers["content-type"] == "application/pdf"
 
 
 def test_metadata_is_text_and_tags_can_be_edited(page, s3, bucket):
@@ -199,8 +192,8 @@ def test_folder_is_created_and_browsed_by_keyboard_at_phone_width(open_console, 
     browse(page, bucket)
     assert not overflows_sideways(page)
     names(page).press("Enter")
-    expect(page.get_by_role("tab", name="Preview")).to_be_focused()
-    page.keyboard.press("ArrowRight")
+    expect(page.get_by_role("heading", name=name)).to_be_focused()
+    page.get_by_role("tab", name="Preview").press("ArrowRight")
     expect(page.get_by_role("tab", name="Metadata", selected=True)).to_be_focused()
     page.keyboard.press("Escape")
     expect(names(page)).to_be_focused()

@@ -3,6 +3,7 @@
 import { api, session, unreachableError } from "./lib/api.js";
 import { closeDialogs, formDialog } from "./lib/dialog.js";
 import { fill, h } from "./lib/dom.js";
+import { focusSearchOnSlash } from "./lib/keyboard.js";
 import { currentRoute } from "./lib/router.js";
 import { finishSingleSignOn } from "./lib/single-sign-on.js";
 import { toast } from "./lib/toast.js";
@@ -117,6 +118,7 @@ for (const type of ["dragover", "drop"]) {
     if (event.dataTransfer?.types.includes("Files")) event.preventDefault();
   });
 }
+window.addEventListener("keydown", focusSearchOnSlash);
 window.addEventListener("hashchange", followAddress);
 window.addEventListener("session-ended", () => {
   // The queue must not continue with the key of whoever signs in next.

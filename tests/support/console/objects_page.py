@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
 
@@ -15,6 +16,16 @@ def browse(page, bucket, prefix=""):
     visit(page, f"/buckets/{bucket}/objects?prefix={quote(prefix, safe='')}")
     expect(page.get_by_role("heading", name=bucket, level=1)).to_be_visible()
     expect(page.locator(".results:not([aria-busy])")).to_be_visible()
+
+
+def shorten_listings(page, entry_count):
+    """Make the node answer each listing with at most this many entries."""
+
+    def shorten(route):
+        url = route.request.url.replace("max-keys%3D1000", f"max-keys%3D{entry_count}")
+        route.fallback(url=url)
+
+    page.route(re.compile("max-keys%3D1000"), shorten)
 
 
 def names(page):

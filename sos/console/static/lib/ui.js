@@ -126,7 +126,7 @@ export function bucketHeader(bucket, current, actions) {
  */
 export function table(label, columns, rows) {
   const heading = (column) =>
-    h("th", { scope: "col", class: column.class }, h("span", {}, column.label));
+    h("th", { scope: "col", class: column.class, "aria-sort": column.direction }, h("span", {}, column.label));
   const line = (row) =>
     h("tr", {}, columns.map((column) => h("td", { class: column.class }, column.cell(row))));
   const head = h("thead", {}, h("tr", {}, columns.map(heading)));

@@ -12,12 +12,31 @@ import { downloadLink, head } from "./object.js";
 import { previewTab } from "./preview.js";
 import { renameObject } from "./rename.js";
 import { linksTab, share } from "./share.js";
+import { Stepper } from "./stepper.js";
 import { versionsTab } from "./versions.js";
 
-/** Opens the panel of {bucket, key, snapshot}, and resolves when it closes. */
-export function openDetails(object, onChange) {
+/**
+ * Opens the panel of {bucket, key, snapshot}, which can move on to the other keys of `sequence`.
+ * Returns its Stepper, and the promise `closed`.
+ */
+export function openDetails(first, { sequence, onStep, onChange }) {
+  let current = first;
+  let currentTab = "Preview";
   const content = h("div", { class: "stack" });
-  const drawer = openDialog({ title: nameOf(object.key), kind: "drawer", content });
+  const drawer = openDialog({ title: nameOf(first.key), kind: "drawer", content });
+  const heading = drawer.querySelector("h2");
+  const stepper = new Stepper(sequence, first.key, (key) => {
+    current = { ...first, key };
+    fill(heading, nameOf(key));
+    if (!stepper.element.contains(document.activeElement)) heading.focus();
+    onStep(key);
+    show();
+  });
+  heading.after(stepper.element);
+  // The focus starts here, because the arrow keys would switch tabs if a tab had it.
+  heading.tabIndex = -1;
+  heading.focus();
+  drawer.addEventListener("keydown", (event) => stepper.onKeyDown(event));
   // A press on the backdrop arrives at the dialog itself, left of its edge.
   drawer.addEventListener("mousedown", (event) => {
     if (event.target === drawer && event.offsetX < 0) drawer.close();
@@ -26,17 +45,18 @@ export function openDetails(object, onChange) {
     drawer.close();
     onChange();
   };
-  const showChanged = (tab) => () => {
+  const showChanged = async () => {
     onChange();
-    show(tab);
+    (await show()).querySelector("[aria-selected=true]")?.focus();
   };
 
-  async function produce(tab) {
+  async function produce(object, container) {
     const [may, isMissing] = await Promise.all([
       objectPermissions(object),
       head(object).then(() => false, (error) => error.status === 404),
     ]);
-    const versions = { Versions: () => versionsTab(object, may, showChanged("Versions")) };
+    if (!container.isConnected) return null;
+    const versions = { Versions: () => versionsTab(object, may, showChanged) };
     if (isMissing && object.snapshot) return notice("info", "The snapshot has no such object.");
     if (isMissing) {
       const text = "This object has been deleted, or never existed.";
@@ -44,20 +64,27 @@ export function openDetails(object, onChange) {
     }
     const producers = {
       Preview: () => previewTab(object),
-      Metadata: () => metadataTab(object, may, showChanged("Metadata")),
+      Metadata: () => metadataTab(object, may, showChanged),
       ...(object.snapshot ? {} : versions),
       Links: () => linksTab(object),
     };
-    return [actions(object, may, closeChanged), snapshotsLink(object), tabGroup(producers, tab)];
+    const tabs = tabGroup(producers, currentTab, (label) => {
+      currentTab = label;
+    });
+    return [actions(object, may, closeChanged), snapshotsLink(object), tabs];
   }
 
-  async function show(tab) {
-    await load(content, () => produce(tab));
-    content.querySelector("[aria-selected=true]")?.focus();
+  /** Each object has its own container, so a slow answer cannot replace a later one. */
+  async function show() {
+    const object = current;
+    const container = h("div", { class: "stack" });
+    fill(content, container);
+    await load(container, () => produce(object, container));
+    return container;
   }
 
-  show("Preview");
-  return new Promise((resolve) => drawer.addEventListener("close", resolve));
+  show();
+  return { stepper, closed: new Promise((resolve) => drawer.addEventListener("close", resolve)) };
 }
 
 function snapshotsLink({ bucket, key, snapshot }) {
@@ -90,7 +117,7 @@ async function currentEntry({ bucket, key }) {
 }
 
 /** Tabs with the keyboard behaviour of the ARIA pattern. `producers` maps labels to content. */
-function tabGroup(producers, first) {
+function tabGroup(producers, first, onSelect) {
   const labels = Object.keys(producers);
   const panel = h("div", { id: uniqueId(), role: "tabpanel", tabindex: 0 });
   const tabs = labels.map((label, index) => {
@@ -105,6 +132,7 @@ function tabGroup(producers, first) {
   });
 
   function select(label) {
+    onSelect?.(label);
     tabs.forEach((tab, index) => {
       const isSelected = labels[index] === label;
       Object.assign(tab, { ariaSelected: String(isSelected), tabIndex: isSelected ? 0 : -1 });

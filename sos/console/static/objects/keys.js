@@ -66,7 +66,7 @@ const KINDS = [
     type: /^image\/(png|jpeg|gif|webp|avif|bmp|x-icon|svg)/,
   },
   { kind: "pdf", extension: /\.pdf$/i, type: /^application\/pdf/ },
-  { kind: "text", extension: /\.(txt|md|log|csv|json|ya?ml|toml|xml|html?)$/i, type: /^text\// },
+  { kind: "text", extension: /\.(txt|md|log|[ct]sv|json|ya?ml|toml|xml|html?)$/i, type: /^text\// },
 ];
 
 /** Guesses "image", "pdf", "text", "audio" or "video" from the content type or the extension. */

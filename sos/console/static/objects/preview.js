@@ -2,13 +2,12 @@
 
 import { encodeQuery } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { formatBytes } from "../lib/format.js";
 import { s3, s3Url } from "../lib/s3.js";
-import { emptyState } from "../lib/ui.js";
+import { button, emptyState } from "../lib/ui.js";
 import { kindOf, mediaTypeOf, nameOf } from "./keys.js";
-import { CUSTOMER_KEY_NEEDED, headUnlessSseC, target } from "./object.js";
+import { CUSTOMER_KEY_NEEDED, downloadLink, headUnlessSseC, target } from "./object.js";
+import { textPreview } from "./text-preview.js";
 
-const TEXT_BYTES_MAX = 256 * 1024;
 const IMAGE_BYTES_MAX = 32 * 1024 * 1024;
 
 export async function previewTab(object) {
@@ -22,9 +21,12 @@ export async function previewTab(object) {
   if (/gzip|br|zstd|deflate/.test(headers["content-encoding"] ?? "")) {
     return noPreview("The object is compressed.");
   }
-  if (kind === "pdf") return pdf(object, `${url}#navpanes=0`);
+  if (kind === "pdf") return pdf(object, url);
   if (kind === "audio" || kind === "video") return player(kind, object, headers["content-type"]);
-  if (kind !== "image") return text(object, size);
+  if (kind !== "image") {
+    const text = await textPreview(object, size, headers["content-type"]);
+    return text ?? noPreview("This is not an image, a PDF, audio, video or text.");
+  }
   if (size > IMAGE_BYTES_MAX) return noPreview("The image is too large to show here.");
   return image(object, url);
 }
@@ -33,12 +35,21 @@ function noPreview(reason) {
   return emptyState("file", "No preview", `${reason} Download the object to open it.`);
 }
 
-async function pdf(object, src) {
-  if (navigator.pdfViewerEnabled === false) return noPreview("This browser has no PDF viewer.");
+async function pdf(object, url) {
   // A frame does not report that its request has failed.
   const start = await s3("GET", { ...target(object), headers: { Range: "bytes=0-4" } });
   if ((await start.text()) !== "%PDF-") return noPreview("The content is not a PDF.");
-  return h("iframe", { class: "preview-pdf", title: `Preview of ${nameOf(object.key)}`, src });
+  if (!navigator.pdfViewerEnabled) {
+    const download = button("Download PDF", { icon: "download", ...downloadLink(object) });
+    const text = "Download the file, and open it in a PDF app.";
+    return emptyState("text", "This browser cannot show a PDF in the page", text, download);
+  }
+  const title = `Preview of ${nameOf(object.key)}`;
+  return [
+    // Some phones show only the first page in a frame.
+    h("p", {}, h("a", { href: url, target: "_blank", rel: "noopener" }, "Open the PDF in a new tab")),
+    h("iframe", { class: "preview-pdf", title, src: `${url}#navpanes=0` }),
+  ];
 }
 
 function image(object, src) {
@@ -59,20 +70,4 @@ function player(kind, object, contentType) {
     src: s3Url(target(object, { "response-content-type": mediaTypeOf(object.key, contentType) })),
   });
   return element;
-}
-
-async function text(object, size) {
-  const headers = { Range: `bytes=0-${TEXT_BYTES_MAX - 1}` };
-  const bytes = await (await s3("GET", { ...target(object), headers })).arrayBuffer();
-  // In stream mode, the decoder leaves out a character that the range has cut in two.
-  const content = new TextDecoder().decode(bytes, { stream: size > TEXT_BYTES_MAX });
-  const invalid = content.match(/\ufffd/g)?.length ?? 0;
-  if (content.includes("\0") || invalid > content.length / 10) {
-    return noPreview("This is not an image, a PDF, audio, video or text.");
-  }
-  const extent = `Showing the first ${formatBytes(TEXT_BYTES_MAX)} of ${formatBytes(size)}.`;
-  return [
-    size > TEXT_BYTES_MAX && h("p", { class: "hint" }, extent),
-    h("pre", { class: "preview-text" }, content),
-  ];
 }

@@ -1,5 +1,6 @@
 /** The rows of a folder or a search. S3 lists only by prefix, so the browser filters and sorts. */
 
+import { compareNames, parseSort } from "../lib/sorting.js";
 import { listRestorable } from "./earlier.js";
 import { compareKeys, folderOf, levelsOf } from "./keys.js";
 import { listObjects } from "./listing.js";
@@ -7,19 +8,20 @@ import { listObjects } from "./listing.js";
 /** Bounds the memory, and keeps the table below the height that browsers can lay out. */
 export const ROWS_MAX = 250_000;
 
-const byName = (a, b) => compareKeys(a.key, b.key);
+/**
+ * S3 lists img10 before img2, so any page may hold a row that belongs at the top. In the default
+ * order, this many pages are sorted together. Each later page is a part of its own, which is
+ * sorted and appended, so that no row moves while the user scrolls.
+ */
+export const FIRST_PART_PAGES = 5;
+
+const withoutSlash = ({ key, isFolder }) => (isFolder ? key.slice(0, -1) : key);
+const byName = (a, b) => compareNames(withoutSlash(a), withoutSlash(b));
 const ORDERS = {
   name: byName,
   size: (a, b) => (a.size ?? 0) - (b.size ?? 0),
   modified: (a, b) => compareKeys(a.modified ?? "", b.modified ?? ""),
 };
-
-/** Returns {column, isDescending} for a value of the address, such as "size" or "-size". */
-export function parseSort(text) {
-  const column = text.replace(/^-/, "");
-  if (!Object.hasOwn(ORDERS, column)) return { column: "name", isDescending: false };
-  return { column, isDescending: column !== text };
-}
 
 const fold = (text) => text.normalize().toLowerCase();
 
@@ -38,7 +40,11 @@ export class FolderScan {
   /** The subfolders of the last key that a search has seen, by key. */
   openFolders = new Map();
   filter = "";
-  sort = parseSort("");
+  sort = parseSort("", []);
+  /** Whether the user has chosen an order, which then applies across all parts. */
+  sortsAll = false;
+  /** Whether a row of a later part belongs above a row of an earlier one. */
+  hasOverlappingParts = false;
 
   constructor(bucket, folder, { prefix, showsDeleted, filter, sort }) {
     this.bucket = bucket;
@@ -50,20 +56,23 @@ export class FolderScan {
     this.arrange({ filter, sort });
   }
 
-  get isInListingOrder() {
-    return this.sort.column === "name" && !this.sort.isDescending;
+  /** Whether the rows may differ from the start of the fully sorted list. */
+  get isSortedInParts() {
+    return !this.sortsAll && (this.hasOverlappingParts || !this.isComplete);
   }
 
   /** Whether the first rows are known only after the last page. */
   get needsAllPages() {
-    return Boolean(this.filter) || !this.isInListingOrder;
+    return Boolean(this.filter) || this.sortsAll;
   }
 
   /** Applies another filter and order. Returns false if that needs a new scan. */
   arrange({ filter, sort }) {
     if (!this.entries || Boolean(filter) !== this.isSearch) return false;
     this.filter = fold(filter);
-    this.sort = parseSort(sort);
+    this.sort = parseSort(sort, Object.keys(ORDERS));
+    this.sortsAll = Boolean(sort);
+    this.hasOverlappingParts = false;
     this.rows = [];
     this.matchCount = 0;
     this.addRows(this.entries);
@@ -84,7 +93,7 @@ export class FolderScan {
   /** Returns the new subfolders that the objects of a listing without a delimiter imply. */
   subfoldersOf(objects) {
     const found = [];
-    for (const { key, isDeleted } of objects.toSorted(byName)) {
+    for (const { key, isDeleted } of objects.toSorted((a, b) => compareKeys(a.key, b.key))) {
       const open = new Map();
       for (const { prefix } of levelsOf(key.slice(this.folder.length))) {
         const known = this.openFolders.get(prefix);
@@ -111,6 +120,7 @@ export class FolderScan {
     this.cursor = page.next;
     this.isComplete = page.next === null;
     this.pageCount++;
+    for (const entry of entries) entry.part = Math.max(this.pageCount, FIRST_PART_PAGES);
     this.scannedCount += entries.length;
     if (this.scannedCount > ROWS_MAX) this.entries = null;
     this.entries?.push(...entries);
@@ -123,15 +133,17 @@ export class FolderScan {
     const parentOf = (key) => (filter.includes("/") ? folder : folderOf(key.slice(0, -1)));
     const isMatch = ({ key }) => fold(key.slice(parentOf(key).length)).includes(filter);
     const matches = filter ? entries.filter(isMatch) : entries;
-    // While pages load on demand, a folder must not be inserted above the rows that were read.
-    const groupsFolders = !this.isInListingOrder || (this.isComplete && this.pageCount === 1);
-    const group = (entry) => (groupsFolders && entry.isFolder ? 0 : 1);
+    const group = (entry) => (entry.isFolder ? 0 : 1);
     const order = ORDERS[sort.column];
     const sign = sort.isDescending ? -1 : 1;
-    const compare = (a, b) => group(a) - group(b) || sign * order(a, b) || byName(a, b);
+    const inOrder = (a, b) => group(a) - group(b) || sign * order(a, b) || byName(a, b);
+    const compare = this.sortsAll ? inOrder : (a, b) => a.part - b.part || inOrder(a, b);
     this.matchCount += matches.length;
     this.rows = merge(this.rows, matches.toSorted(compare), compare);
     this.rows.splice(ROWS_MAX);
+    const startsTooLate = (row, index, rows) =>
+      index > 0 && rows[index - 1].part !== row.part && inOrder(rows[index - 1], row) > 0;
+    this.hasOverlappingParts ||= !this.sortsAll && this.rows.some(startsTooLate);
   }
 }
 

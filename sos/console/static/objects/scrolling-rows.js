@@ -84,7 +84,11 @@ export class ScrollingRows {
     if (!step || event.altKey) return;
     event.preventDefault();
     const index = clamp(this.activeIndex + step, 0, this.items.length - 1);
-    const column = event.target.closest("td").cellIndex;
+    this.focusCell(index, event.target.closest("td").cellIndex);
+  }
+
+  /** Scrolls to a row, and focuses its control in `column`. */
+  focusCell(index, column) {
     const top = this.element.getBoundingClientRect().top + index * ROW_PX;
     // The margins keep the row clear of the heading and of the selection bar.
     window.scrollBy(0, top - clamp(top, ROW_PX, innerHeight - 3 * ROW_PX));

@@ -3,6 +3,7 @@
 import { fill, h } from "../lib/dom.js";
 import { formatBytes, formatCount, formatTime, visible } from "../lib/format.js";
 import { icon } from "../lib/icons.js";
+import { sortButton, sortDirection } from "../lib/sorting.js";
 import { badge, button, iconButton } from "../lib/ui.js";
 import { actionButton, writeActions } from "./actions.js";
 import { kindOf, levelsOf } from "./keys.js";
@@ -38,9 +39,9 @@ export class ObjectTable {
     const onchange = () => (this.all.checked ? page.selectAll() : this.select([]));
     this.all = h("input", { type: "checkbox", "aria-label": "Select all", onchange });
     this.headings = {
-      name: this.heading("Name", "name", ["", "-name"]),
-      size: this.heading("Size", "number", ["-size", "size"]),
-      modified: this.heading("Modified", "modified optional", ["-modified", "modified"]),
+      name: this.heading("Name", "name", "name"),
+      size: this.heading("Size", "number", "size"),
+      modified: this.heading("Modified", "modified optional", "modified"),
     };
     const headings = h(
       "tr",
@@ -54,16 +55,14 @@ export class ObjectTable {
     this.element = h("div", { class: "table-frame" }, this.table);
   }
 
-  heading(label, className, sorts) {
-    const onclick = () => this.page.sortBy(sorts);
-    const control = h("button", { class: "sort", onclick }, label, icon("chevron-down"));
+  heading(label, className, column) {
+    const control = sortButton(label, () => this.page.sortBy(column));
     return h("th", { scope: "col", class: className }, control);
   }
 
   show({ rows, sort, isComplete }, showsDeleted) {
     for (const [column, heading] of Object.entries(this.headings)) {
-      const direction = sort.isDescending ? "descending" : "ascending";
-      heading.ariaSort = column === sort.column ? direction : null;
+      heading.ariaSort = sortDirection(sort, column);
     }
     this.table.ariaRowCount = isComplete ? rows.length + 1 : -1;
     // The links to folders carry this setting.

@@ -14,7 +14,8 @@ import { hasUsage, quotaBars, retainedHint } from "./buckets/usage.js";
 import { filteredTable } from "./shared/filtered-table.js";
 import { stat } from "./shared/widgets.js";
 
-export async function render(container, _params, signal) {
+export async function render(container, params, signal) {
+  let { sort } = params;
   const content = h("div", { class: "stack" });
   const refresh = () => load(content, list);
   const create = async () => (await createBucketDialog()) && refresh();
@@ -27,6 +28,11 @@ export async function render(container, _params, signal) {
   async function remove(bucket) {
     await deleteBucketDialog(bucket);
     await refresh(); // A cancelled deletion may have removed objects, too.
+  }
+
+  function onSort(text) {
+    sort = text;
+    history.replaceState(null, "", `#/buckets?sort=${sort}`);
   }
 
   async function list() {
@@ -45,7 +51,7 @@ export async function render(container, _params, signal) {
     const deletions = buckets.map(({ name }) => ({ operation: "DeleteBucket", bucket: name }));
     const reasons = await ask(deletions);
     const rows = buckets.map((bucket, index) => ({ ...bucket, deleteDenial: reasons[index] }));
-    const options = { noun: "buckets", rows, searchText };
+    const options = { noun: "buckets", rows, searchText, sort, onSort };
     return [totals(buckets), filteredTable({ ...options, columns: columns(buckets, remove) })];
   }
 
@@ -73,7 +79,9 @@ function totals(buckets) {
 }
 
 function columns(buckets, remove) {
-  const usage = (name, format) => (bucket) => (hasUsage(bucket) ? format(bucket[name]) : "–");
+  const objects = (bucket) => (hasUsage(bucket) ? formatCount(bucket.objects) : "–");
+  const size = (bucket) =>
+    hasUsage(bucket) ? h("a", { href: bucketHref(bucket.name, "usage") }, formatBytes(bucket.bytes)) : "–";
   const quota = (bucket) =>
     quotaBars(bucket)[0] ?? h("span", { class: "muted" }, hasUsage(bucket) ? "None" : "–");
   const created = (bucket) => h("span", { class: "muted" }, formatTime(bucket.created));
@@ -86,14 +94,15 @@ function columns(buckets, remove) {
       bucket.is_mirror ? MIRROR_DELETION : bucket.deleteDenial,
     ),
   ];
+  const createdMs = ({ created }) => Date.parse(created);
   const hasAccounts = new Set(buckets.map((bucket) => bucket.account)).size > 1;
   return [
-    { label: "Name", class: "grow", cell: nameCell },
+    { label: "Name", class: "grow", cell: nameCell, sort: "name", value: (bucket) => bucket.name },
     hasAccounts && { label: "Account", class: "optional", cell: (bucket) => bucket.account },
-    { label: "Objects", class: "number optional", cell: usage("objects", formatCount) },
-    { label: "Size", class: "number", cell: usage("bytes", formatBytes) },
+    { label: "Objects", class: "number optional", cell: objects, sort: "objects", value: (bucket) => bucket.objects },
+    { label: "Size", class: "number", cell: size, sort: "size", value: (bucket) => bucket.bytes },
     { label: "Quota", class: "optional", cell: quota },
-    { label: "Created", class: "optional secondary", cell: created },
+    { label: "Created", class: "optional secondary", cell: created, sort: "created", value: createdMs },
     { label: "Actions", class: "actions", cell: actions },
   ].filter(Boolean);
 }

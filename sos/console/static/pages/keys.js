@@ -3,6 +3,7 @@
 import { ADMIN, administers } from "../lib/administration.js";
 import { fill, h } from "../lib/dom.js";
 import { formatTime, plural, visible } from "../lib/format.js";
+import { compareNames } from "../lib/sorting.js";
 import { badge, button, iconButton, load, notice, pageHeader } from "../lib/ui.js";
 import { Directory, USER } from "./identities/directory.js";
 import { createKey, limitKey, revokeKey, rotateKey } from "./keys/dialogs.js";
@@ -31,7 +32,7 @@ export async function render(container, _params, signal) {
     const rank = (key) => (!isActive(key) ? 2 : key.root ? 0 : 1);
     const title = (key) => key.name || key.user || "";
     const rows = await listKeys(signal);
-    rows.sort((a, b) => rank(a) - rank(b) || title(a).localeCompare(title(b)));
+    rows.sort((a, b) => rank(a) - rank(b) || compareNames(title(a), title(b)));
     const searchText = (key) =>
       [key.name, key.user, key.access_key, key.account, key.creator, ...key.buckets].join(" ");
     const note = h("p", { class: "hint" });

@@ -7,6 +7,7 @@ import { formatBytes, formatExactTime, plural } from "../lib/format.js";
 import * as ops from "../lib/operations.js";
 import { bucketHref } from "../lib/router.js";
 import { toast } from "../lib/toast.js";
+import { sortedByName } from "../lib/sorting.js";
 import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
 import { mirrorReports } from "./mirror-reports.js";
@@ -46,7 +47,8 @@ export function render(container, _params, signal) {
   function show({ status: { mirrors = [], mirrored_by: remote = [] } }) {
     const footnote = h("p", { class: "hint" }, withCode(FOOTNOTE));
     const empty = remote.length === 0 && noMirrors();
-    const list = mirrors.length > 0 ? [table("mirrors", columns, mirrors), footnote] : empty;
+    const rows = sortedByName(mirrors, (mirror) => mirror.bucket);
+    const list = rows.length > 0 ? [table("mirrors", columns, rows), footnote] : empty;
     fill(outage);
     keepingFocus(content, () => refill(content, list));
   }

@@ -10,6 +10,7 @@ import { formatBytes, formatCount, formatExactTime, plural } from "../lib/format
 import { icon } from "../lib/icons.js";
 import { disable } from "../lib/permissions.js";
 import { bucketHref, objectHref } from "../lib/router.js";
+import { nextSort } from "../lib/sorting.js";
 import {
   bucketHeader, button, emptyState, errorState, iconButton, loadingState, notice,
 } from "../lib/ui.js";
@@ -19,7 +20,7 @@ import { openDetails } from "../objects/details.js";
 import { breadcrumbs, deniedState, folderActions, ownPrefixes } from "../objects/folder.js";
 import { folderOf } from "../objects/keys.js";
 import { hiddenNotice, retentionOf } from "../objects/retention.js";
-import { FolderScan, ROWS_MAX } from "../objects/scan.js";
+import { FIRST_PART_PAGES, FolderScan, ROWS_MAX } from "../objects/scan.js";
 import { ObjectTable } from "../objects/table.js";
 import { findSnapshot } from "../snapshots/requests.js";
 import { rollbackDialog } from "../snapshots/tasks.js";
@@ -29,6 +30,7 @@ import { textInput } from "./shared/widgets.js";
 const SEARCH_MS = 200;
 const REFRESH_MS = 700;
 const SHALLOW = "You may list only one folder at a time, so subfolders are not searched.";
+const IN_PARTS = "A long list is sorted in parts, so a name may come further down than expected.";
 const FILTERED = "This applies to the whole folder. Clear the filters, or select rows.";
 
 export async function render(container, params, signal) {
@@ -53,8 +55,10 @@ class ObjectBrowser {
   error = null;
   /** Whether the user has stopped the scan, which scrolling then does not continue. */
   isStopped = false;
-  /** A refresh keeps the old rows until it has this many pages, so the scroll position stays. */
+  /** The old rows stay until a new scan has this many pages, so the scroll position stays. */
   pagesToRefresh = 0;
+  /** @type {ReturnType<typeof openDetails> | null} The open object's panel. */
+  panel = null;
 
   path = h("div", { class: "path" });
   folderBar = h("div", { class: "row folder-actions" });
@@ -64,6 +68,12 @@ class ObjectBrowser {
   spinner = h("i", { class: "spinner", hidden: true });
   summary = h("span", { role: "status" });
   scanButton = button("", { kind: "small", hidden: true, onclick: () => this.toggleScan() });
+  partsNote = h(
+    "div",
+    { class: "row hint", hidden: true },
+    IN_PARTS,
+    button("Sort all", { kind: "small", onclick: () => this.sortAs("name") }),
+  );
 
   constructor(bucket, snapshot, view, may, signal) {
     this.bucket = bucket;
@@ -96,6 +106,7 @@ class ObjectBrowser {
         : bucketHeader(place.bucket, "objects", folderActions(place, this.hrefOf, signal)),
       h("div", { class: "object-toolbar" }, this.path, this.filters()),
       h("div", { class: "row spread folder-bar" }, status, this.folderBar),
+      this.partsNote,
       this.caveat,
       this.results,
       this.failure,
@@ -166,9 +177,12 @@ class ObjectBrowser {
     );
   }
 
-  /** A heading offers two orders, and a second click selects the other one. */
-  sortBy([first, second]) {
-    this.arrange({ sort: this.view.sort === first ? second : first });
+  sortBy(column) {
+    this.sortAs(nextSort(this.scan.sort, column));
+  }
+
+  sortAs(sort) {
+    this.arrange({ sort });
     window.scrollTo(0, 0);
   }
 
@@ -181,7 +195,7 @@ class ObjectBrowser {
 
   restart(pageCount) {
     this.scan = new FolderScan(this.place.bucket, this.place.folder, this.view);
-    this.pagesToRefresh = pageCount;
+    this.pagesToRefresh = Math.max(pageCount, FIRST_PART_PAGES);
     return this.load(pageCount);
   }
 
@@ -199,13 +213,31 @@ class ObjectBrowser {
   async open(key) {
     this.setView({ object: key });
     const { bucket, snapshot } = this.place;
-    await openDetails({ bucket, key, snapshot }, () => this.refresh());
-    if (this.view.object === key) this.setView({ object: "" });
+    const { body } = this.table;
+    const sequence = {
+      keys: () => body.items.filter(({ isFolder }) => !isFolder).map((entry) => entry.key),
+      hasMore: () => this.hasMoreRows,
+      loadMore: () => this.load(this.scan.pageCount + 1),
+    };
+    const onStep = (object) => this.setView({ object });
+    const onChange = () => this.refresh();
+    const panel = openDetails({ bucket, key, snapshot }, { sequence, onStep, onChange });
+    this.panel = panel;
+    await panel.closed;
+    if (this.panel !== panel) return;
+    const last = body.items.findIndex((entry) => entry.key === this.view.object);
+    if (this.view.object !== key && last >= 0 && body.element.isConnected) body.focusCell(last, 1);
+    this.panel = null;
+    this.setView({ object: "" });
+  }
+
+  get hasMoreRows() {
+    return !this.scan.isComplete && this.scan.rows.length < ROWS_MAX;
   }
 
   loadMore() {
     const { scan, loading, error, isStopped } = this;
-    if (loading || error || isStopped || scan.isComplete || scan.rows.length >= ROWS_MAX) return;
+    if (loading || error || isStopped || !this.hasMoreRows) return;
     this.load(scan.pageCount + 1);
   }
 
@@ -238,7 +270,8 @@ class ObjectBrowser {
         this.place.retention = await retentionOf(this.bucket, signal);
         if ((known === "Off") !== (this.place.retention.versioning === "Off")) this.drawFolderBar();
       }
-      const wantsPage = () => scan.pageCount < pageCount || scan.needsAllPages || !scan.rows.length;
+      const wantedCount = Math.max(pageCount, this.pagesToRefresh);
+      const wantsPage = () => scan.pageCount < wantedCount || scan.needsAllPages || !scan.rows.length;
       while (!scan.isComplete && wantsPage()) {
         this.draw();
         await scan.loadPage(signal);
@@ -277,7 +310,9 @@ class ObjectBrowser {
     } else if (!table.element.isConnected) {
       fill(results, table.element);
     }
+    this.partsNote.hidden = !scan.isSortedInParts || scan.rows.length === 0;
     table.show(scan, this.view.showsDeleted);
+    this.panel?.stepper.draw();
   }
 
   emptyView() {

@@ -5,6 +5,7 @@ import { admin, api } from "../lib/api.js";
 import { fill, h, keepingFocus } from "../lib/dom.js";
 import { formatCount, formatTime, plural } from "../lib/format.js";
 import * as ops from "../lib/operations.js";
+import { sortedByName } from "../lib/sorting.js";
 import { badge, button, emptyState, loadingState, notice, pageHeader, table } from "../lib/ui.js";
 import { poll, refill } from "./cluster/poll.js";
 import { attempt, duration, notAllowed, withCode } from "./shared/widgets.js";
@@ -59,7 +60,7 @@ export function render(container, _params, signal) {
   function draw() {
     if (!deliveries) return;
     const details = (name) => registered.find((each) => each.name === name);
-    const webhooks = deliveries.map((each) => ({ ...details(each.name), ...each }));
+    const webhooks = sortedByName(deliveries, (each) => each.name).map((each) => ({ ...details(each.name), ...each }));
     const list = webhooks.length > 0 ? table("webhooks", columns, webhooks) : noWebhooks();
     keepingFocus(content, () => refill(content, list));
   }

@@ -3,8 +3,8 @@
 import { openDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { formatBytes, formatCount, plural, visible } from "../lib/format.js";
+import { compareNames } from "../lib/sorting.js";
 import { badge, field, load, notice } from "../lib/ui.js";
-import { compareKeys } from "../objects/keys.js";
 import { filteredTable } from "../pages/shared/filtered-table.js";
 import { select } from "../pages/shared/widgets.js";
 import { request } from "./requests.js";
@@ -57,7 +57,7 @@ export function changeList(bucket, range, labels = SINCE) {
       rows.push(...page.changes);
     } while (page.next && rows.length < CHANGES_MAX && element.isConnected);
     if (rows.length === 0) return notice("ok", "No object differs.");
-    rows.sort((a, b) => compareKeys(a.key, b.key));
+    rows.sort((a, b) => compareNames(a.key, b.key));
     const count = (kind) => rows.filter((row) => kindOf(row) === kind).length;
     const kinds = Object.keys(labels).filter((kind) => kind !== "kept" || count(kind));
     const lostCount = rows.filter((row) => row.is_lost).length;

@@ -5,6 +5,7 @@
 
 import { h } from "../../lib/dom.js";
 import { formatTime, visible } from "../../lib/format.js";
+import { sortedByName } from "../../lib/sorting.js";
 import { badge, button, card, iconButton, table } from "../../lib/ui.js";
 import { section } from "../settings/section.js";
 import { confirm, editPolicy, newPolicy, pick, showKey } from "./dialogs.js";
@@ -40,7 +41,7 @@ export function attachedCard(entry, policies) {
     title: "Attached policies",
     target: POLICY,
     addLabel: "Attach policy",
-    fetchPage: () => ({ rows: policies.map((policy) => policy.PolicyName) }),
+    fetchPage: () => ({ rows: sortedByName(policies.map((policy) => policy.PolicyName)) }),
     add: (PolicyArn) => entry.run("Attach{}Policy", { PolicyArn }),
     remove(name) {
       const { PolicyArn } = policies.find((policy) => policy.PolicyName === name);
@@ -54,7 +55,7 @@ export function groupsCard(entry, groups) {
     title: "Groups",
     target: GROUP,
     addLabel: "Join group",
-    fetchPage: () => ({ rows: groups }),
+    fetchPage: () => ({ rows: sortedByName(groups) }),
     add: (GroupName) => entry.run("AddUserToGroup", { GroupName }),
     remove: (GroupName) => entry.run("RemoveUserFromGroup", { GroupName }),
   });
@@ -67,7 +68,7 @@ export function membersCard(entry) {
     addLabel: "Add member",
     async fetchPage(Marker) {
       const page = await entry.run("GetGroup", { Marker });
-      return { rows: page.Users.map((user) => user.UserName), marker: page.Marker };
+      return { rows: sortedByName(page.Users.map((user) => user.UserName)), marker: page.Marker };
     },
     add: (UserName) => entry.run("AddUserToGroup", { UserName }),
     remove: (UserName) => entry.run("RemoveUserFromGroup", { UserName }),
@@ -150,7 +151,8 @@ export function documentCard(entry, title, read, save) {
 export function attachmentsCard(entry) {
   async function fetchPage(Marker) {
     const page = await entry.run("ListEntitiesForPolicy", { Marker });
-    const rowsOf = (kind) => page[`Policy${kind.plural}`].map((row) => [kind, row[kind.nameField]]);
+    const rowsOf = (kind) =>
+      sortedByName(page[`Policy${kind.plural}`].map((row) => row[kind.nameField])).map((name) => [kind, name]);
     return { rows: [USER, GROUP, ROLE].flatMap(rowsOf), marker: page.Marker };
   }
 

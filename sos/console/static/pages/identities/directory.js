@@ -3,6 +3,7 @@
 import { admin, encodeQuery } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import * as ops from "../../lib/operations.js";
+import { sortedByName } from "../../lib/sorting.js";
 
 /** `title` and `plural` are spelled as in IAM's actions and fields: CreateUser, ListPolicies. */
 function kind(title, plural, description) {
@@ -36,9 +37,9 @@ export class Directory {
   }
 
   /** Resolves to one page of the names that start with `prefix`: {rows, marker}. */
-  async list({ plural }, prefix, Marker) {
+  async list({ plural, nameField }, prefix, Marker) {
     const page = await this.run(`List${plural}`, { NamePrefix: prefix || undefined, Marker });
-    return { rows: page[plural], marker: page.Marker };
+    return { rows: sortedByName(page[plural], (row) => row[nameField]), marker: page.Marker };
   }
 
   /** The address of a kind's list, or of one entry if `name` is given. */

@@ -5,6 +5,7 @@ import { button, table } from "../../lib/ui.js";
 import { attempt, textInput } from "../shared/widgets.js";
 
 export const TYPING_DELAY_MS = 200;
+const IN_PAGES = "Each page of names is sorted separately.";
 
 export function muted(text) {
   return h("p", { class: "muted" }, text);
@@ -26,7 +27,7 @@ export async function pagedTable({ label, columns, fetchPage, empty }) {
     if (!page.marker) more.parentElement.remove();
   }
 
-  return [frame, failure, page.marker ? h("div", {}, more) : null];
+  return [frame, failure, page.marker ? h("div", { class: "row hint" }, more, IN_PAGES) : null];
 }
 
 /** Returns an input for the name of an existing entry, and the list of its suggestions. */

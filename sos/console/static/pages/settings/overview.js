@@ -6,6 +6,7 @@ import { openDialog } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
 import * as ops from "../../lib/operations.js";
+import { compareNames } from "../../lib/sorting.js";
 import { button, card, facts } from "../../lib/ui.js";
 import { Directory, KINDS } from "../identities/directory.js";
 import { filteredTable } from "../shared/filtered-table.js";
@@ -44,7 +45,7 @@ export function whoCard({ name, signal }) {
       rows.push(...page.access);
       after = page.next;
     } while (after);
-    rows.sort((a, b) => a.kind.localeCompare(b.kind) || a.name.localeCompare(b.name));
+    rows.sort((a, b) => compareNames(a.kind, b.kind) || compareNames(a.name, b.name));
     const columns = [
       { label: "Who", cell: whoCell },
       { label: "May", class: "wraps", cell: (row) => visible(row.may) },

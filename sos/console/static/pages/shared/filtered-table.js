@@ -3,15 +3,30 @@
 import { fill, h } from "../../lib/dom.js";
 import { formatCount } from "../../lib/format.js";
 import { button, emptyState, table } from "../../lib/ui.js";
+import { TableOrder } from "./sortable-table.js";
 import { textInput } from "./widgets.js";
 
 const ROWS_PER_STEP = 100;
 
-/** `noun` is a plural such as "buckets". The search looks at `searchText(row)`. */
-export function filteredTable({ noun, columns, rows, searchText }) {
+/**
+ * `noun` is a plural such as "buckets". The search looks at `searchText(row)`. With `onSort`, the
+ * headings sort the table, which starts in the order `sort`: see TableOrder.
+ * @param {{noun: string, columns: any[], rows: any[], searchText: (row: any) => string,
+ *   sort?: string, onSort?: (sort: string) => void}} options
+ */
+export function filteredTable({ noun, columns, rows, searchText, sort = "", onSort }) {
   const label = `Filter ${noun}`;
   const search = textInput({ type: "search", placeholder: label, "aria-label": label });
   const results = h("div", { class: "stack" });
+  let order = onSort && new TableOrder(columns, sort);
+
+  function sortBy(text) {
+    const pressed = [...results.querySelectorAll(".sort")].indexOf(document.activeElement);
+    order = new TableOrder(columns, text);
+    show(ROWS_PER_STEP);
+    results.querySelectorAll(".sort")[pressed]?.focus();
+    onSort(text);
+  }
 
   function show(count) {
     const wanted = search.value.trim().toLowerCase();
@@ -27,7 +42,9 @@ export function filteredTable({ noun, columns, rows, searchText }) {
     };
     const shown = h("span", { class: "muted" }, `${count} of ${formatCount(matches.length)}`);
     const more = h("div", { class: "row" }, button("Show more", { onclick }), shown);
-    fill(results, table(noun, columns, matches.slice(0, count)), matches.length > count && more);
+    const first = (order?.sorted(matches) ?? matches).slice(0, count);
+    const list = order?.table(noun, first, sortBy) ?? table(noun, columns, first);
+    fill(results, list, matches.length > count && more);
   }
 
   search.addEventListener("input", () => show(ROWS_PER_STEP));

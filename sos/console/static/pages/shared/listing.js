@@ -2,6 +2,7 @@
 
 import { admin } from "../../lib/api.js";
 import * as ops from "../../lib/operations.js";
+import { sortedByName } from "../../lib/sorting.js";
 
 /** Returns every access key, without secrets. */
 export function listKeys(signal) {
@@ -12,7 +13,7 @@ export function listKeys(signal) {
 export async function listAccountNames(signal) {
   const accounts = await listAll(ops.LIST_ACCOUNTS, "accounts", "number", signal);
   const names = accounts.map((account) => account.name);
-  return [...new Set(["root", ...names.sort()])];
+  return [...new Set(["root", ...sortedByName(names)])];
 }
 
 async function listAll(operation, name, idField, signal) {

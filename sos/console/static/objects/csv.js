@@ -1,0 +1,49 @@
+/** Reads delimited text as in RFC 4180, with any line ending, and rows of any length. */
+
+/** If several separators fit equally well, the first wins: a comma may be a decimal mark. */
+export const SEPARATORS = { "\t": "Tab", ";": "Semicolon", "|": "Vertical bar", ",": "Comma" };
+const SAMPLE_ROWS = 50;
+/** Excel reads the separator from such a first line. */
+const DECLARATION = /^sep=([\t;|,])(?:\r\n?|\n)/i;
+
+/**
+ * Returns the first `rowsMax` rows. Quotes that do not enclose a whole cell stay part of its text.
+ * `hasMore` says that text follows these rows, and `endsInQuote` that the last cell is not closed.
+ * @type {(text: string, separator: string, rowsMax: number) =>
+ *   {rows: string[][], hasMore: boolean, endsInQuote: boolean}}
+ */
+export function parseCsv(text, separator, rowsMax) {
+  const cell = new RegExp(`("[^"]*(?:""[^"]*)*("|$))?([^${separator}\r\n]*)(\r\n|[^]|$)`, "y");
+  cell.lastIndex = text.match(DECLARATION)?.[0].length ?? 0;
+  const rows = [];
+  let endsInQuote = false;
+  while (cell.lastIndex < text.length && rows.length < rowsMax) {
+    const row = [];
+    for (let end = separator; end === separator; ) {
+      const [, quoted = "", closing, rest, next] = /** @type {string[]} */ (cell.exec(text));
+      endsInQuote = closing === "";
+      row.push(closing && !rest ? quoted.slice(1, -1).replaceAll('""', '"') : quoted + rest);
+      end = next;
+    }
+    rows.push(row);
+  }
+  return { rows, hasMore: /[^\r\n]/.test(text.slice(cell.lastIndex)), endsInQuote };
+}
+
+/**
+ * Returns the separator that splits the most rows into equally many cells, or `usual`.
+ * @type {(text: string, usual: string) => string}
+ */
+export function guessSeparator(text, usual) {
+  const declared = text.match(DECLARATION)?.[1];
+  if (declared) return declared;
+  let best = { separator: usual, score: 0 };
+  for (const separator of Object.keys(SEPARATORS)) {
+    const { rows } = parseCsv(text, separator, SAMPLE_ROWS);
+    const widths = rows.map((row) => row.length).filter((width) => width > 1);
+    const counts = widths.map((width) => widths.filter((other) => other === width).length);
+    const score = widths.length + Math.max(0, ...counts);
+    if (score > best.score) best = { separator, score };
+  }
+  return best.separator;
+}
