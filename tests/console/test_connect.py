@@ -70,6 +70,7 @@ def site(browser, tmp_path_factory):
             expect(page.get_by_label("Snippet")).to_contain_text("s3://photos/")
             download(page, "Download sos-ca.crt", home)
             press(page, "Create key")
+            page.get_by_label("All buckets").check()
             press(page, "Create")
             download(page, "Download sos.env", home)
             download(page, "Download AWS profile", home)

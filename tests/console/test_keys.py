@@ -5,7 +5,7 @@ from __future__ import annotations
 from playwright.sync_api import expect
 
 from tests.support.browser import visit
-from tests.support.console.forms import MARKUP, press
+from tests.support.console.forms import MARKUP, fill_in, press
 from tests.support.console.keys import new_key, take_shown_pair, write_outcome
 
 
@@ -15,7 +15,7 @@ def test_created_key_has_its_limits_and_its_secret_is_shown_once(page, node, adm
     page.get_by_label("Name", exact=True).fill(MARKUP)
     page.get_by_label("Write and purge").check()
     page.get_by_label("Buckets", exact=True).fill(bucket)
-    page.get_by_label("Prefixes", exact=True).fill(f"in, out/\n{MARKUP}\n")
+    fill_in(page, "Prefixes", f"in, out/\n{MARKUP}\n")
     page.get_by_label("Expires").select_option(label="In 1 day")
     press(page, "Create")
     keys = take_shown_pair(page)
@@ -37,7 +37,7 @@ def test_likely_mistakes_in_limits_get_a_warning(page, bucket):
     visit(page, "/keys")
     press(page, "Create key")
     page.get_by_label("Buckets", exact=True).fill(f"{bucket}\nphtos")
-    page.get_by_label("Prefixes", exact=True).fill("a/*\nb/")
+    fill_in(page, "Prefixes", "a/*\nb/")
     warnings = page.get_by_role("dialog").get_by_role("status").locator("p")
     expect(warnings).to_contain_text(["phtos does not exist", "a/* is not a wildcard"])
     expect(warnings).to_have_count(2)
@@ -61,6 +61,7 @@ def test_key_is_created_in_the_chosen_account(page, admin):
     press(page, "Create key")
     page.get_by_label("Account", exact=True).select_option("sales")
     page.get_by_label("Read only").check()
+    page.get_by_label("All buckets").check()
     press(page, "Create")
     row = page.get_by_role("row").filter(has_text=take_shown_pair(page)[0])
     expect(row).to_contain_text("sales")
@@ -83,6 +84,8 @@ def test_limited_key_keeps_its_secret_and_its_untouched_prefixes(page, node, adm
     keys = new_key(admin, prefixes=["a\nb"])
     visit(page, "/keys")
     press(page, f"Limit {keys[0]}")
+    expect(page.get_by_label("All buckets")).to_be_checked()
+    page.get_by_label("Selected buckets").check()
     page.get_by_label("Buckets", exact=True).fill(bucket)
     press(page, "Save")
     expect(page.get_by_role("row").filter(has_text=keys[0])).to_contain_text(f"in {bucket}")

@@ -12,7 +12,7 @@ from playwright.sync_api import expect
 
 from tests.support.browser import PHONE, overflows_sideways, visit
 from tests.support.cluster.identity import allow, policy
-from tests.support.console.forms import MARKUP, card, press, submit
+from tests.support.console.forms import ALL_BUCKETS, MARKUP, card, fill_in, press, submit
 from tests.support.console.keys import take_shown_pair, write_outcome
 
 
@@ -23,7 +23,7 @@ def create_user(page, name, level, *options, **fields):
     for label in options:
         page.get_by_label(label).check()
     for label, value in {"Name": name, **fields}.items():
-        page.get_by_label(label, exact=True).fill(value)
+        fill_in(page, label, value)
     press(page, "Create")
     return take_shown_pair(page)
 
@@ -117,7 +117,7 @@ def test_user_sees_one_bucket_and_manages_own_keys(administrator, open_console, 
 
     page.get_by_role("link", name="My keys").click()
     expect(row(page, keys[0])).to_contain_text("This login")
-    submit(page, "Create key", "Create", {"Name": MARKUP})
+    submit(page, "Create key", "Create", {"Name": MARKUP, **ALL_BUCKETS})
     own = take_shown_pair(page)
     expect(row(page, own[0]).locator("b")).to_have_text(MARKUP)
     assert write_outcome(node, own, bucket) == "ok"
@@ -151,7 +151,8 @@ def test_administrator_narrows_a_user_and_ends_the_login(administrator, open_con
 
     administrator.get_by_role("link", name="frank").click()
     submit(administrator, "Set bucket access", "Save")
-    administrator.locator("textarea:invalid").fill(bucket)  # An empty form grants nothing.
+    expect(administrator.get_by_role("alert")).to_have_text("Choose at least one bucket.")
+    fill_in(administrator, "Buckets", bucket)
     press(administrator, "Save")
     expect(administrator.get_by_text(f"Read and write under in/ in {bucket}")).to_be_visible()
     press(administrator, "Done")
@@ -184,7 +185,7 @@ def test_default_key_and_its_replacement_cannot_destroy_history(administrator, n
 
 
 def test_rotation_keeps_the_policy_of_a_users_key(page, admin, node, bucket):
-    create_user(page, "greta", "Read and write")
+    create_user(page, "greta", "Read and write", **ALL_BUCKETS)
     narrowed = {"UserName": "greta", "Access": "write", "Buckets": [bucket], "Prefixes": ["in/"]}
     body = {"actions": [{"action": "IssueAccessKey", "arguments": narrowed}]}
     old = admin("POST", "/iam", body)["results"][0]["AccessKey"]["AccessKeyId"]
@@ -197,10 +198,10 @@ def test_rotation_keeps_the_policy_of_a_users_key(page, admin, node, bucket):
 
 def test_default_key_cannot_create_further_keys(page, open_console):
     visit(page, "/keys")
-    submit(page, "Create key", "Create")
+    submit(page, "Create key", "Create", ALL_BUCKETS)
     application = open_console(take_shown_pair(page))
     visit(application, "/connect")
-    submit(application, "Create key", "Create")
+    submit(application, "Create key", "Create", ALL_BUCKETS)
     expect(application.get_by_role("dialog").get_by_role("alert")).to_contain_text("cannot")
 
 

@@ -9,6 +9,7 @@ from tests.support.console.objects_page import click
 
 MARKUP = "<img src=x onerror=alert(1)>"
 MARKUP_WITH_AMPERSAND = "<img src=x onerror=alert(1)>&"
+ALL_BUCKETS = {"All buckets": True}
 
 
 def press(page, name):
@@ -20,8 +21,18 @@ def submit(page, opener, verb, fields=None):
     press(page, opener)
     dialog = page.get_by_role("dialog")
     for label, value in (fields or {}).items():
-        dialog.get_by_label(label, exact=True).fill(value)
+        fill_in(dialog, label, value)
     press(dialog, verb)
+
+
+def fill_in(scope, label, value):
+    """Fill in a field. True chooses the radio button of that name."""
+    if value is True:
+        scope.get_by_role("radio", name=label).check()
+        return
+    if label == "Prefixes":
+        scope.get_by_role("radio", name="Only some folders").check()
+    scope.get_by_label(label, exact=True).fill(value)
 
 
 def card(page, title):

@@ -1,8 +1,9 @@
-/** The card that lists, adds and removes the grants of a user or a group, and its dialogs. */
+/** The card that lists, adds and removes the grants of a user, group or role, and its dialogs. */
 
 import { formDialog, openDialog } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
+import { sortedByName } from "../../lib/sorting.js";
 import { toast } from "../../lib/toast.js";
 import { button, card, facts, iconButton, notice, table } from "../../lib/ui.js";
 import { grantForm, POLICY_LEVELS } from "../keys/limits-form.js";
@@ -39,7 +40,7 @@ function grantsTable(entry, grants) {
     { label: "Bucket", class: "grow", cell },
     { label: "Actions", class: "actions", cell: remove },
   ];
-  return table("Grants", columns, [...new Set(grants.map((grant) => grant.Bucket))]);
+  return table("Grants", columns, sortedByName(new Set(grants.map((grant) => grant.Bucket))));
 }
 
 function bucketText(bucket) {
@@ -54,17 +55,9 @@ function currentRights({ directory, kind, name }) {
   return ["May now", rightsWithNote(kind.noun, directory.account, name)];
 }
 
-function grantDialog(entry, { title, effect, submitLabel, action }) {
-  const grant = grantForm(POLICY_LEVELS, "read");
-  // The form starts empty, and saving it unchanged must not open every bucket.
-  Object.assign(grant.buckets, { required: true, placeholder: "" });
-
-  function submit() {
-    const values = grant.read();
-    if (!values?.Buckets.length) throw new Error("Name at least one bucket.");
-    return entry.run(action, values);
-  }
-
+function grantDialog(entry, { title, effect, submitLabel, action, allDenial = "" }) {
+  const grant = grantForm(POLICY_LEVELS, "read", allDenial);
+  const submit = () => entry.run(action, grant.read());
   const content = [facts([currentRights(entry)]), effect, grant.fields];
   return formDialog({ title, kind: "wide", content, submitLabel, submit });
 }
@@ -75,6 +68,7 @@ async function addAccess(entry) {
     effect: h("p", {}, "Earlier access stays."),
     submitLabel: "Add",
     action: "Add{}Access",
+    allDenial: "Use “Set bucket access” for that.",
   });
   if (change?.Added.length === 0) {
     toast(`${entry.name} already has this access. To lower a level, remove it first.`);

@@ -76,7 +76,7 @@ async function identityPage(entry) {
       statusButton(entry, identity.Enabled),
       deleteButton(entry),
     ]),
-    kind !== ROLE && bucketAccessCard(entry, details.Grants),
+    bucketAccessCard(entry, details.Grants),
     kind === USER && cards.keysCard(entry, details.AccessKeys),
     kind === ROLE && cards.documentCard(entry, "Trust policy", readTrust, saveTrust),
     h(

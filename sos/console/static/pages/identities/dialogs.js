@@ -21,10 +21,10 @@ const ADMINISTRATOR_ARN = "arn:aws:iam::aws:policy/SOSAdministrator";
 const OWN_KEYS_ARN = "arn:aws:iam::aws:policy/SOSOwnKeysAccess";
 
 /** Only the root account has administrators. */
-function levelsIn({ account }) {
+function levelsIn({ account }, kind) {
   const none = { label: "None yet", hint: "Only what its policies allow." };
   const administrator = { label: "Administrator", hint: "Manage users, keys, data and mirrors." };
-  return { ...POLICY_LEVELS, ...(account === "root" && { administrator }), none };
+  return { ...POLICY_LEVELS, ...(account === "root" && kind !== ROLE && { administrator }), none };
 }
 
 function allowing(statement) {
@@ -36,7 +36,7 @@ export async function create(directory, kind) {
   if (kind === POLICY) return newPolicy("Create policy", (v) => directory.run("CreatePolicy", v));
   const name = textInput({ required: true });
   const [policy, suggestions] = namePicker(directory, POLICY);
-  const grant = kind === ROLE ? null : grantForm(levelsIn(directory), "none");
+  const grant = grantForm(levelsIn(directory, kind), "none");
   const trust = policyEditor(EXAMPLE_TRUST);
   const [wantsKey, keyLabel] = checkbox("Create an access key");
   wantsKey.checked = kind === USER;
@@ -46,7 +46,7 @@ export async function create(directory, kind) {
     kind: "wide",
     content: [
       field("Name", name, "Letters, digits and + = , . @ _ -"),
-      grant?.fields,
+      grant.fields,
       field("Policy", policy, "Optional, such as read-only. Its rights are added."),
       suggestions,
       kind === USER && keyLabel,
@@ -57,8 +57,8 @@ export async function create(directory, kind) {
     async submit() {
       const named = { [kind.nameField]: name.value.trim() };
       const AssumeRolePolicyDocument = kind === ROLE ? trust.value : undefined;
-      const access = grant?.read();
-      const policies = [policy.value.trim(), grant?.level() === "administrator" && ADMINISTRATOR_ARN];
+      const access = grant.read();
+      const policies = [policy.value.trim(), grant.level() === "administrator" && ADMINISTRATOR_ARN];
       if (ownsKeys.checked) policies.push(OWN_KEYS_ARN);
       const actions = [[`Create${kind.title}`, { ...named, AssumeRolePolicyDocument }]];
       if (access) actions.push([`Put${kind.title}Access`, { ...named, ...access }]);

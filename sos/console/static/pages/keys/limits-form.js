@@ -1,8 +1,10 @@
 /** The fields that set what a key or a user may do. */
 
-import { h, uniqueId } from "../../lib/dom.js";
+import { h } from "../../lib/dom.js";
 import { field } from "../../lib/ui.js";
+import { radioGroup } from "../shared/radio-group.js";
 import { select, textInput } from "../shared/widgets.js";
+import { BucketPicker } from "./bucket-picker.js";
 import { limitWarnings } from "./warnings.js";
 
 /** The levels for which the node writes a policy. None can destroy history. */
@@ -32,25 +34,29 @@ const LIFETIMES = [
   ...[7, 30, 90, 365].map((days) => [days * DAY_S, `In ${days} days`]),
 ];
 const NEW_KEY = { name: "", access: "application", buckets: [], prefixes: [] };
+const OBJECT_CHOICES = {
+  all: { label: "All objects", hint: "Everything in these buckets." },
+  some: { label: "Only some folders", hint: "Keys that start with a prefix." },
+};
 
 /** Returns the fields that can be changed later, and `read()`, which returns their values. */
 export function limitsForm(key, levels = ACCESS_LEVELS) {
   const name = textInput({ maxlength: 64, value: key.name, placeholder: "nightly-backup" });
-  const access = accessChoice(levels, key.access);
-  const scope = scopeForm(key);
-  const read = () => ({ name: name.value.trim(), access: chosenIn(access), ...scope.read() });
-  return { fields: [field("Name", name), access, scope.fields], read };
+  const access = radioGroup("Access", levels, key.access);
+  const scope = scopeForm(key, { isAll: key !== NEW_KEY && key.buckets.length === 0 });
+  const read = () => ({ name: name.value.trim(), access: access.value(), ...scope.read() });
+  return { fields: [field("Name", name), access.element, scope.fields], read };
 }
 
 /**
  * A choice among `levels`. Only POLICY_LEVELS have buckets and prefixes: for these, `read()` returns
- * the arguments of PutUserAccess, and otherwise null.
+ * the arguments of PutUserAccess, and otherwise null. `allDenial` rules out "All buckets".
  */
-export function grantForm(levels, current) {
-  const access = accessChoice(levels, current);
-  const scope = scopeForm(NEW_KEY);
+export function grantForm(levels, current, allDenial = "") {
+  const access = radioGroup("Access", levels, current);
+  const scope = scopeForm(NEW_KEY, { allDenial });
   const details = h("div", { class: "stack" }, scope.fields);
-  const level = () => chosenIn(access);
+  const level = access.value;
 
   function update() {
     details.hidden = !(level() in POLICY_LEVELS);
@@ -62,9 +68,9 @@ export function grantForm(levels, current) {
     return { Access: level(), Buckets: buckets, Prefixes: prefixes };
   }
 
-  access.addEventListener("change", update);
+  access.element.addEventListener("change", update);
   update();
-  return { fields: [access, details], buckets: scope.buckets, level, read };
+  return { fields: [access.element, details], level, read };
 }
 
 /** The value is a number of seconds, or empty. */
@@ -72,25 +78,31 @@ export function lifetimeChoice() {
   return select(LIFETIMES);
 }
 
-function scopeForm(key) {
-  const buckets = linesInput(key.buckets, "All buckets");
-  const prefixes = linesInput(key.prefixes, "All objects");
-  const original = prefixes.value;
-  const fields = [
-    h(
-      "div",
-      { class: "grid" },
-      field("Buckets", buckets, "One name on each line."),
-      field("Prefixes", prefixes, "One on each line, such as reports/."),
-    ),
-    limitWarnings(buckets, prefixes),
-  ];
-  const read = () => ({
-    buckets: bucketNames(buckets.value),
+function scopeForm(key, pickerOptions) {
+  const buckets = new BucketPicker({ names: key.buckets, ...pickerOptions });
+  const attributes = { rows: 2, spellcheck: "false", autocapitalize: "off" };
+  const area = h("textarea", { ...attributes, value: key.prefixes.join("\n") });
+  const original = area.value;
+  const some = field("Prefixes", area, "One on each line, such as reports/.");
+  const objects = radioGroup("Objects", OBJECT_CHOICES, key.prefixes.length > 0 ? "some" : "all", { some });
+
+  function prefixes() {
+    if (objects.value() === "all") return [];
     // An existing prefix may contain a line break, and splitting it would widen the key's access.
-    prefixes: prefixes.value === original ? key.prefixes : prefixes.value.match(/[^\n]+/g) ?? [],
-  });
-  return { fields, buckets, read };
+    return area.value === original ? key.prefixes : area.value.match(/[^\n]+/g) ?? [];
+  }
+
+  function read() {
+    const scope = { buckets: buckets.read(), prefixes: prefixes() };
+    if (objects.value() === "some" && scope.prefixes.length === 0) {
+      throw new Error("Name at least one prefix, or choose “All objects”.");
+    }
+    return scope;
+  }
+
+  const fields = h("div", { class: "stack" }, buckets.element, objects.element);
+  fields.append(limitWarnings(fields, () => buckets.missingNames(), prefixes));
+  return { fields, read };
 }
 
 /** Like `limitsForm`, with the fields that are fixed once the key exists. */
@@ -105,34 +117,4 @@ export function newKeyForm(accounts) {
     expires_s: Number(lifetime.value) || undefined,
   });
   return { fields: [limits.fields, fixed], read };
-}
-
-/** The admin API accepts any text, so a mistyped name would give a key that can do nothing. */
-function bucketNames(text) {
-  const names = text.split(/[\s,]+/).filter(Boolean);
-  const invalid = names.find((name) => !/^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$/.test(name));
-  if (invalid) throw new Error(`No bucket can have the name ${invalid}.`);
-  return names;
-}
-
-function linesInput(lines, placeholder) {
-  const attributes = { rows: 2, spellcheck: "false", autocapitalize: "off" };
-  return h("textarea", { ...attributes, placeholder, value: lines.join("\n") });
-}
-
-function chosenIn(choice) {
-  return choice.querySelector(":checked").value;
-}
-
-function accessChoice(levels, current) {
-  const name = uniqueId();
-  const choice = ([value, { label, hint }]) =>
-    h(
-      "label",
-      { class: "choice" },
-      h("input", { type: "radio", name, value, checked: value === current }),
-      h("span", { class: "two-lines" }, h("b", {}, label), h("span", { class: "hint" }, hint)),
-    );
-  const choices = h("div", { class: "choices" }, Object.entries(levels).map(choice));
-  return h("fieldset", {}, h("legend", {}, "Access"), choices);
 }

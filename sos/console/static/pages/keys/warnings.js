@@ -1,6 +1,5 @@
 /** Warns about limits that are valid, but are probably mistakes. */
 
-import { api } from "../../lib/api.js";
 import { h, throttled } from "../../lib/dom.js";
 import { visible } from "../../lib/format.js";
 import { notice } from "../../lib/ui.js";
@@ -8,25 +7,20 @@ import { refill } from "../cluster/poll.js";
 
 const TYPING_MS = 500;
 
-/** Returns an element that follows the text areas `buckets` and `prefixes`. */
-export function limitWarnings(buckets, prefixes) {
+/** Returns an element that follows the input in `fields`. The functions return current values. */
+export function limitWarnings(fields, missingBuckets, prefixes) {
   const element = h("div", { class: "slot", role: "status" });
-  const listing = api("GET", "buckets").catch(() => null);
 
-  async function update() {
-    const listed = await listing;
-    const existing = listed?.may_list !== false && listed?.buckets.map((bucket) => bucket.name);
-    const isMissing = (name) => name && existing && !existing.includes(name);
-    const missing = buckets.value.split(/[\s,]+/).filter(isMissing);
+  function update() {
     const warnings = [
-      ...missing.map((name) => `The bucket ${visible(name)} does not exist yet.`),
-      ...prefixes.value.split("\n").map(prefixWarning).filter(Boolean),
+      ...missingBuckets().map((name) => `The bucket ${visible(name)} does not exist yet.`),
+      ...prefixes().map(prefixWarning).filter(Boolean),
     ];
     const paragraphs = warnings.map((text) => h("p", {}, text));
     refill(element, warnings.length > 0 && notice("warning", paragraphs));
   }
 
-  for (const area of [buckets, prefixes]) area.addEventListener("input", throttled(update, TYPING_MS));
+  fields.addEventListener("input", throttled(update, TYPING_MS));
   update();
   return element;
 }
