@@ -45,7 +45,8 @@ export function openDetails(first, { sequence, onStep, onChange }) {
     drawer.close();
     onChange();
   };
-  const showChanged = async () => {
+  const showChanged = (tab) => async () => {
+    currentTab = tab;
     onChange();
     (await show()).querySelector("[aria-selected=true]")?.focus();
   };
@@ -56,7 +57,7 @@ export function openDetails(first, { sequence, onStep, onChange }) {
       head(object).then(() => false, (error) => error.status === 404),
     ]);
     if (!container.isConnected) return null;
-    const versions = { Versions: () => versionsTab(object, may, showChanged) };
+    const versions = { Versions: () => versionsTab(object, may, showChanged("Versions")) };
     if (isMissing && object.snapshot) return notice("info", "The snapshot has no such object.");
     if (isMissing) {
       const text = "This object has been deleted, or never existed.";
@@ -64,7 +65,7 @@ export function openDetails(first, { sequence, onStep, onChange }) {
     }
     const producers = {
       Preview: () => previewTab(object),
-      Metadata: () => metadataTab(object, may, showChanged),
+      Metadata: () => metadataTab(object, may, showChanged("Metadata")),
       ...(object.snapshot ? {} : versions),
       Links: () => linksTab(object),
     };
