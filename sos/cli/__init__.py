@@ -4,3 +4,8 @@ Read ``commands`` first: it lists the subcommands and maps errors to exit codes.
 line that gives the next step, never a traceback. ``options`` has the shared flags, and ``target``
 finds the cluster. The other subpackages have the commands by topic.
 """
+
+import time
+from typing import Final
+
+STARTED_S: Final = time.monotonic()  # The entry point imports this package first.

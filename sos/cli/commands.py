@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from functools import partial
 from importlib import import_module
 from typing import Final, NamedTuple
@@ -12,6 +13,7 @@ from click.shell_completion import CompletionItem
 from sos import __version__
 from sos.base.errors import ConfigProblems, CredentialMissing, SosError, StartRefused
 from sos.base.reporting.priorities import write_error
+from sos.cli.completion.scripts import SCRIPTS
 from sos.cli.options import NodeCommand, given_flags, node_options
 from sos.cli.verbs import Verbs
 from sos.config.drive_paths import expand_paths
@@ -47,7 +49,7 @@ _LAZY: Final = {
         "Return the space of deleted small objects to the file system.",
     ),
     "completion": _Lazy(
-        "usage", "completion", "Print the script that completes commands in a shell."
+        "usage", "completion", "Print the script that completes commands and names in a shell."
     ),
     "demo": _Lazy("trials.demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
     "disk": _Lazy("operations.disk", "disk", "List, add, drain and remove the disks of a node."),
@@ -241,6 +243,12 @@ def run() -> None:
     """Run the command line. An error gives one line on stderr and a nonzero exit code."""
     use_utf8_output()
     try:
+        # Click itself answers its own scripts, which users have saved from earlier releases.
+        if (shell := os.environ.get("_SOS_COMPLETE", "")) in SCRIPTS:
+            from sos.cli.completion.request import answer
+
+            click.echo(answer(sos, shell), nl=False)
+            raise SystemExit(0)
         # Click would expand wildcards and variables on Windows, even in keys and secrets.
         code = sos.main(standalone_mode=False, windows_expand_args=False, prog_name="sos")
         raise SystemExit(code if isinstance(code, int) else 0)

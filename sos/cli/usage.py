@@ -6,9 +6,9 @@ import json
 from importlib.resources import files
 
 import click
-from click.shell_completion import get_completion_class
 
 from sos import __version__
+from sos.cli.completion.scripts import SCRIPTS
 
 
 @click.command("help")
@@ -37,10 +37,9 @@ def version() -> None:
 
 
 @click.command()
-@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
-@click.pass_context
-def completion(context: click.Context, shell: str) -> None:
-    """Print the script that completes commands in a shell.
+@click.argument("shell", type=click.Choice(list(SCRIPTS)))
+def completion(shell: str) -> None:
+    """Print the script that completes commands and names in a shell.
 
     For bash, add `eval "$(sos completion bash)"` to ~/.bashrc.
 
@@ -48,6 +47,4 @@ def completion(context: click.Context, shell: str) -> None:
 
     For fish, add `sos completion fish | source` to ~/.config/fish/config.fish.
     """
-    script = get_completion_class(shell)
-    assert script is not None
-    click.echo(script(context.find_root().command, {}, "sos", "_SOS_COMPLETE").source())
+    click.echo(SCRIPTS[shell])

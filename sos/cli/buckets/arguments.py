@@ -10,6 +10,7 @@ import click
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.bucket_names import check_bucket_name, split_bucket_path
 from sos.base.text.text_input import trim
+from sos.cli.completion.kinds import Name, Names
 
 
 def _label(param: click.Parameter | None) -> str:
@@ -19,12 +20,11 @@ def _label(param: click.Parameter | None) -> str:
     return param.opts[0] if isinstance(param, click.Option) else param.human_readable_name
 
 
-class _Text(click.ParamType[str]):
+class _Text(Name):
     """UTF-8 text. ``parse`` raises a ValueError whose message can follow the argument's name."""
 
-    name = "text"
-
-    def __init__(self, *, allows_empty: bool = False) -> None:
+    def __init__(self, names: Names | None = None, *, allows_empty: bool = False) -> None:
+        super().__init__(names)
         self._allows_empty = allows_empty
 
     def parse(self, text: str, ctx: click.Context | None) -> str:
@@ -62,6 +62,13 @@ class _KeyText(_Text):
         return text
 
 
+class _Resource(Name):
+    """A bucket, an object or an ARN, which the node checks. A key may end with blanks."""
+
+    def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return value
+
+
 class Bucket(_Text):
     """A whole bucket, written as photos, photos/ or s3://photos.
 
@@ -69,6 +76,7 @@ class Bucket(_Text):
     a prefix cannot simply be implied, because --prefix applies to every --bucket of a command.
 
     Args:
+        names: What Tab offers. None is for a new bucket, or a bucket of another store.
         has_prefix: Whether the command's --prefix, if any, selects keys of this bucket.
         checks_name: Whether to refuse a name that no bucket of SOS can have, or an empty one.
         naming_advice: What to add to the refusal of a name.
@@ -78,12 +86,13 @@ class Bucket(_Text):
 
     def __init__(
         self,
+        names: Names | None = Names.BUCKETS,
         *,
         has_prefix: bool = True,
         checks_name: bool = True,
         naming_advice: str = "",
     ) -> None:
-        super().__init__(allows_empty=not checks_name)
+        super().__init__(names, allows_empty=not checks_name)
         self._has_prefix = has_prefix
         self._checks_name = checks_name
         self._naming_advice = naming_advice
@@ -122,10 +131,13 @@ class Bucket(_Text):
 
 
 BUCKET: Final = Bucket()
+NEW_BUCKET: Final = Bucket(None)
 # The store that receives this name checks it. Another store has other rules, and SOS accepts `*`
 # in some requests.
 UNCHECKED_BUCKET: Final = Bucket(checks_name=False)
-SNAPSHOT: Final = _SnapshotName()
+SNAPSHOT: Final = _SnapshotName(Names.SNAPSHOTS)
+NEW_SNAPSHOT: Final = _SnapshotName()
+RESOURCE: Final = _Resource(Names.BUCKETS)
 KEY_TEXT: Final = _KeyText()
 # An empty prefix selects all keys where they are only read. The node refuses it in a grant.
 KEY_TEXT_OR_EMPTY: Final = _KeyText(allows_empty=True)

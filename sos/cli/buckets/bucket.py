@@ -39,7 +39,7 @@ from sos.base.text.durations import describe_duration
 from sos.base.text.times import format_iso_time
 from sos.base.text.units import format_bytes
 from sos.cli.buckets import losses
-from sos.cli.buckets.arguments import BUCKET, KEY_TEXT
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, NEW_BUCKET
 from sos.cli.buckets.creation import HISTORY_DEFAULT_S, history_advice, turn_history_on
 from sos.cli.buckets.leading_slash import drop_leading_slash
 from sos.cli.buckets.overview import overview
@@ -133,7 +133,7 @@ def show(admin: Address, data: str | None, as_json: bool, name: str) -> None:
 @one_value_option(
     "--keep", "keep_s", type=DURATION_S, help="Turn history on for another period, such as 30d."
 )
-@_name_argument
+@click.argument("name", type=NEW_BUCKET)
 def create(
     *,
     admin: Address,

@@ -19,7 +19,7 @@ from sos.base.text.durations import format_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
 from sos.cli.buckets import losses
-from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, SNAPSHOT
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, NEW_BUCKET, NEW_SNAPSHOT, SNAPSHOT
 from sos.cli.buckets.snapshot_api import SnapshotApi, command_line, connect, describe_task
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import fail, warn
@@ -102,7 +102,7 @@ def snapshot() -> None:
 
 @snapshot.command()
 @on_bucket
-@click.argument("name", type=SNAPSHOT)
+@click.argument("name", type=NEW_SNAPSHOT)
 @click.option(
     "--at",
     "at_s",
@@ -297,7 +297,7 @@ def history(api: SnapshotApi, keep_s: int | None, off: bool) -> Output:
 
 @click.command()
 @on_bucket
-@click.argument("new", type=BUCKET)
+@click.argument("new", type=NEW_BUCKET)
 @click.option("--snapshot", "name", type=SNAPSHOT, help="Fork this snapshot, not the present.")
 @_keep_encryption_option
 @strict_option

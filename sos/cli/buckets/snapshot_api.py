@@ -52,6 +52,11 @@ class SnapshotApi:
         """Return the bucket's window, schedule, retained bytes and running tasks."""
         return self._send("GET", "snapshots", {"limit": 1})
 
+    def bucket_names(self) -> list[str]:
+        """Return every bucket that the key may list."""
+        listing = self._runner.run(self._client.request("GET")).xml("ListAllMyBucketsResult")
+        return [bucket.findtext("Name") or "" for bucket in listing.iterfind("Buckets/Bucket")]
+
     def pages(self, resource: str, arguments: JsonObject) -> Iterator[JsonObject]:
         yield (page := self._send("GET", resource, arguments))
         while page["next"] is not None:

@@ -112,7 +112,7 @@ def pass_client(function: Callable[..., None]) -> Callable[..., None]:
     return account_option(pass_cluster_client(function))
 
 
-name_argument = click.argument("name", type=TRIMMED)
+new_name_argument = click.argument("name", type=TRIMMED)
 prefix_option = click.option("--prefix", type=TRIMMED, help="Show only names that start with this.")
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import click
 
 from sos.admin.messages import JsonObject
-from sos.cli.identity.client import Client, action, name_argument, pass_client
+from sos.cli.completion.kinds import Name, Names
+from sos.cli.identity.client import Client, action, new_name_argument, pass_client
 from sos.cli.identity.shared_commands import (
     GROUP,
     access_options,
@@ -13,7 +14,6 @@ from sos.cli.identity.shared_commands import (
     note_first_grants,
     policy_options,
 )
-from sos.cli.options import TRIMMED
 from sos.cli.verbs import Verbs
 
 
@@ -29,7 +29,7 @@ add_shared_commands(group, GROUP)
 @pass_client
 @access_options
 @policy_options
-@name_argument
+@new_name_argument
 def create(
     client: Client,
     access: JsonObject,
@@ -52,8 +52,8 @@ def create(
 
 @group.command()
 @pass_client
-@name_argument
-@click.argument("users", type=TRIMMED, nargs=-1, required=True)
+@GROUP.name_argument()
+@click.argument("users", type=Name(Names.USERS), nargs=-1, required=True)
 def add_user(client: Client, name: str, users: tuple[str, ...]) -> None:
     """Add users to the group NAME.
 
@@ -65,8 +65,8 @@ def add_user(client: Client, name: str, users: tuple[str, ...]) -> None:
 
 @group.command()
 @pass_client
-@name_argument
-@click.argument("users", type=TRIMMED, nargs=-1, required=True)
+@GROUP.name_argument()
+@click.argument("users", type=Name(Names.MEMBERS), nargs=-1, required=True)
 def remove_user(client: Client, name: str, users: tuple[str, ...]) -> None:
     """Remove users from the group NAME, with immediate effect."""
     client.run_all(action("RemoveUserFromGroup", GroupName=name, UserName=user) for user in users)

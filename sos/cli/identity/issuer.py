@@ -13,6 +13,7 @@ from sos.admin.client import decode
 from sos.admin.messages import JsonObject
 from sos.admin.operations.identities import CHECK_ISSUER, IssuerQuestion
 from sos.base.text.text_input import trim
+from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import from_environment, seal_for_node
 from sos.cli.identity.client import Client, action, pass_client, pass_cluster_client
@@ -266,7 +267,12 @@ def _running_sessions(url: str) -> str:
 @_group_option
 @_everyone_option
 @click.option(
-    "--policy", "policies", type=TRIMMED, multiple=True, required=True, help="A name (repeatable)."
+    "--policy",
+    "policies",
+    type=Name(Names.POLICIES),
+    multiple=True,
+    required=True,
+    help="A name (repeatable).",
 )
 @_url_argument
 def map_group(

@@ -8,12 +8,14 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.operations.identities import EXPLAIN_ACCESS, Question
+from sos.cli.buckets.arguments import RESOURCE
+from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
     action,
-    name_argument,
     names,
+    new_name_argument,
     pass_client,
     policy_lines,
     prefix_option,
@@ -49,7 +51,7 @@ def list_policies(client: Client, prefix: str | None) -> None:
 @policy.command()
 @pass_client
 @click.option("--document", is_flag=True, help="Print only the document, for editing.")
-@name_argument
+@click.argument("name", type=Name(Names.POLICIES))
 def show(client: Client, document: bool, name: str) -> None:
     """Show the policy NAME, and where it is attached."""
     details = client.run("GetPolicy", PolicyArn=name)
@@ -76,7 +78,7 @@ def show(client: Client, document: bool, name: str) -> None:
 @policy.command()
 @pass_client
 @click.option("--description", help="A note that `sos policy show` prints.")
-@name_argument
+@new_name_argument
 @click.argument("file", type=TEXT_FILE)
 def create(client: Client, description: str | None, name: str, file: str) -> None:
     """Create the policy NAME from a JSON file, or from standard input if FILE is -.
@@ -91,7 +93,7 @@ def create(client: Client, description: str | None, name: str, file: str) -> Non
 
 @policy.command("set")
 @pass_client
-@name_argument
+@click.argument("name", type=Name(Names.OWN_POLICIES))
 @click.argument("file", type=TEXT_FILE)
 def update(client: Client, name: str, file: str) -> None:
     """Replace the document of the policy NAME, with immediate effect.
@@ -107,7 +109,7 @@ def update(client: Client, name: str, file: str) -> None:
 @policy.command()
 @pass_client
 @click.option("--force", is_flag=True, help="Delete it even if it is attached.")
-@name_argument
+@click.argument("name", type=Name(Names.OWN_POLICIES))
 @yes_option
 def delete(client: Client, force: bool, name: str) -> None:
     """Delete the policy NAME."""
@@ -126,9 +128,9 @@ def delete(client: Client, force: bool, name: str) -> None:
     multiple=True,
     help="A condition key of the request, such as aws:SourceIp=10.0.0.7 (repeatable).",
 )
-@click.argument("user", type=TRIMMED)
+@click.argument("user", type=Name(Names.USERS_OR_ROLES))
 @click.argument("permission", metavar="ACTION", type=TRIMMED)
-@click.argument("resource", metavar="[BUCKET[/KEY]]", default="")
+@click.argument("resource", metavar="[BUCKET[/KEY]]", type=RESOURCE, default="")
 def explain(
     client: Client, is_role: bool, pairs: tuple[str, ...], user: str, permission: str, resource: str
 ) -> None:

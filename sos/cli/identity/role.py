@@ -8,11 +8,12 @@ import click
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
+from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.client import (
     Client,
     action,
-    name_argument,
+    new_name_argument,
     pass_client,
     pass_cluster_client,
     read_policy,
@@ -70,7 +71,7 @@ add_shared_commands(role, ROLE)
 @access_options
 @policy_options
 @_max_session_option
-@name_argument
+@new_name_argument
 def create(
     client: Client,
     access: JsonObject,
@@ -103,7 +104,7 @@ def create(
 @pass_client
 @_trust_option()
 @_max_session_option
-@name_argument
+@ROLE.name_argument()
 def update(client: Client, trust: str | None, max_session_s: int | None, name: str) -> None:
     """Change who may assume the role NAME, and for how long."""
     actions = []
@@ -133,7 +134,7 @@ def session() -> None:
     help="NAME signs on through this issuer.",
 )
 @yes_option
-@name_argument
+@click.argument("name", type=Name(Names.SESSION_USERS))
 def delete_sessions(client: Client, issuer: str | None, name: str) -> None:
     """End the temporary credentials and console logins of the user NAME, on every node.
 

@@ -18,19 +18,19 @@ from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
 from sos.cli.buckets.arguments import KEY_TEXT, KEY_TEXT_OR_EMPTY, UNCHECKED_BUCKET
+from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.access_text import added_text, change_lines, remaining_text
 from sos.cli.identity.client import (
     Client,
     action,
-    name_argument,
     names,
     pass_client,
     policy_lines,
     prefix_option,
     read_policy,
 )
-from sos.cli.options import TRIMMED, fail, warn
+from sos.cli.options import Function, fail, warn
 from sos.cli.repetition import one_value_option
 from sos.cli.rights import list_rights, rights_text
 from sos.cli.text import TEXT_FILE, columns
@@ -43,9 +43,14 @@ class Kind:
     """Users, groups or roles. IAM names their actions and fields alike."""
 
     title: str  # as in CreateUser and UserName
+    names: Names
 
     def __str__(self) -> str:
         return self.title.lower()
+
+    def name_argument(self) -> Callable[[Function], Function]:
+        """Return the decorator that adds NAME, an existing identity of this kind."""
+        return click.argument("name", type=Name(self.names))
 
     @property
     def name_field(self) -> str:
@@ -71,9 +76,9 @@ class Kind:
         return actions
 
 
-USER: Final = Kind("User")
-GROUP: Final = Kind("Group")
-ROLE: Final = Kind("Role")
+USER: Final = Kind("User", Names.USERS)
+GROUP: Final = Kind("Group", Names.GROUPS)
+ROLE: Final = Kind("Role", Names.ROLES)
 
 _ONE_LEVEL: Final = (
     "one level applies to every --bucket, so give the first level with its buckets now, and then "
@@ -81,6 +86,7 @@ _ONE_LEVEL: Final = (
 )
 
 _templates = click.Group()
+_name_argument = click.argument("name")  # ``add_shared_commands`` gives it the type of its kind.
 
 
 def add_shared_commands(group: click.Group, kind: Kind) -> None:
@@ -89,6 +95,10 @@ def add_shared_commands(group: click.Group, kind: Kind) -> None:
         assert template.callback is not None
         command = copy(template)
         command.callback = partial(template.callback, kind=kind)
+        command.params = [copy(param) for param in template.params]
+        for param in command.params:
+            if param.name == "name":
+                param.type = Name(kind.names)
         command.help = str(template.help).format(kind=kind)
         group.add_command(command)
 
@@ -98,7 +108,7 @@ def policy_options(function: Callable[..., None]) -> Callable[..., None]:
     attach = click.option(
         "--policy",
         "policies",
-        type=TRIMMED,
+        type=Name(Names.POLICIES),
         multiple=True,
         help="Attach this managed policy, such as read-only or read-write (repeatable).",
     )
@@ -189,7 +199,7 @@ def list_identities(client: Client, kind: Kind, prefix: str | None) -> None:
 
 @_templates.command()
 @pass_client
-@name_argument
+@_name_argument
 def show(client: Client, kind: Kind, name: str) -> None:
     """Show the {kind} NAME with its policies."""
     [details] = client.run_all([kind.action("Describe{}", name)])
@@ -233,7 +243,7 @@ def _facts(
 @_templates.command()
 @pass_client
 @click.option("--force", is_flag=True, help="Also remove what belongs to it or is attached to it.")
-@name_argument
+@_name_argument
 @yes_option
 def delete(client: Client, kind: Kind, force: bool, name: str) -> None:
     """Delete the {kind} NAME. A new {kind} of the same name inherits nothing."""
@@ -244,7 +254,7 @@ def delete(client: Client, kind: Kind, force: bool, name: str) -> None:
 
 @_templates.command()
 @pass_client
-@name_argument
+@_name_argument
 def disable(client: Client, kind: Kind, name: str) -> None:
     """Suspend the {kind} NAME on every node, with immediate effect."""
     client.run_all([kind.action("Set{}Status", name, Enabled=False)])
@@ -253,7 +263,7 @@ def disable(client: Client, kind: Kind, name: str) -> None:
 
 @_templates.command()
 @pass_client
-@name_argument
+@_name_argument
 def enable(client: Client, kind: Kind, name: str) -> None:
     """Enable the {kind} NAME again."""
     client.run_all([kind.action("Set{}Status", name, Enabled=True)])
@@ -262,8 +272,8 @@ def enable(client: Client, kind: Kind, name: str) -> None:
 
 @_templates.command()
 @pass_client
-@name_argument
-@click.argument("policies", type=TRIMMED, nargs=-1, required=True)
+@_name_argument
+@click.argument("policies", type=Name(Names.POLICIES), nargs=-1, required=True)
 def attach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> None:
     """Attach managed policies to the {kind} NAME.
 
@@ -275,8 +285,8 @@ def attach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> 
 
 @_templates.command()
 @pass_client
-@name_argument
-@click.argument("policies", type=TRIMMED, nargs=-1, required=True)
+@_name_argument
+@click.argument("policies", type=Name(Names.ATTACHED_POLICIES), nargs=-1, required=True)
 def detach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> None:
     """Detach managed policies from the {kind} NAME."""
     client.run_all(kind.action("Detach{}Policy", name, PolicyArn=policy) for policy in policies)
@@ -287,7 +297,7 @@ def detach(client: Client, kind: Kind, name: str, policies: tuple[str, ...]) -> 
 @pass_client
 @access_options
 @click.option("--all-buckets", is_flag=True, help="Grant --access to every bucket of the account.")
-@name_argument
+@_name_argument
 def set_access(
     client: Client, kind: Kind, access: JsonObject, all_buckets: bool, name: str
 ) -> None:
@@ -311,7 +321,7 @@ def set_access(
 @_templates.command("add-access")
 @pass_client
 @access_options
-@name_argument
+@_name_argument
 def add_access(client: Client, kind: Kind, access: JsonObject, name: str) -> None:
     """Give the {kind} NAME access to a bucket. Its earlier access stays.
 
@@ -343,7 +353,7 @@ def add_access(client: Client, kind: Kind, access: JsonObject, name: str) -> Non
     multiple=True,
     help="Remove only the grant on this prefix (repeatable). By default, all are removed.",
 )
-@name_argument
+@_name_argument
 def remove_access(
     client: Client, kind: Kind, buckets: tuple[str, ...], prefixes: tuple[str, ...], name: str
 ) -> None:
@@ -377,8 +387,8 @@ def _report_access(client: Client, kind: Kind, name: str, result: JsonObject, me
 
 @_templates.command("set-policy")
 @pass_client
-@name_argument
-@click.argument("policy", type=TRIMMED)
+@_name_argument
+@click.argument("policy", type=Name(Names.INLINE_POLICIES))
 @click.argument("file", type=TEXT_FILE)
 def put_policy(client: Client, kind: Kind, name: str, policy: str, file: str) -> None:
     """Create or replace the inline policy POLICY of the {kind} NAME.
@@ -394,8 +404,8 @@ def put_policy(client: Client, kind: Kind, name: str, policy: str, file: str) ->
 
 @_templates.command("delete-policy")
 @pass_client
-@name_argument
-@click.argument("policy", type=TRIMMED)
+@_name_argument
+@click.argument("policy", type=Name(Names.INLINE_POLICIES))
 @yes_option
 def delete_policy(client: Client, kind: Kind, name: str, policy: str) -> None:
     """Delete the inline policy POLICY of the {kind} NAME."""

@@ -19,9 +19,17 @@ from sos.admin.operations.identities import (
     Subjects,
 )
 from sos.base.text.times import format_datetime
+from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import has_root_secret
-from sos.cli.identity.client import Client, action, name_argument, pass_client, results_of, rows_of
+from sos.cli.identity.client import (
+    Client,
+    action,
+    new_name_argument,
+    pass_client,
+    results_of,
+    rows_of,
+)
 from sos.cli.identity.shared_commands import (
     USER,
     access_options,
@@ -53,10 +61,14 @@ add_shared_commands(user, USER)
 @access_options
 @policy_options
 @click.option(
-    "--group", "groups", type=TRIMMED, multiple=True, help="Join this group (repeatable)."
+    "--group",
+    "groups",
+    type=Name(Names.GROUPS),
+    multiple=True,
+    help="Join this group (repeatable).",
 )
 @click.option("--no-key", is_flag=True, help="Create no access key.")
-@name_argument
+@new_name_argument
 def create(
     client: Client,
     access: JsonObject,
@@ -107,7 +119,7 @@ def key() -> None:
     """
 
 
-_optional_name = click.argument("name", type=TRIMMED, required=False)
+_optional_name = click.argument("name", type=Name(Names.USERS), required=False)
 
 
 def _run(client: Client, name: str | None, step: JsonObject) -> JsonObject:

@@ -34,7 +34,8 @@ from sos.base.text.durations import approximate_duration
 from sos.base.text.text_input import trim
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
-from sos.cli.buckets.arguments import BUCKET
+from sos.cli.buckets.arguments import Bucket
+from sos.cli.completion.kinds import Names
 from sos.cli.confirmation import confirm
 from sos.cli.credentials import (
     data_option,
@@ -83,9 +84,10 @@ def _on_mirrors(
     all_help: str = "Every mirror of this cluster.", *, creates: bool = False
 ) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Add BUCKET, ``--all`` and the shared options, and pass a ``MirrorClient``."""
+    names = Names.BUCKETS_TO_ADOPT if creates else Names.MIRRORS
 
     def decorate(function: Callable[..., None]) -> Callable[..., None]:
-        @click.argument("bucket", type=BUCKET, required=False)
+        @click.argument("bucket", type=Bucket(names), required=False)
         @click.option("--all", "is_all", is_flag=True, help=all_help)
         @admin_option
         @data_option

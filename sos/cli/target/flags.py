@@ -3,18 +3,61 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Sequence
 from typing import Any, Final, cast
 
 import click
 
 from sos.cli.credentials import data_option
-from sos.cli.options import FILE, TRIMMED, Function, connection_option
+from sos.cli.options import FILE, TRIMMED, ConnectionOption, Function, connection_option
 from sos.cli.target.effects import effect_of
 from sos.cli.target.profile import may_use_aws_variables, own_profile_flag, profile_option
 from sos.cli.target.resolver import Target
 from sos.config.model import ADMIN_DEFAULT
 
 _DEFAULT: Final = f"[default: SOS_ADMIN, else the node of --data, else {ADMIN_DEFAULT}]"
+
+
+class AdminOption(ConnectionOption):
+    """``--admin``. It holds the rules by which its command, and Tab completion, find a cluster."""
+
+    def __init__(
+        self,
+        declarations: Sequence[str],
+        *,
+        is_for_s3_port: bool,
+        uses_sos_data: bool,
+        **attributes: Any,  # noqa: ANN401
+    ) -> None:
+        super().__init__(declarations, **attributes)
+        self.is_for_s3_port = is_for_s3_port
+        self._uses_sos_data = uses_sos_data
+
+    def choose_target(self, context: click.Context) -> Target:
+        """Build the ``Target`` of the parsed flags, and make it the current one."""
+        flags = context.params
+        given = flags[self.name]
+        # An unset shell variable names no S3 port. Scripts do pass one to `sos status`.
+        if flags.get("data") == "" and not given and self.is_for_s3_port:
+            raise click.UsageError("--data is empty: give --data DIR, or leave it out")
+        target = context.obj = Target(
+            admin_flags=(given,) if isinstance(given, str) else given or (),
+            data_flag=flags.get("data"),
+            ca=flags["admin_ca"],
+            token_file=flags["admin_token_file"],
+            uses_sos_data=self._uses_sos_data,
+            # Beside an admin port, --endpoint names the store of a backup.
+            endpoint_flag=flags["endpoint"] if self.is_for_s3_port else None,
+            profile_flag=own_profile_flag(),
+            uses_aws_variables=may_use_aws_variables(),
+            effect=effect_of(context),
+        )
+        return target
+
+
+def admin_option_of(command: click.Command) -> AdminOption:
+    [option] = (param for param in command.params if isinstance(param, AdminOption))
+    return option
 
 
 def admin_option(function: Function) -> Function:
@@ -51,9 +94,12 @@ def _with_target(
     name = parameter or "admin"
     is_repeatable = parameter == "admins"
 
-    @connection_option(
+    @click.option(
         "--admin",
         name,
+        cls=AdminOption,
+        is_for_s3_port=not parameter,
+        uses_sos_data=uses_sos_data,
         metavar="[https://]HOST:PORT",
         multiple=is_repeatable,
         help=f"The admin address of any node. {more_help}",
@@ -77,23 +123,10 @@ def _with_target(
     @profile_option
     @functools.wraps(function)
     def command(*args: object, **flags: Any) -> object:  # noqa: ANN401
-        given = flags.pop(name)
-        # An unset shell variable names no S3 port. Scripts do pass one to `sos status`.
-        if flags.get("data") == "" and not given and not parameter:
-            raise click.UsageError("--data is empty: give --data DIR, or leave it out")
         context = click.get_current_context()
-        target = context.obj = Target(
-            admin_flags=(given,) if isinstance(given, str) else given or (),
-            data_flag=flags.get("data") if parameter else flags.pop("data"),
-            ca=flags.pop("admin_ca"),
-            token_file=flags.pop("admin_token_file"),
-            uses_sos_data=uses_sos_data,
-            # Beside an admin port, --endpoint names the store of a backup.
-            endpoint_flag=None if parameter else flags["endpoint"],
-            profile_flag=own_profile_flag(),
-            uses_aws_variables=may_use_aws_variables(),
-            effect=effect_of(context),
-        )
+        target = admin_option_of(context.command).choose_target(context)
+        for flag in (name, "admin_ca", "admin_token_file", *(() if parameter else ("data",))):
+            del flags[flag]
         if parameter:
             flags[parameter] = target.admins if is_repeatable else target.admins[0]
         return function(*args, **flags)

@@ -59,7 +59,8 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     metavar="NAME",
     multiple=True,
     type=Bucket(
-        naming_advice=". To import a folder under another name, give --from FOLDER --into BUCKET"
+        None,
+        naming_advice=". To import a folder under another name, give --from FOLDER --into BUCKET",
     ),
     help="Import this bucket. Repeat the flag for several. [default: all buckets]",
 )

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.units import format_count
-from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY, Bucket
+from sos.cli.buckets.arguments import KEY_TEXT_OR_EMPTY, Bucket
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.level_watch import watching_level
 from sos.cli.minio_variables import Variables, master_keys, root_login
@@ -144,7 +144,7 @@ def _keep_all(context: click.Context, _: click.Parameter, given: tuple[str, ...]
     "--bucket",
     advice="run the command once for each bucket",
     metavar="NAME",
-    type=BUCKET,
+    type=Bucket(None),
     help="Restore only this bucket.",
 )
 @one_value_option(

@@ -17,7 +17,7 @@ from click.core import ParameterSource
 from rich.console import Console
 
 from sos.base.reporting.level_notice import announce_rise
-from sos.cli.buckets.arguments import UNCHECKED_BUCKET
+from sos.cli.buckets.arguments import Bucket
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.quantities import Count, Timespan
 from sos.cli.signing_options import signing_options
@@ -45,7 +45,7 @@ _PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
 @signing_options
 @click.option(
     "--bucket",
-    type=UNCHECKED_BUCKET,
+    type=Bucket(None, checks_name=False),
     metavar="NAME",
     default="",
     help="Use this existing, empty bucket. [default: create one]",

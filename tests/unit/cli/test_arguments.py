@@ -12,8 +12,10 @@ from click.testing import CliRunner
 from sos.cli import quantities
 from sos.cli.buckets.arguments import KEY_TEXT, KEY_TEXT_OR_EMPTY, Bucket
 from sos.cli.commands import sos
+from sos.cli.completion.kinds import Name, Names
 from sos.cli.options import NodeCommand
 from sos.cli.repetition import OneValueOption
+from sos.cli.target.flags import admin_option_of
 from sos.config.parsers import BUCKET_LIST
 from tests.support.cluster.command_cases import find, visible
 from tests.support.cluster.nodes import REPOSITORY
@@ -105,6 +107,33 @@ def test_the_arguments_that_name_a_bucket_are_those_with_its_type():
     typed = [(path, param.name) for path, param in PARAMS if isinstance(param.type, Bucket)]
     assert typed == [(path, param.name) for path, param in PARAMS if names_a_bucket(path, param)]
     assert len(typed) > 60
+
+
+def takes_a_name(path, param):
+    """Judge by what the help says, and not by the type, which is under test."""
+    label = f"{param.opts[0]} {param.metavar or ''}".lower()
+    nouns = r"(^|\W)(user|group|role|polic(y|ie)|snapshot|mirror|bucket)s?([ \[]|$)"
+    groups = ("user", "group", "role", "policy", "session", "snapshot", "mirror")
+    is_subject = path.startswith(groups) and param.opts[0] in ("name", "old", "new")
+    has_text = not getattr(param, "is_flag", False) and not isinstance(param.type, click.Choice)
+    return has_text and bool(names_a_bucket(path, param) or is_subject or re.search(nouns, label))
+
+
+def test_tab_completes_every_name_that_exists_in_the_cluster():
+    new = {
+        f"{noun} create name" for noun in ["bucket", "snapshot", "user", "group", "role", "policy"]
+    }
+    new.add("bucket fork new")
+    of_another_store = {"import --bucket", "prove --bucket", "restore --bucket"}
+    of_another_store |= {"restore --snapshot", "issuer map --group", "issuer unmap --group"}
+    incomplete = set()
+    for path, param in PARAMS:
+        if isinstance(param.type, Name) and param.type.names:
+            option = admin_option_of(COMMANDS[path])
+            assert option.is_for_s3_port or param.type.names is not Names.SNAPSHOTS, path
+        elif takes_a_name(path, param):
+            incomplete.add(f"{path} {param.opts[0]}")
+    assert incomplete == new | of_another_store
 
 
 @cases(names_a_bucket)
