@@ -16,7 +16,6 @@ from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Un
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER
 from sos.base.reporting.telemetry import REQUEST_ID, log
-from sos.base.reporting.traffic import TrafficCounters
 from sos.catalog.schema.model import ANONYMOUS
 from sos.host.memory.memory_budget import MemoryBudget
 from sos.s3.audit import ChangeAudit
@@ -48,6 +47,7 @@ from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, is_for_control, may_name_bucket
 from sos.s3.routing.target import Target, parse_target
 from sos.s3.tracer import Tracer
+from sos.s3.traffic_counters import TrafficCounters
 from sos.s3.upload_health import UploadHealth
 from sos.service.encryption.key_requests import CustomerKeyError
 from sos.shared.dates import format_http_date

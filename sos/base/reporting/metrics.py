@@ -8,25 +8,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final
+from typing import Any
 
-# From a read barrier on loopback (0.2 ms) to the commit deadline (10 s).
-SECONDS_BUCKETS: Final = (
-    0.0005,
-    0.001,
-    0.002,
-    0.005,
-    0.01,
-    0.02,
-    0.05,
-    0.1,
-    0.2,
-    0.5,
-    1.0,
-    2.5,
-    5.0,
-    10.0,
-)
+from sos.base.reporting.traffic import SECONDS_BUCKETS
 
 
 class Counter:

@@ -1,4 +1,4 @@
-"""The S3 traffic that a gateway counts, for its metrics and for the usage records."""
+"""The S3 traffic of some period, as the usage records keep it. Pure."""
 
 from __future__ import annotations
 
@@ -7,8 +7,24 @@ from typing import Final
 
 from msgspec import Struct
 
-from sos.base.reporting.metrics import SECONDS_BUCKETS, Metrics
-
+# From a read barrier on loopback (0.2 ms) to the commit deadline (10 s). The usage records store
+# counts by these bounds, so a change needs a new version of their file.
+SECONDS_BUCKETS: Final = (
+    0.0005,
+    0.001,
+    0.002,
+    0.005,
+    0.01,
+    0.02,
+    0.05,
+    0.1,
+    0.2,
+    0.5,
+    1.0,
+    2.5,
+    5.0,
+    10.0,
+)
 LATENCY_BUCKET_COUNT: Final = len(SECONDS_BUCKETS) + 1  # The last bucket has no upper bound.
 
 
@@ -57,37 +73,3 @@ class Traffic(Struct, frozen=True, array_like=True):
 
 
 NO_TRAFFIC: Final = Traffic()
-
-
-class TrafficCounters:
-    """The metrics of one gateway's S3 requests."""
-
-    def __init__(self, metrics: Metrics) -> None:
-        self.requests: Final = metrics.counter(
-            "sos_s3_requests", "S3 requests that were answered", "operation", "status"
-        )
-        self.seconds: Final = metrics.histogram(
-            "sos_s3_request_seconds", "Time from request head to end of response", "operation"
-        )
-        self.received_bytes: Final = metrics.counter(
-            "sos_s3_received_bytes", "Bytes in the bodies of S3 requests that have ended"
-        )
-        self.sent_bytes: Final = metrics.counter(
-            "sos_s3_sent_bytes", "Bytes in the bodies of S3 responses that have ended"
-        )
-        self._taken = NO_TRAFFIC
-
-    def take_increase(self) -> Traffic:
-        """Return the traffic since the last call."""
-        if self.requests.total() == self._taken.requests:
-            return NO_TRAFFIC
-        total = Traffic(
-            requests=int(self.requests.total()),
-            errors=int(self.requests.total(lambda labels: labels[1].startswith("5"))),
-            received_bytes=int(self.received_bytes.total()),
-            sent_bytes=int(self.sent_bytes.total()),
-            latencies=self.seconds.bucket_totals(),
-        )
-        increase = total - self._taken
-        self._taken = total
-        return increase

@@ -30,6 +30,7 @@ from sos.cluster.bootstrap.identity import (
 from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.node_tls import key_file
 from sos.cluster.time.stop_record import STOP_RECORD_NAME
+from sos.cluster.usage import layout as usage_layout
 from sos.config import addresses_file
 from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME, STORE_NAME, given_path
 from sos.config.https_files import HttpsFiles
@@ -54,7 +55,13 @@ _NOT_DATA: Final = (
     RESTORING_NAME,
     f"{RECORD_NAME}.tmp",
 )
-_RUNNING_STATE: Final = (addresses_file.FILE_NAME, key_file.FILE_NAME, BOOTS_NAME, STOP_RECORD_NAME)
+_RUNNING_STATE: Final = (
+    addresses_file.FILE_NAME,
+    key_file.FILE_NAME,
+    BOOTS_NAME,
+    STOP_RECORD_NAME,
+    usage_layout.FILE_NAME,
+)
 _RUNNING_STATE_BYTES_MAX: Final = 1 << 20
 _NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)
 _IO_ERRORS: Final = (*DISK_FAULT_ERRNOS, errno.ENOTCONN)
@@ -210,7 +217,8 @@ def _is_running_state(entry: Path) -> bool:
         return False
     with entry.open("rb") as file:
         content = file.read(_RUNNING_STATE_BYTES_MAX)
-    return not content or decode_document(content) is not None
+    is_usage = content.startswith(usage_layout.MAGIC)
+    return not content or is_usage or decode_document(content) is not None
 
 
 def _read_identity(path: str) -> tuple[str, Phase]:

@@ -157,7 +157,7 @@ def test_files_that_a_node_writes_to_its_emptied_drive_do_not_stop_the_rebuild(t
         until((drive / "node-tls").exists, "the node's TLS state", WAIT_S)
     lost = drive.rename(tmp_path / "lost")
     drive.mkdir()
-    for name in ("node-tls", "peers", "addresses"):
+    for name in ("node-tls", "peers", "addresses", "usage_records"):
         shutil.copy(lost / name, drive)
     (drive / "peers.tmp").touch()
     with machine.running():

@@ -12,6 +12,7 @@ from sos.base.errors import EXIT_DISK
 from tests.support.cluster.disks import QUIET_S, assert_writes_end
 from tests.support.cluster.drives import WAIT_S, Machine, check, wait_for_replication, write
 from tests.support.cluster.objects import until
+from tests.support.cluster.usage import console_of, usage
 from tests.support.faults.capabilities import needs, run_in_jail
 from tests.support.faults.drives import Condition, drive_supply
 
@@ -24,7 +25,16 @@ def test_idle_node_writes_neither_to_its_directory_nor_to_its_blob_disk(tmp_path
     with machine.running("serve", data, "--blob-dir", disk):
         machine.wait_ready(1)
         write(machine)
-        assert_writes_end(machine.drives)
+        console = console_of(machine)
+
+        def monitor():
+            assert console.api("GET", "cluster").status == 200
+            assert usage(console)["missing"] == []
+            urlopen(f"http://127.0.0.1:{machine.s3_port + 1}/metrics").close()
+            urlopen(f"http://127.0.0.1:{machine.s3_port}/_sos/readyz").close()
+
+        assert_writes_end(machine.drives, meanwhile=monitor)
+        assert (data / "usage_records").exists()
         check(machine)
         assert machine.client().head_object(Bucket="photos", Key="new")["ContentLength"]
 
@@ -122,8 +132,13 @@ def assert_disks_sleep_while_monitored(machine, drives):
         for path in ("_sos/readyz", "minio/health/cluster"):
             urlopen(f"http://127.0.0.1:{machine.s3_port}/{path}").close()
         assert machine.sos("doctor").stdout
+        assert console.api("GET", "cluster").status == 200
+        assert usage(console, "year")["totals"]["requests"]
+        machine.client().list_buckets()  # The page cache answers this request.
         return re.findall(r"last checked .*\S", machine.sos("status").stdout)
 
+    console = console_of(machine)
+    until(lambda: usage(console)["totals"]["requests"], "the writes are recorded", WAIT_S)
     until(lambda: len(monitor()) == len(drives), "a check of each disk", WAIT_S)
     for _ in range(5):
         before = request_counts(), monitor()

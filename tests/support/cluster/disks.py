@@ -95,9 +95,10 @@ def change_times(directories):
     return times
 
 
-def assert_writes_end(directories):
+def assert_writes_end(directories, meanwhile=lambda: None):
     for _ in range(5):
         before = change_times(directories)
+        meanwhile()
         time.sleep(QUIET_S)
         if not (written := dict(before.items() ^ change_times(directories).items())):
             break

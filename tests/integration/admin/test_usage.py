@@ -1,0 +1,171 @@
+"""The usage records of real stores, as the console and the admin API show them."""
+
+import os
+import signal
+import time
+
+import pytest
+
+from sos.base.reporting.traffic import Traffic
+from sos.cluster.usage.layout import DAY_S, FILE_BYTES, FILE_NAME
+from sos.cluster.usage.steps import Space, Step
+from tests.support.cluster.drives import WAIT_S, Machine
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import until
+from tests.support.cluster.operator import s3_client
+from tests.support.cluster.usage import console_of, past_records, usage
+from tests.support.console_client import ConsoleClient
+
+BODY = bytes(30_000)
+
+
+def upload(s3, count):
+    for number in range(count):
+        s3.put_object(Bucket="photos", Key=str(number), Body=BODY)
+
+
+def wait_for_uploads(console, count):
+    """Wait until the report has exactly ``count`` uploads, and return it."""
+
+    def complete_report():
+        report = usage(console)
+        return report if report["totals"]["received_bytes"] == count * len(BODY) else None
+
+    return until(complete_report, f"{count} uploads in the report", WAIT_S)
+
+
+def last_known(column):
+    return next((value for value in reversed(column) if value is not None), None)
+
+
+def test_report_covers_all_members_and_names_one_that_is_down(tmp_path):
+    with Cluster(tmp_path, count=3) as cluster:
+        cluster.start()
+        first, _, last = cluster.nodes
+        console = ConsoleClient(first).sign_in()
+        s3_client(first).create_bucket(Bucket="photos")
+        for count, node in enumerate(cluster.nodes, 1):
+            upload(s3_client(node), count)
+        report = wait_for_uploads(console, 6)
+        assert (report["totals"]["requests"], report["missing"]) == (7, [])
+        assert 0 < report["totals"]["p50_ms"] <= report["totals"]["p99_ms"]
+        until(
+            lambda: last_known(usage(console)["raw_bytes"]) == first.status()["raw_bytes"],
+            "the capacity of the status",
+            WAIT_S,
+        )
+
+        upload(s3_client(last), 1)
+        assert cluster.stop_node(last) == 0
+        report = wait_for_uploads(console, 3)
+        assert report["missing"] == [{"name": "n3", "reason": "unreachable"}]
+        cluster.start_node(last)
+        assert wait_for_uploads(console, 7)["missing"] == []
+
+
+@pytest.mark.parametrize("flags", [["--single-process", "true"], ["--gateways", "2"]], ids=str)
+def test_clean_stop_keeps_the_last_requests_and_the_past(tmp_path, flags):
+    machine = Machine(tmp_path, 1)
+    del machine.variables["SOS_GATEWAYS"]
+    [data] = machine.drives
+    with machine.running("serve", data, *flags):
+        machine.wait_ready(1)
+        machine.client().create_bucket(Bucket="photos")
+        for _ in range(4):  # Each connection may reach another gateway.
+            upload(machine.client(), 1)
+        assert machine.client().get_object(Bucket="photos", Key="0")["Body"].read() == BODY
+    assert machine.sos("verify", data).returncode == 0
+    past_s = int(time.time()) - 100 * DAY_S
+    with past_records(data) as records:
+        records.add(past_s, Step(1000, Traffic(requests=9), Space(1, 2, 3)))
+    with machine.running("serve", data, *flags):
+        machine.wait_ready(1)
+        console = console_of(machine)
+        totals = wait_for_uploads(console, 4)["totals"]
+        assert (totals["requests"], totals["sent_bytes"]) == (6, len(BODY))
+        year = usage(console, "year")
+        day = (past_s - year["start_s"]) // DAY_S
+        assert year["requests_per_s"][day - 1 : day + 2] == [None, 9, None]
+    assert (data / FILE_NAME).stat().st_size == FILE_BYTES
+
+
+def test_restarted_gateway_neither_repeats_nor_hides_requests(tmp_path):
+    with Cluster(tmp_path, count=1, environment={"SOS_GATEWAYS": "1"}) as cluster:
+        cluster.start()
+        [node] = cluster.nodes
+        console = ConsoleClient(node).sign_in()
+        s3_client(node).create_bucket(Bucket="photos")
+        upload(s3_client(node), 3)
+        wait_for_uploads(console, 3)
+        [gateway] = [pid for name, pid in node.children().items() if "gateway" in name]
+        os.kill(gateway, signal.SIGKILL)
+        until(lambda: node.log_path.read_text().count("gateway.ready") == 2, "a restart", WAIT_S)
+        upload(s3_client(node), 2)
+        assert wait_for_uploads(console, 5)["totals"]["requests"] == 6
+
+
+def test_drives_multiply_neither_traffic_nor_space(tmp_path):
+    machine = Machine(tmp_path, 3)
+    with machine.running():
+        machine.wait_ready(3)
+        console = console_of(machine)
+        machine.client(attempts=10).create_bucket(Bucket="photos")
+        for _ in range(6):
+            upload(machine.client(), 1)
+        assert wait_for_uploads(console, 6)["missing"] == []
+
+        def agrees_with_status():
+            report = usage(console)
+            status = machine.status()
+            free_bytes = pytest.approx(status["usable_bytes"], rel=0.05)
+            is_same_size = last_known(report["raw_bytes"]) == status["raw_bytes"]
+            return is_same_size and last_known(report["usable_bytes"]) == free_bytes
+
+        until(agrees_with_status, "the space of the status", WAIT_S)
+
+
+@pytest.mark.parametrize("make", [os.mkdir, os.mkfifo], ids=["unreadable", "hanging"])
+def test_unusable_file_affects_neither_start_nor_serving_nor_stop(tmp_path, make):
+    machine = Machine(tmp_path, 1)
+    [data] = machine.drives
+    with machine.running():
+        machine.wait_ready(1)
+    (data / FILE_NAME).unlink()
+    make(data / FILE_NAME)
+    with machine.running():
+        machine.wait_ready(1)
+        machine.client().create_bucket(Bucket="photos")
+        upload(machine.client(), 1)
+        console = console_of(machine)
+        if make is os.mkdir:
+            wait_for_uploads(console, 1)
+            machine.wait_for("core.usage.unsaved")
+        else:
+            assert [row["reason"] for row in usage(console)["missing"]] == ["no_answer"]
+    assert '"core.stopped"' in machine.log.read_text()
+
+
+def test_totals_need_the_right_to_see_the_cluster_and_a_known_range(tmp_path):
+    with Cluster(tmp_path, count=1) as cluster:
+        cluster.start()
+        [node] = cluster.nodes
+        root = ConsoleClient(node).sign_in()
+
+        def user_with(name, action):
+            return root.new_user(name, {"Effect": "Allow", "Action": action, "Resource": "*"})
+
+        for key, status in (
+            (root.new_key(read_only=True), 200),
+            (user_with("watcher", "admin:ServerInfo"), 200),
+            (user_with("keeper", "sos:AdminBuckets"), 200),
+            (user_with("writer", "s3:*"), 403),
+        ):
+            user = ConsoleClient(node).sign_in(**key)
+            assert user.api("GET", "cluster").status == status
+            assert user.api("GET", "usage").status == status
+            assert user.admin("GET", "/usage").status == status
+        assert ConsoleClient(node).api("GET", "usage").status == 401
+        assert node.admin("/usage")[0] == 403
+        assert len(root.admin("GET", "/usage", {"range": "month"}).json["p99_ms"]) == 720
+        assert root.admin("GET", "/usage", {"range": "week"}).status == 400
+        assert root.api("GET", "usage?range=week").status == 400
