@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from sos.base.values import value
+from typing import Final, NamedTuple
 
 CA_CHARS_MAX: Final = 16_384
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
 RENEWAL_S_MAX: Final = 300  # Renewals distinguish an idle mirror from one that no longer exists.
 
 
-@value()
-class Mismatch:
+class Mismatch(NamedTuple):
     """``original`` and ``copy`` are digests of each side's ``Facts``, or empty if absent."""
 
     key: str
@@ -21,8 +18,7 @@ class Mismatch:
     copy: bytes
 
 
-@value()
-class Comparison:
+class Comparison(NamedTuple):
     """What the target reports to `sos mirror verify` about some keys."""
 
     equal: int

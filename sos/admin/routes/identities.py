@@ -8,6 +8,8 @@ from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
 from sos.admin.signing import unseal_secret
 from sos.catalog.schema.security.identities import IdentityKind
+from sos.s3.access.policy.ineffective import ineffective_denies
+from sos.s3.access.policy.model import PolicyKind
 
 
 @ROUTES.serves(ops.RUN_ACTIONS)
@@ -25,9 +27,13 @@ async def run_actions(call: Call, body: ops.Actions) -> Response:
         )
         for requested in body.actions
     ]
-    return await identities.run(
+    response = await identities.run(
         body.account, steps, call.caller, client=call.client, notices=call.notices
     )
+    for requested in body.actions if response.status == 200 else ():
+        if isinstance(policy := requested.arguments.get("PolicyDocument"), str):
+            call.notices.extend(ineffective_denies(policy, PolicyKind.IDENTITY))
+    return response
 
 
 @ROUTES.serves(ops.MANAGE_OWN_KEYS)

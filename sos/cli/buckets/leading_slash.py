@@ -15,7 +15,6 @@ from sos.cli.buckets.snapshot_api import SnapshotApi
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.options import warn
 from sos.cli.verbs import Verbs
-from sos.s3.errors import NoSuchLeadingSlashConfiguration
 from sos.shared.leading_slash import DROP, ROOT, SELECTOR, render_leading_slash
 from sos.tools.transfer.s3_replies import S3Refused
 
@@ -79,7 +78,7 @@ def _is_enabled(api: SnapshotApi) -> bool:
     try:
         api.setting("GET", SELECTOR).xml(ROOT)
     except S3Refused as error:
-        if error.code != NoSuchLeadingSlashConfiguration.code:
+        if error.code != "NoSuchLeadingSlashConfiguration":
             raise
         return False
     return True

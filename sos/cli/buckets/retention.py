@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from sos.admin.bucket_text import describe_actions, describe_scope
-from sos.catalog.schema.buckets.lifecycle import Rules
+from sos.cli.buckets.lifecycle_reply import rules_in
 from sos.cli.buckets.snapshot import Output, on_bucket, one_prefix_option
 from sos.cli.buckets.snapshot_api import SnapshotApi, admin_command_line
 from sos.cli.confirmation import confirm, yes_option
@@ -18,7 +18,6 @@ from sos.cli.quantities import DAYS
 from sos.cli.repetition import one_value_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
-from sos.s3.documents.lifecycle import parse_lifecycle
 from sos.shared.lifecycle_document import PAUSED_HEADER, render_lifecycle
 from sos.shared.lifecycle_rule import LifecycleRule
 from sos.shared.xml_text import document, element
@@ -159,13 +158,12 @@ def _read_lifecycle(api: SnapshotApi) -> tuple[dict[str, LifecycleRule], str | N
         if error.code != "NoSuchLifecycleConfiguration":
             raise
         return {}, None
-    rules = parse_lifecycle(reply.body, minio_compat=True)
-    return {rule.name: rule for rule in rules}, reply.headers.get(PAUSED_HEADER)
+    return rules_in(reply), reply.headers.get(PAUSED_HEADER)
 
 
 def _write_rules(api: SnapshotApi, rules: dict[str, LifecycleRule]) -> None:
     if rules:
-        api.setting("PUT", "lifecycle", render_lifecycle(Rules(rules.values())))
+        api.setting("PUT", "lifecycle", render_lifecycle(rules.values()))
     else:
         api.setting("DELETE", "lifecycle")
 

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
 from rich.console import Console
 
 from sos.admin.messages import JsonObject
+from sos.base.packing import PackingError
+from sos.base.wire import decoder
 from sos.cli.credentials import root_secret
 from sos.cli.mirror.client import MirrorClient, describe
 from sos.cli.progress import LiveLine
 from sos.cli.tool_runner import run_tool
-from sos.service.ingest.messages import decode
 from sos.shared.mirrors import Comparison, Mismatch
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkRefused
 
 _RECHECKS: Final = 3
 _SUSPECTS_MAX: Final = 500  # In one recheck.
 _LISTED_MAX: Final = 100
+_decode_comparison: Final[Callable[[bytes], Comparison]] = decoder(Comparison, PackingError)
 
 
 @dataclass
@@ -120,7 +123,8 @@ class _Verification:
 
         async def attempt(bulk: BulkClient) -> Comparison:
             try:
-                return decode(Comparison, *await bulk.request_once("mirror.compare", arguments))
+                [reply] = await bulk.request_once("mirror.compare", arguments)
+                return _decode_comparison(reply)
             except BulkRefused as error:
                 if self._has_begun:  # A short outage of either side must not end a long run.
                     raise BulkInterrupted(str(error)) from error

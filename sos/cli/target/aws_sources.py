@@ -19,6 +19,7 @@ from yarl import URL
 
 from sos.base.errors import StartRefused
 from sos.base.packing import PackingError
+from sos.base.wire import Extensible, decoder
 from sos.cli.target.sources import (
     Cluster,
     Finding,
@@ -27,8 +28,6 @@ from sos.cli.target.sources import (
     get_anonymously,
     unverifying_context,
 )
-from sos.service.ingest.messages import decode
-from sos.service.mirror.messages import Buckets
 from sos.shared.cluster_names import name_in_host_id
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, has_key_variables
@@ -40,6 +39,13 @@ _BARE_ADDRESS: Final = re.compile(r"[\w.:\[\]-]+(/[^/\s]+)*/?")
 _HOST_ID: Final = re.compile("<HostId>([^<]*)")
 _S3_DOCUMENT: Final = re.compile(rb"<Error[\s>].*<Code>|<ListAllMyBucketsResult", re.DOTALL)
 _ONE_ATTEMPT: Final = RetryPolicy(attempts=1, first_contact_attempts=1)
+
+
+class _MirrorSource(Extensible, frozen=True):
+    """The first fields of the reply to ``?sos-mirror``."""
+
+    cluster: str
+    buckets: tuple[str, ...]
 
 
 def s3_source(named: NamedEndpoint, profile: Profile, settings: Callable[[], S3Settings]) -> Source:
@@ -132,7 +138,10 @@ def name_at(settings: S3Settings, retry: RetryPolicy) -> str | None:
     async def ask() -> str:
         async with S3Client(settings, retry) as client:
             reply = await client.request("GET", query=[(_NAME_QUERY, "")])
-        return name_in_host_id(reply.headers) or decode(Buckets, reply.body).cluster
+        return (
+            name_in_host_id(reply.headers)
+            or decoder(_MirrorSource, PackingError)(reply.body).cluster
+        )
 
     try:
         return asyncio.run(ask())
