@@ -27,7 +27,7 @@ from sos.admin.routing import Route
 from sos.base.features import LIMITS_BELOW
 from sos.cli.commands import _TASKS, sos
 from sos.cli.minio import other_flags
-from sos.cli.options import NodeCommand
+from sos.cli.node_options import NodeCommand
 from sos.config.model import SETTINGS
 from sos.config.rendering import literal_default
 from sos.config.settings import Setting

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from functools import partial
 from importlib import import_module
 from typing import Final, NamedTuple
 
@@ -14,11 +13,7 @@ from sos import __version__
 from sos.base.errors import ConfigProblems, CredentialMissing, SosError, StartRefused
 from sos.base.reporting.priorities import write_error
 from sos.cli.completion.scripts import SCRIPTS
-from sos.cli.options import NodeCommand, given_flags, node_options
 from sos.cli.verbs import Verbs
-from sos.config.drive_paths import expand_paths
-from sos.config.model import Config
-from sos.config.rendering import describe
 from sos.host.imports import preload
 from sos.host.terminal import use_utf8_output
 
@@ -51,6 +46,7 @@ _LAZY: Final = {
     "completion": _Lazy(
         "usage", "completion", "Print the script that completes commands and names in a shell."
     ),
+    "config": _Lazy("serve", "config", "Inspect a node's configuration."),
     "demo": _Lazy("trials.demo", "demo", "Run a whole cluster on this machine until Ctrl-C."),
     "disk": _Lazy("operations.disk", "disk", "List, add, drain and remove the disks of a node."),
     "doctor": _Lazy("operations.doctor", "doctor", "Say what is wrong, and what to do about it."),
@@ -110,6 +106,9 @@ _LAZY: Final = {
         "Manage roles, which users and workloads assume for temporary credentials.",
     ),
     "scrub": _Lazy("operations.scrub", "scrub", "Show or start the verification of replicas."),
+    "serve": _Lazy(
+        "serve", "serve", "Run one node that keeps its data in DIR, which is the same as --data."
+    ),
     "session": _Lazy(
         "identity.role", "session", "End sessions, or rotate the seal of temporary credentials."
     ),
@@ -158,7 +157,7 @@ class _Commands(Verbs):
     """Imports a command's module on first use, so that `sos serve` and `sos --help` start fast."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted({*self.commands, *_LAZY})
+        return sorted(_LAZY)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in self.commands and (lazy := _LAZY.get(cmd_name)):
@@ -178,7 +177,7 @@ class _Commands(Verbs):
         return [*(CompletionItem(name, help=self._summary(name)) for name in names), *flags]
 
     def _summary(self, name: str) -> str:
-        return _LAZY[name].summary if name in _LAZY else self.commands[name].get_short_help_str()
+        return _LAZY[name].summary
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
@@ -189,54 +188,6 @@ def sos() -> None:
     Start with `sos serve DIR`. After `export SOS_DATA=DIR`, the other commands find that node and
     its keys.
     """
-
-
-@sos.command(cls=NodeCommand)
-@node_options
-def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
-    """Run one node that keeps its data in DIR, which is the same as --data.
-
-    Without flags, this is a single node with S3 on port 9000 and the web console on port 9400. Its
-    first start writes the root keys to DIR/root-keys, and generates them unless
-    SOS_ROOT_ACCESS_KEY and SOS_ROOT_SECRET_KEY are set.
-
-    With a DIR on each of three or more drives, the store survives the loss of any drive.
-
-    Each flag can also be set as an SOS_* variable or in the TOML file. `sos config check` prints
-    that file. A flag that takes true|false means true if it has no value.
-    """
-    load = partial(_load, config_file, flags)
-    preload(["sos.node.modes"])
-    from sos.node import modes
-
-    if len(paths := expand_paths(flags["directories"])) > 1:
-        raise SystemExit(modes.serve_drives(paths, load))
-    raise SystemExit(modes.serve(load(*paths)))
-
-
-@sos.group(cls=Verbs)
-def config() -> None:
-    """Inspect a node's configuration."""
-
-
-@config.command("check", cls=NodeCommand)
-@node_options
-def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
-    """Check the settings and print them as TOML, without secrets."""
-    load = partial(_load, config_file, flags)
-    if len(paths := expand_paths(flags["directories"])) > 1:
-        from sos.node.modes import check_drives
-
-        checked = check_drives(paths, load)
-    else:
-        checked = load(*paths)
-    click.echo(describe(checked))
-
-
-def _load(file: str | None, flags: dict[str, tuple[str, ...]], *directory: str) -> Config:
-    from sos.config.loader import load
-
-    return load(given_flags(flags | {"directories": directory}), file=file)
 
 
 def run() -> None:
@@ -283,6 +234,6 @@ def _describe_error(error: click.ClickException) -> str:
     if not isinstance(error, click.UsageError) or error.ctx is None:
         return text
     flag = error.option_name if isinstance(error, click.NoSuchOption) else ""
-    if flag in _MINIO_FLAGS and error.ctx.command is serve:
+    if flag in _MINIO_FLAGS and error.ctx.command.name == "serve":
         text = f"{flag} is MinIO's flag: give {_MINIO_FLAGS[flag]}, or run `sos minio server`"
     return f"{text} (see `{error.ctx.command_path} --help`)"

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import base64
 import os
 import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
 from sos.base.errors import ConfigProblems
-from sos.base.names.kms_key import DEFAULT_KMS_KEY
-from sos.base.text.text_input import decode_text, trim
+from sos.base.text.text_input import decode_text
 from sos.config.environment_file import doubtful_lines, parse_assignments
-from sos.config.loader import is_service_variable
-from sos.config.master_key import parse_named_keys, read_key_source
 from sos.config.minio_settings import parse_switch, protection_advice
 from sos.config.secret_files import read_secret_file
+from sos.config.service_variables import is_service_variable
 from sos.host.filesystem.user_files import read_file
 
 _SECRETS_DIRECTORY: Final = "/run/secrets"
@@ -188,39 +185,3 @@ def root_login(variables: Variables) -> tuple[str, str]:
         user or variables.default_secret("access_key", unless="SOS_ROOT_"),
         password or variables.default_secret("secret_key", unless="SOS_ROOT_"),
     )
-
-
-def kms_key(variables: Variables) -> str:
-    """Return the text of MINIO_KMS_SECRET_KEY. Raises: ConfigProblems."""
-    named = variables.secret("KMS_SECRET_KEY")
-    return named or variables.default_secret("kms_master_key", unless="SOS_MASTER_KEY")
-
-
-def decryption_keys(variables: Variables) -> str:
-    """Return the keys for MinIO's files, from its variable or from the command that replaces it.
-
-    The loader reports a command that fails.
-    """
-    named = kms_key(variables)
-    command = trim(variables.others.get("SOS_MASTER_KEY_COMMAND", ""))
-    if named or not command:
-        return named
-    keys = map(bytes.fromhex, read_key_source(command=command).keys)
-    return ",".join(f"{DEFAULT_KMS_KEY.name}:{base64.b64encode(key).decode()}" for key in keys)
-
-
-def master_keys(variables: Variables) -> str:
-    """Return MinIO's keys and then those of SOS_MASTER_KEY, because a rotation needs several."""
-    if not (text := kms_key(variables)):
-        return ""
-    try:
-        keys, _, variables.kms_key_names = parse_named_keys(text.split(","))
-    except ValueError as error:
-        variables.problems.append(f"MINIO_KMS_SECRET_KEY: {error}")
-        return ""
-    if not variables.kms_key_names:
-        variables.drop(
-            "MINIO_KMS_SECRET_KEY: the name is ignored, because it is empty or not printable"
-            f" ASCII; the KMS key is called {DEFAULT_KMS_KEY.name}"
-        )
-    return ",".join([*keys, variables.others.get("SOS_MASTER_KEY", "")])

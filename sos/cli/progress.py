@@ -8,21 +8,18 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from rich.console import Console
-from rich.markup import escape
-from rich.status import Status
 
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace, send_request
 from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
 from sos.base.names.node_id import name_of
+from sos.cli.live_display import LiveLine
 from sos.net.address import Address
 from sos.tools.transfer.meter import Meter
 
 READY: Final = "ready"
 _POLL_S: Final = 0.05
 _ANSWER_S_MAX: Final = 5.0  # /status runs a read barrier, which may wait for a leader.
-_REPEAT_S: Final = 2.0  # Print a plain line at least this often, so the command does not seem hung.
-_CHANGE_S: Final = 0.5  # Print a changed state at most this often.
 _REFRESH_S: Final = 0.02
 _TRANSFER_REFRESH_S: Final = 0.25
 _TRANSFER_LOG_S: Final = 5.0  # A transfer can take hours, and its output often goes to a log.
@@ -63,37 +60,6 @@ class StartupProgress:
                 time.sleep(_REFRESH_S)
 
 
-class LiveLine:
-    """Shows the elapsed time and a state: in place on a terminal, else as a line per change."""
-
-    def __init__(self, console: Console) -> None:
-        self._console = console
-        self._started = self._shown_at = time.monotonic()
-        self._shown = ""
-        self._status: Status | None = console.status("") if console.is_terminal else None
-
-    def __enter__(self) -> LiveLine:
-        if self._status is not None:
-            self._status.start()
-            keep_cursor(self._console)
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._status is not None:
-            self._status.stop()
-
-    def show(self, text: str) -> None:
-        """Set the current state to ``text``."""
-        now = time.monotonic()
-        elapsed = now - self._started
-        if self._status is not None:
-            self._status.update(f"{elapsed:.0f} s: {escape(text)}")
-        elif now - self._shown_at > (_CHANGE_S if text != self._shown else _REPEAT_S):
-            self._console.print(f"  {elapsed:.1f} s: {text}", markup=False, soft_wrap=True)
-            self._shown = text
-            self._shown_at = now
-
-
 class TransferProgress:
     """Shows a ``Meter`` on stderr, from a thread: ``with TransferProgress() as meter``."""
 
@@ -116,11 +82,6 @@ class TransferProgress:
         with LiveLine(console) as line:
             while not self._done.wait(interval_s):
                 line.show(self._meter.describe())
-
-
-def keep_cursor(console: Console) -> None:
-    """Show the cursor. A live display would leave it hidden after SIGTERM, SIGHUP or Ctrl-Z."""
-    console.show_cursor(True)
 
 
 def _waits(states: Mapping[str, str]) -> str:

@@ -18,17 +18,15 @@ from typing import Any, Final
 
 from sos.base.errors import StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
-from sos.base.text.text_input import trim
 from sos.base.text.units import format_bytes
 from sos.config.admin_token import read_token
 from sos.config.blob_dirs import check_blob_dirs
-from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN, key_from_file
+from sos.config.cluster_key import CLUSTER_KEY_CHARS_MIN
 from sos.config.data_path import check_data_path
 from sos.config.https_files import HttpsFiles
 from sos.config.key_command import COMMAND_FLAG
 from sos.config.master_key import read_key_source
 from sos.config.model import (
-    ADMIN_DEFAULT,
     SETTINGS,
     AdminConfig,
     Config,
@@ -42,12 +40,11 @@ from sos.config.model import (
 from sos.config.parsers import NAME_PATTERN, Seed
 from sos.config.region_file import recorded_region
 from sos.config.rendering import toml_value
-from sos.config.secret_files import read_secret_file
-from sos.host.filesystem.user_files import read_file
+from sos.config.secret_files import read_cluster_key, read_secret_file
 from sos.host.memory.memory_budget import gateways_for, memory_bytes
 from sos.host.platform import can_supervise, needs_linux, needs_supervisor
 from sos.host.storage.atomic_file import decode_document
-from sos.net.address import ANY_HOSTS, Address, is_loopback
+from sos.net.address import ADMIN_DEFAULT, ANY_HOSTS, Address, is_loopback
 
 NODE_PORT_DEFAULT: Final = 9300
 # A comma ends the credential of a signature, and the catalog's own ids start with "!".
@@ -466,20 +463,6 @@ def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:
     elif "master_key" in draft.given["secrets"]:
         draft.warnings.append("SOS_MASTER_KEY is empty, so this node has no master key")
     return replace(given, master_key="", master_key_file="", master_key_command="")
-
-
-def read_cluster_key(path: str) -> str:
-    """The key in a cluster key file. Compare keys through ``sos.config.cluster_key.plain_key``.
-
-    Raises: ValueError that names the cause.
-    """
-    try:
-        key = key_from_file(read_file(path))
-    except ValueError as error:
-        raise ValueError(f"cannot be read: {error}") from error
-    if not trim(key):
-        raise ValueError("the file is empty")
-    return key
 
 
 def _assemble_test(draft: Draft) -> TestConfig:

@@ -20,6 +20,7 @@ from sos.config.assembly import Draft, build_config
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.model import SETTINGS, Config
 from sos.config.parsers import COMMAND
+from sos.config.service_variables import is_service_variable
 from sos.config.settings import Setting
 from sos.host.cpu.cpu_count import usable_cpus
 from sos.host.filesystem.user_files import read_file, resolve_path
@@ -48,13 +49,6 @@ _MINIO_CREDENTIAL: Final = re.compile(
 )
 # Variables of the test harness, and those that Kubernetes sets for a Service named "sos".
 _FOREIGN_ENV: Final = ("SOS_SIM_", "SOS_TEST_", "SOS_SERVICE_", "SOS_PORT")
-# Kubernetes sets these for every Service in the namespace, here for one named sos-s3:
-# SOS_S3_SERVICE_HOST, SOS_S3_SERVICE_PORT[_NAME], SOS_S3_PORT_9000_TCP[_ADDR] and
-# SOS_S3_PORT=tcp://...
-_SERVICE_VARIABLE: Final = re.compile(
-    r"\w+_(SERVICE_(HOST|PORT(_\w+)?)=|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?="
-    r"|PORT=(tcp|udp|sctp)://)"
-)
 # Word processors and web pages put these in place of quotation marks and spaces.
 _TYPOGRAPHIC: Final = re.compile("[\u2018\u2019\u201c\u201d\u201e\u00a0\u200b\ufeff]")
 
@@ -102,11 +96,6 @@ def load_draft(
     _read_environment(environment, draft)
     _read_flags(flags, draft)
     return build_config(draft, cores=cores or usable_cpus()), draft
-
-
-def is_service_variable(name: str, text: str) -> bool:
-    """Whether Kubernetes has set this variable to describe a Service."""
-    return _SERVICE_VARIABLE.match(f"{name}={text}") is not None
 
 
 def _read_environment(environment: Mapping[str, str], draft: Draft) -> None:

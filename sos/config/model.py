@@ -21,12 +21,11 @@ from sos.base.values import value
 from sos.config import parsers
 from sos.config.parsers import Seed, one_of
 from sos.config.settings import Option, declared_settings
-from sos.net.address import Address
+from sos.net.address import ADMIN_DEFAULT, Address
 
 DOMAIN_FLAG: Final = "--s3-domain"
 _REPORTED_CHARS_MAX: Final = 200
 _S3_DEFAULT: Final = Address(host="127.0.0.1", port=9000)
-ADMIN_DEFAULT: Final = Address(host="127.0.0.1", port=9400)
 
 
 @value()

@@ -9,7 +9,6 @@ import ipaddress
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from fractions import Fraction
 from typing import Final
 
 from sos.base.limits import JOURNAL_KEPT_BYTES_MAX, JOURNAL_SEGMENT_BYTES, MIB
@@ -250,7 +249,9 @@ def _parse_size(text: str) -> int:
     if "." in number.removesuffix(".0") and not prefix:  # TOML reads 1e9 as a float.
         raise ValueError("expected a whole number of bytes, without separators")
     power = "KMGT".index(prefix) + 1 if prefix else 0
-    size = int(Fraction(number) * (1024 if match["binary"] else 1000) ** power)
+    whole, _, decimals = number.partition(".")
+    unit: int = (1024 if match["binary"] else 1000) ** power
+    size: int = int(whole + decimals) * unit // 10 ** len(decimals)
     if size == 0:
         raise ValueError("expected a number of bytes above zero")
     return size

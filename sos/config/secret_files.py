@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 
-from sos.base.text.text_input import decode_text
+from sos.base.text.text_input import decode_text, trim
+from sos.config.cluster_key import key_from_file
 from sos.host.filesystem.user_files import read_file
 
 
@@ -30,3 +31,17 @@ def secret_variable(name: str) -> str:
         return read_secret_file(os.path.expanduser(path))
     except ValueError as error:
         raise ValueError(f"{name}_FILE {path}: {error}") from error
+
+
+def read_cluster_key(path: str) -> str:
+    """The key in a cluster key file. Compare keys through ``sos.config.cluster_key.plain_key``.
+
+    Raises: ValueError that names the cause.
+    """
+    try:
+        key = key_from_file(read_file(path))
+    except ValueError as error:
+        raise ValueError(f"cannot be read: {error}") from error
+    if not trim(key):
+        raise ValueError("the file is empty")
+    return key

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import io
 import os
 import select
@@ -10,6 +9,7 @@ import sys
 from typing import Final, TextIO
 
 if sys.platform == "win32":
+    import ctypes
     import msvcrt
 
 _ENABLE_VIRTUAL_TERMINAL_PROCESSING: Final = 4

@@ -85,3 +85,6 @@ def parse_http_listener(text: str) -> Address:
     if scheme == "https":
         raise ValueError("expected HOST:PORT or http://HOST:PORT; --s3-tls-cert turns on HTTPS")
     return parse_listener(rest)
+
+
+ADMIN_DEFAULT: Final = Address(host="127.0.0.1", port=9400)  # of a node's admin port

@@ -36,6 +36,7 @@ assert sys.platform == "linux"
 
 _PRELOADED: Final = (
     "sos.cli.commands",
+    "sos.cli.serve",
     "sos.config.loader",
     "sos.node.supervisor",
     "sos.node.single_process",  # It imports the core, the gateway and the admin server.

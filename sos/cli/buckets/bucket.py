@@ -6,7 +6,6 @@ import json
 
 import click
 from msgspec.structs import replace
-from rich.console import Console
 
 from sos.admin.bucket_text import describe_erasure, describe_exposure, describe_feed, describe_quota
 from sos.admin.client import decode, for_terminal
@@ -48,8 +47,8 @@ from sos.cli.buckets.snapshot import fork, history
 from sos.cli.buckets.website import website
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option
+from sos.cli.live_display import LiveLine
 from sos.cli.options import TRIMMED, CommandFailed, Function, fail
-from sos.cli.progress import LiveLine
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, list_all, print_reply
@@ -194,7 +193,7 @@ def delete(admin: Address, data: str | None, as_json: bool, force: bool, name: s
     body = Deletion(name, force)
     progress: DeletionProgress | None = None
     try:
-        with LiveLine(Console(stderr=True)) as line:
+        with LiveLine() as line:
             while progress is None or progress.state != "deleted":
                 answer = ask(admin, data, DELETE_BUCKET, body)
                 progress = answer.reply
@@ -343,7 +342,7 @@ def erasure(
     """
     if setting is not None:
         body = BucketErasure(name, enabled=setting == "enable")
-        with LiveLine(Console(stderr=True)) as line:
+        with LiveLine() as line:
             while ask(admin, data, SET_BUCKET_ERASURE, body).reply.state != "done":
                 body = replace(body, resume=True)
                 line.show("applying the setting to the existing blobs")

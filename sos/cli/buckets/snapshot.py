@@ -10,7 +10,6 @@ from operator import itemgetter
 from typing import NamedTuple
 
 import click
-from rich.console import Console
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
@@ -22,8 +21,8 @@ from sos.cli.buckets import losses
 from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, NEW_BUCKET, NEW_SNAPSHOT, SNAPSHOT
 from sos.cli.buckets.snapshot_api import SnapshotApi, command_line, connect, describe_task
 from sos.cli.confirmation import confirm, yes_option
+from sos.cli.live_display import LiveLine
 from sos.cli.options import fail, warn
-from sos.cli.progress import LiveLine
 from sos.cli.protection import report_differences, strict_option
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
 from sos.cli.repetition import OneValueOption, one_value_option
@@ -344,7 +343,7 @@ def _changes(
     api: SnapshotApi, old: str, new: str | None, prefix: str | None
 ) -> Iterator[JsonObject]:
     count = 0
-    with LiveLine(Console(stderr=True)) as line:
+    with LiveLine() as line:
         for page in api.pages("diff", {"from": old, "to": new, "prefix": prefix}):
             yield from page["changes"]
             count += len(page["changes"])

@@ -11,14 +11,13 @@ from contextlib import contextmanager
 from typing import Final
 
 import click
-from rich.console import Console
 
 from sos.admin.client import for_terminal
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError
 from sos.base.timing.backoff import Backoff
+from sos.cli.live_display import LiveLine
 from sos.cli.options import fail
-from sos.cli.progress import LiveLine
 from sos.cli.target.profile import profile_flag
 from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import RETRY
@@ -106,7 +105,7 @@ class SnapshotApi:
     def wait_for(self, task: JsonObject) -> JsonObject:
         """Show a task's progress, and return its final state."""
         backoff = Backoff(_FIRST_POLL_S, _POLL_S_MAX)
-        with LiveLine(Console(stderr=True)) as line:
+        with LiveLine() as line:
             while task["state"] not in ("done", "refused"):
                 line.show(describe_task(task))
                 time.sleep(backoff.next_pause_s())

@@ -16,7 +16,7 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.operations.identities import RUN_ACTIONS, Actions, NamedAction
 from sos.cli.credentials import data_option
-from sos.cli.options import TRIMMED, fail, warn
+from sos.cli.options import TRIMMED, fail
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.text import read_text
@@ -117,7 +117,7 @@ prefix_option = click.option("--prefix", type=TRIMMED, help="Show only names tha
 
 
 def read_policy(path: str) -> str:
-    """Return the text of a policy file, and warn of each Deny that can never match.
+    """Return the text of a policy file.
 
     A file that is too large or is not JSON ends the command. The node checks the rest.
     """
@@ -128,11 +128,6 @@ def read_policy(path: str) -> str:
         fail(f"the policy file {path} is not valid JSON: {error}", 2)
     if len(json.dumps(text)) > _DOCUMENT_BYTES_MAX:
         fail(f"the policy file {path} is too large: split it into several policies", 2)
-    # Only the commands that read a policy pay for loading the parser.
-    from sos.s3.access.policy import ineffective, model
-
-    for mistake in ineffective.ineffective_denies(text, model.PolicyKind.IDENTITY):
-        warn(mistake)
     return text
 
 

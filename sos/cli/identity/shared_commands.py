@@ -65,7 +65,7 @@ class Kind:
     ) -> list[JsonObject]:
         """Return the actions that carry out ``policy_options`` and ``access_options``.
 
-        This reads ``file`` with ``read_policy``, which may warn or end the command.
+        This reads ``file`` with ``read_policy``, which may end the command.
         """
         actions = [self.action("Attach{}Policy", name, PolicyArn=policy) for policy in policies]
         if file is not None:

@@ -9,8 +9,7 @@ from functools import cache
 from typing import Final
 
 from sos.config.assembly import NODE_PORT_DEFAULT
-from sos.config.model import ADMIN_DEFAULT
-from sos.net.address import ANY_HOSTS
+from sos.net.address import ADMIN_DEFAULT, ANY_HOSTS
 
 _PORTS_PER_NODE: Final = 3
 

@@ -14,7 +14,8 @@ from sos.base.values import value
 from sos.cli.minio import certificates, resources
 from sos.cli.minio.addresses import listen_address, moved_defaults
 from sos.cli.minio.event_targets import declared_targets
-from sos.cli.minio_variables import Variables, master_keys, root_login
+from sos.cli.minio.kms_keys import master_keys
+from sos.cli.minio_variables import Variables, root_login
 from sos.config import parsers
 from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load_draft

@@ -14,7 +14,8 @@ from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import trim
 from sos.cli.minio import other_flags
 from sos.cli.minio.host_urls import S3_PORT_DEFAULT, drives_by_host
-from sos.cli.minio_variables import Variables, decryption_keys, root_login
+from sos.cli.minio.kms_keys import decryption_keys
+from sos.cli.minio_variables import Variables, root_login
 from sos.config.drive_paths import expand_paths
 from sos.host.shell import split_words
 from sos.tools.movers.conversion.request import Request

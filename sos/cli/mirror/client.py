@@ -10,8 +10,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
-from rich.console import Console
-
 from sos.admin.client import AdminUnavailable, AdminUnreachable, decode
 from sos.admin.operations.declaration import Body, Operation
 from sos.admin.operations.mirrors import (
@@ -28,8 +26,8 @@ from sos.admin.operations.mirrors import (
 )
 from sos.base.text.durations import approximate_duration
 from sos.base.timing.backoff import Backoff
+from sos.cli.live_display import LiveLine
 from sos.cli.options import fail
-from sos.cli.progress import LiveLine
 from sos.cli.replies import ask, checked
 from sos.net.address import Address
 from sos.shared.differences import (
@@ -100,7 +98,7 @@ class MirrorClient:
         synced = _retrying(sync, deadline_s, AdminUnavailable)["mirrors"]
         backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
         goals = {row["id"]: row["revision"] for row in synced}
-        with LiveLine(Console(stderr=True)) as line:
+        with LiveLine() as line:
             while True:
                 time.sleep(backoff.next_pause_s())
                 rows = _retrying(self.rows, deadline_s, AdminUnavailable, AdminUnreachable)
@@ -121,7 +119,7 @@ class MirrorClient:
         """Promote or remove. A round that is being applied has to finish first."""
         ended: list[MirrorRow] = []
         backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
-        with LiveLine(Console(stderr=True)) as line:
+        with LiveLine() as line:
             while True:
                 result = self.request(operation, body)
                 rows = [

@@ -6,14 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from rich.console import Console
-
 from sos.admin.messages import JsonObject
 from sos.base.packing import PackingError
 from sos.base.wire import decoder
 from sos.cli.credentials import root_secret
+from sos.cli.live_display import LiveLine
 from sos.cli.mirror.client import MirrorClient, describe
-from sos.cli.progress import LiveLine
 from sos.cli.tool_runner import run_tool
 from sos.shared.mirrors import Comparison, Mismatch
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkRefused
@@ -80,7 +78,7 @@ class _Verification:
         after: str | None = ""
         while after is not None:
             suspects: list[Mismatch] = []
-            with LiveLine(Console(stderr=True)) as line:
+            with LiveLine() as line:
                 while after is not None and len(suspects) < _SUSPECTS_MAX:
                     page = self._compare(after)
                     self.report.equal += page.equal

@@ -11,8 +11,8 @@ import click
 from rich.console import Console
 
 from sos.base.errors import EXIT_USAGE
+from sos.cli.live_display import LiveLine
 from sos.cli.options import UserPath, fail
-from sos.cli.progress import LiveLine
 from sos.config.drive_paths import expand_paths, store_of
 from sos.tools.checkers.verify.directory import NotVerifiable, VerifyReport, verify_directory
 from sos.tools.checkers.verify.findings import Finding, Progress

@@ -25,8 +25,8 @@ from sos.cli.quantities import Timespan
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
-from sos.config.assembly import read_cluster_key
 from sos.config.cluster_key import check_new_key
+from sos.config.secret_files import read_cluster_key
 from sos.host.filesystem import files
 
 _POLL_S: Final = 0.3

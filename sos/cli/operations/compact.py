@@ -10,7 +10,6 @@ from math import inf
 from typing import Final
 
 import click
-from rich.console import Console
 
 from sos.admin.client import RESPONSE_S_MAX, AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.operations.compaction import (
@@ -21,8 +20,8 @@ from sos.admin.operations.compaction import (
 )
 from sos.base.limits import MIB
 from sos.cli.credentials import data_option
+from sos.cli.live_display import LiveLine
 from sos.cli.options import TRIMMED, fail
-from sos.cli.progress import LiveLine
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address
@@ -59,7 +58,7 @@ def compact(admin: Address, data: str | None, as_json: bool, names: tuple[str, .
         fail(for_terminal(f"no member is named {unknown[0]!r}: there are {', '.join(members)}"))
     results = []
     for name in dict.fromkeys(names or members):
-        with LiveLine(Console(stderr=True, highlight=False)) as line:
+        with LiveLine() as line:
             results.append(_compact_member(admin, data, name, line))
         if not as_json:
             click.echo(for_terminal(_describe_result(results[-1])))

@@ -6,7 +6,6 @@ import time
 from typing import Final
 
 import click
-from rich.console import Console
 
 from sos.admin.client import decode
 from sos.admin.messages import JsonObject
@@ -22,11 +21,12 @@ from sos.admin.operations.disks import (
 from sos.base.text.durations import approximate_duration
 from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option
+from sos.cli.layout import print_parts
+from sos.cli.live_display import LiveLine
 from sos.cli.operations.drive_table import disk_row, drive_table
 from sos.cli.operations.retire import retire
-from sos.cli.operations.status import fetch, wide_console
+from sos.cli.operations.status import fetch
 from sos.cli.options import TRIMMED, CommandFailed, fail
-from sos.cli.progress import LiveLine
 from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
@@ -59,7 +59,7 @@ def list_disks(admin: Address, data: str | None, as_json: bool) -> None:
     """Show each disk of the node, or each drive of the store, with its state and space."""
     drives = parse_status(fetch(admin)).drives
     if drives and not as_json:
-        wide_console().print(drive_table(drives))
+        print_parts(drive_table(drives))
         return
     rows = [disk_row(drive) for drive in drives] or _list(admin, data)
     heads = ("path", "state", "size", "used", "free", "")
@@ -114,7 +114,7 @@ def drain(admin: Address, data: str | None, as_json: bool, no_wait: bool, path: 
         print_reply(document, as_json, f"{path} is {row.state}: `sos disk list` shows the progress")
         return
     try:
-        with LiveLine(Console(stderr=True, highlight=False)) as line:
+        with LiveLine() as line:
             while row.state == "draining":
                 line.show(_progress(row))
                 time.sleep(_POLL_S)

@@ -5,21 +5,18 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import msgspec
-from rich.table import Table
-from rich.text import Text
 
 from sos.admin.messages import JsonObject
 from sos.base.reporting.log_text import printable
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
+from sos.cli.layout import Table
 from sos.status.capacity_types import BlobDisk
 from sos.status.drive_types import DriveState, DriveStatus
 
 
 def drive_table(drives: Sequence[DriveStatus]) -> Table:
-    table = Table(box=None, pad_edge=False)
-    for column in ("drive", "device", "state", "size", "free", ""):
-        table.add_column(column, overflow="fold")  # A truncated path would be useless.
+    table = Table("drive", "device", "state", "size", "free", "")
     for drive in drives:
         state = drive.state.replace("io_", "I/O ").replace("_only", "-only").replace("_", " ")
         if drive.is_catching_up:
@@ -32,8 +29,8 @@ def drive_table(drives: Sequence[DriveStatus]) -> Table:
             *("-" if size is None else format_bytes(size) for size in sizes),
             drive.reason or last_check(drive),
         )
-        style = "red" if drive.has_failed else "" if drive.is_settled else "yellow"
-        table.add_row(*(Text(printable(cell)) for cell in cells), style=style)
+        color = "red" if drive.has_failed else "" if drive.is_settled else "yellow"
+        table.add_row(*map(printable, cells), color=color)
     return table
 
 

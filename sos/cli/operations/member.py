@@ -42,9 +42,9 @@ from sos.base.text.durations import approximate_duration
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.level_watch import watching_level
+from sos.cli.live_display import LiveLine
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, fail
-from sos.cli.progress import LiveLine
 from sos.cli.quantities import Count, Timespan
 from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import default_directory
@@ -304,7 +304,7 @@ def _change(
     """Request a change until it is done, and print the result. Raises: CommandFailed."""
     secret = root_secret(data)
     try:
-        with watching_level(admin), LiveLine(Console(stderr=True)) as line:
+        with watching_level(admin), LiveLine() as line:
             state, reason = poll_change(admin, secret, data, change, wait_s, line)
     except KeyboardInterrupt:
         raise CommandFailed(_INTERRUPTED, 130) from None

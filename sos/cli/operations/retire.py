@@ -10,7 +10,6 @@ from functools import partial
 from typing import Final
 
 import click
-from rich.console import Console
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable, for_terminal
 from sos.admin.messages import JsonObject
@@ -20,11 +19,11 @@ from sos.base.errors import Conflict
 from sos.base.timing.progress_deadline import ProgressDeadline
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
+from sos.cli.live_display import LiveLine
 from sos.cli.operations.cluster_settings import parse_erasure
 from sos.cli.operations.member import lost_option, poll_change
 from sos.cli.operations.status import fetch
 from sos.cli.options import TRIMMED, CommandFailed, fail
-from sos.cli.progress import LiveLine
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address
@@ -159,7 +158,7 @@ def _prepare(
 def _change(admin: Address, data: str | None, change: JsonObject, drives: list[DriveStatus]) -> str:
     secret = root_secret(data)
     by_path = partial(_by_path, Terms(drives))
-    with LiveLine(Console(stderr=True, highlight=False)) as line:
+    with LiveLine() as line:
         _, outcome = poll_change(admin, secret, data, change, _PATIENCE_S, line, reword=by_path)
     return outcome
 
@@ -179,7 +178,7 @@ def _wait(admin: Address, pending: Callable[[ClusterStatus], str]) -> ClusterSta
     """
     deadline = ProgressDeadline(time.monotonic(), _PATIENCE_S)
     polls_with_progress = 0
-    with LiveLine(Console(stderr=True, highlight=False)) as line:
+    with LiveLine() as line:
         while True:
             try:
                 status = parse_status(fetch(admin))

@@ -37,8 +37,8 @@ from sos.cli.credentials import (
     signing_profile,
     signing_secret,
 )
+from sos.cli.live_display import LiveLine
 from sos.cli.options import CommandFailed, fail
-from sos.cli.progress import LiveLine
 from sos.cli.replies import ask, checked
 from sos.cli.target.flags import admin_option
 from sos.net.address import Address

@@ -8,10 +8,6 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import click
-from rich.console import Console, Group, RenderableType
-from rich.live import Live
-from rich.table import Table
-from rich.text import Text
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
 from sos.admin.operations.public import STATUS_PATH
@@ -21,8 +17,9 @@ from sos.base.text.durations import approximate_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
 from sos.cli.credentials import data_option
+from sos.cli.layout import Part, Table, Text, output_width, print_parts
+from sos.cli.live_display import live_view
 from sos.cli.operations.drive_table import drive_table, last_check
-from sos.cli.progress import keep_cursor
 from sos.cli.quantities import Timespan
 from sos.cli.target.directories import is_admin_port
 from sos.cli.target.flags import admin_option
@@ -44,10 +41,9 @@ from sos.status.status_types import (
 from sos.status.summary import health_of
 from sos.status.tolerance import describe_disk_loss
 
-_HEALTH_STYLES: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
+_HEALTH_COLORS: Final = {"healthy": "green", "degraded": "yellow", "unavailable": "red"}
 _FINDINGS_SHOWN_MAX: Final = 5
 _WATCH_TIMEOUT_S: Final = 3.0  # A live view shows a hung node's last status for at most this long.
-_PIPE_WIDTH: Final = 140  # The width of output that does not go to a terminal.
 _WIDE_COLUMNS: Final = 110  # The terminal width that the full table needs.
 
 
@@ -96,54 +92,42 @@ def fetch(admin: Address, *, timeout_s: float = RESPONSE_S_MAX) -> dict[str, Any
 
 def show(body: dict[str, Any], *, is_verbose: bool = False) -> None:
     """Print the JSON of /status in readable form."""
-    console = wide_console()
-    console.print(
-        render(body, is_narrow=_is_narrow(console), is_verbose=is_verbose), soft_wrap=True
-    )
-
-
-def wide_console() -> Console:
-    console = Console()
-    return console if console.is_terminal else Console(width=_PIPE_WIDTH)
+    print_parts(*render(body, is_narrow=_is_narrow(), is_verbose=is_verbose))
 
 
 def _watch(admin: Address, every_s: float, is_verbose: bool) -> None:
     """Refresh the status until Ctrl-C. If the node is unreachable, show the error and go on."""
-    console = wide_console()
-    if not console.is_terminal:
+    with live_view() as show_parts:
         while True:
-            console.print(_poll(admin, console, is_verbose), soft_wrap=True)
-            time.sleep(every_s)
-    with Live(console=console, auto_refresh=False, transient=True) as live:
-        keep_cursor(console)
-        while True:
-            live.update(_poll(admin, console, is_verbose), refresh=True)
+            show_parts(*_poll(admin, is_verbose))
             time.sleep(every_s)
 
 
-def _is_narrow(console: Console) -> bool:
-    return console.width < _WIDE_COLUMNS
+def _is_narrow() -> bool:
+    return output_width() < _WIDE_COLUMNS
 
 
-def _poll(admin: Address, console: Console, is_verbose: bool) -> RenderableType:
+def _poll(admin: Address, is_verbose: bool) -> list[Part]:
     stamp = Text(format_time(time.time() * 1000))
     try:
         body = fetch(admin, timeout_s=_WATCH_TIMEOUT_S)
     except AdminUnreachable as error:
-        return Group(stamp, Text(str(error)))
-    return Group(stamp, render(body, is_narrow=_is_narrow(console), is_verbose=is_verbose))
+        return [stamp, Text(str(error))]
+    return [stamp, *render(body, is_narrow=_is_narrow(), is_verbose=is_verbose)]
 
 
-def render(body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = False) -> Group:
+def render(
+    body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = False
+) -> list[Part]:
     """Format the JSON of /status for a terminal. ``is_narrow`` leaves out some columns."""
     state = parse_status(body)
     findings = diagnose(body)
     problems = [finding for finding in findings if _is_problem(finding)]
     if isinstance(state, UnformedStatus):
-        return Group(_health_word("unavailable"), *_unformed_parts(state, problems, is_verbose))
+        return [_health_word("unavailable"), *_unformed_parts(state, problems, is_verbose)]
     if not problems and state.warnings:  # A note explains why the health is degraded.
         problems = findings
-    parts: list[RenderableType] = [
+    parts: list[Part] = [
         _summary_line(state, has_problems=bool(problems)),
         *_finding_lines(problems),
         *map(Text, tolerance_lines(state) if state.leader else ()),
@@ -155,7 +139,7 @@ def render(body: dict[str, Any], *, is_narrow: bool = False, is_verbose: bool = 
     ]
     if state.drives and not problems:
         parts.append(Text(state.advice or growth_note(state) or "no drive needs attention"))
-    return Group(*parts, *(_internal_parts(state) if is_verbose else ()))
+    return [*parts, *(_internal_parts(state) if is_verbose else ())]
 
 
 def _is_problem(finding: Finding) -> bool:
@@ -167,9 +151,7 @@ def _is_problem(finding: Finding) -> bool:
     return finding.severity is not Severity.NOTE or finding.runbook is Runbook.MIRROR_SILENT
 
 
-def _unformed_parts(
-    state: UnformedStatus, problems: list[Finding], is_verbose: bool
-) -> list[RenderableType]:
+def _unformed_parts(state: UnformedStatus, problems: list[Finding], is_verbose: bool) -> list[Part]:
     if state.drives:
         return [*_finding_lines(problems), Text(), drive_table(state.drives)]
     node = state.node if is_verbose else name_of(state.node)
@@ -180,8 +162,8 @@ def _unformed_parts(
 def _finding_lines(findings: list[Finding]) -> Iterator[Text]:
     """List the findings as `sos doctor` does, with the remedy for the most urgent one."""
     for finding in findings[:_FINDINGS_SHOWN_MAX]:
-        style = "red" if finding.severity is Severity.BROKEN else "yellow"
-        yield Text(for_terminal(f"{finding.severity.value}: {finding.what}"), style=style)
+        color = "red" if finding.severity is Severity.BROKEN else "yellow"
+        yield Text(for_terminal(f"{finding.severity.value}: {finding.what}"), color)
         if finding is findings[0]:
             yield Text(for_terminal(f"    {finding.do}"))
     if len(findings) > _FINDINGS_SHOWN_MAX:
@@ -198,7 +180,7 @@ def tolerance_lines(state: ClusterStatus) -> Iterator[str]:
         yield risk
 
 
-def _member_parts(state: ClusterStatus, is_narrow: bool) -> Iterator[RenderableType]:
+def _member_parts(state: ClusterStatus, is_narrow: bool) -> Iterator[Part]:
     rows = state.members
     leader = name_of(state.leader) if state.leader else "none"
     identity = f"cluster {state.cluster_id}  node {name_of(state.node)}"
@@ -237,7 +219,7 @@ def _feature_lines(state: ClusterStatus) -> Iterator[str]:
 
 
 def _health_word(health: str) -> Text:
-    return Text.assemble((health, f"bold {_HEALTH_STYLES[health]}"))
+    return Text(health, _HEALTH_COLORS[health], is_bold=True)
 
 
 def _summary_line(state: ClusterStatus, *, has_problems: bool) -> Text:
@@ -250,7 +232,7 @@ def _summary_line(state: ClusterStatus, *, has_problems: bool) -> Text:
     if state.usable_bytes is not None:
         facts.append(f"{format_bytes(state.usable_bytes)} usable")
     advice = "" if health == "healthy" and not has_problems else "  (see `sos doctor`)"
-    return _health_word(health).append(f"  {', '.join(facts)}{advice}")
+    return _health_word(health)._replace(plain_end=f"  {', '.join(facts)}{advice}")
 
 
 def _backup_line(state: ClusterStatus) -> str:
@@ -323,7 +305,7 @@ def _free_space(row: MemberStatus) -> str:
 
 def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
     columns = ("member", "address", "reachable", "in sync", "free")
-    table = _table(*columns) if is_narrow else _table(*columns, "s3", "version")
+    table = Table(*columns) if is_narrow else Table(*columns, "s3", "version")
     for row in rows:
         cells = [
             row.name + _role_suffix(row),
@@ -334,7 +316,7 @@ def _member_table(rows: list[MemberStatus], *, is_narrow: bool) -> Table:
             s3_address(row),
             row.version or "?",
         ]
-        _add_row(table, *cells[: len(table.columns)])
+        table.add_row(*cells[: len(table.columns)])
     return table
 
 
@@ -366,16 +348,16 @@ def _comparison_lines(state: ClusterStatus) -> Iterator[str]:
         yield for_terminal(f"files compared with the catalog {age} ago{exceptions}")
 
 
-def _internal_parts(state: ClusterStatus) -> Iterator[RenderableType]:
+def _internal_parts(state: ClusterStatus) -> Iterator[Part]:
     """What --verbose adds. The findings leave out the warnings that repeat another finding."""
     yield Text(
         f"\nnode {state.node}  leader {state.leader or 'none'}  term {state.term}  "
         f"commit {state.commit_index}  applied {state.applied_index}"
     )
-    table = _table("incarnation", "applied", "replicas", "missing replicas")
+    table = Table("incarnation", "applied", "replicas", "missing replicas")
     for row in state.members:
         counts = (row.applied_index, row.replica_count, row.blobs_missing)
-        _add_row(table, row.node, *("?" if count is None else str(count) for count in counts))
+        table.add_row(row.node, *("?" if count is None else str(count) for count in counts))
     yield table
     if state.replication is not None:
         yield Text(_replication_line(state, state.replication))
@@ -432,10 +414,9 @@ def _erasure_line(replication: ReplicationStatus) -> str:
 
 
 def _balance_table(rows: list[MemberStatus]) -> Table:
-    table = _table("member", "role", "zone", "stored", "capacity", "balance")
+    table = Table("member", "role", "zone", "stored", "capacity", "balance")
     for row in rows:
-        _add_row(
-            table,
+        table.add_row(
             row.name + (" (out)" if row.out else ""),
             row.role or "?",
             row.zone or "-",
@@ -453,12 +434,12 @@ def _has_notable_disks(row: MemberStatus) -> bool:
 
 
 def _disk_table(rows: list[MemberStatus]) -> Table:
-    table = _table("member", "disk", "state", "size", "free", "used")
+    table = Table("member", "disk", "state", "size", "free", "used")
     if any(last_check(disk) for row in rows for disk in row.disks):
-        table.add_column("", overflow="fold")
+        table.columns.append("")
     for row in rows:
         for disk in row.disks:
-            _add_row(table, row.name, printable(disk.path), *_disk_cells(disk))
+            table.add_row(row.name, printable(disk.path), *_disk_cells(disk))
     return table
 
 
@@ -472,14 +453,3 @@ def _disk_cells(disk: BlobDisk) -> tuple[str, ...]:
         used += " NEARLY FULL"
     cells = disk.state, format_bytes(disk.total_bytes), format_bytes(disk.free_bytes), used
     return (*cells, last_check(disk)) if last_check(disk) else cells
-
-
-def _table(*columns: str) -> Table:
-    table = Table(box=None, pad_edge=False)
-    for column in columns:
-        table.add_column(column, overflow="fold")
-    return table
-
-
-def _add_row(table: Table, *cells: str) -> None:
-    table.add_row(*map(Text, cells))  # A plain string would be read as rich markup.

@@ -8,7 +8,6 @@ from typing import Final
 
 import click
 import msgspec
-from rich.console import Console
 
 from sos.admin.client import AdminUnreachable
 from sos.admin.endpoint import AdminEndpoint
@@ -16,9 +15,9 @@ from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.encryption import ROTATE_MASTER_KEY
 from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.cli.credentials import data_option
+from sos.cli.live_display import LiveLine
 from sos.cli.operations.status import fetch
 from sos.cli.options import fail
-from sos.cli.progress import LiveLine
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
@@ -81,7 +80,7 @@ def _status_of(admin: AdminEndpoint) -> MasterKeyStatus:
 def _wait_for_rotation(admin: AdminEndpoint, keys: MasterKeyStatus) -> MasterKeyStatus:
     """Wait until all rows are rewrapped, and briefly until all members know that."""
     answered_s = rewrapping_s = time.monotonic()
-    with LiveLine(Console(stderr=True, highlight=False)) as line:
+    with LiveLine() as line:
         while keys.is_rewrapping or _retired_in_use(keys) != keys.removable:
             if keys.is_rewrapping:
                 rewrapping_s = time.monotonic()

@@ -13,7 +13,7 @@ from sos.cli.options import FILE, TRIMMED, ConnectionOption, Function, connectio
 from sos.cli.target.effects import effect_of
 from sos.cli.target.profile import may_use_aws_variables, own_profile_flag, profile_option
 from sos.cli.target.resolver import Target
-from sos.config.model import ADMIN_DEFAULT
+from sos.net.address import ADMIN_DEFAULT
 
 _DEFAULT: Final = f"[default: SOS_ADMIN, else the node of --data, else {ADMIN_DEFAULT}]"
 

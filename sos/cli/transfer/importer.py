@@ -17,7 +17,8 @@ from sos.cli.buckets.arguments import BUCKET, Bucket
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.level_watch import watching_level
-from sos.cli.minio_variables import Variables, kms_key, root_login
+from sos.cli.minio.kms_keys import kms_key
+from sos.cli.minio_variables import Variables, root_login
 from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
 from sos.cli.progress import TransferProgress
 from sos.cli.protection import namesakes_option, report_differences, strict_option

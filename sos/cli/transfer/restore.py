@@ -16,7 +16,8 @@ from sos.base.text.units import format_count
 from sos.cli.buckets.arguments import KEY_TEXT_OR_EMPTY, Bucket
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.level_watch import watching_level
-from sos.cli.minio_variables import Variables, master_keys, root_login
+from sos.cli.minio.kms_keys import master_keys
+from sos.cli.minio_variables import Variables, root_login
 from sos.cli.operations.scrub import scrub_reachable
 from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail
 from sos.cli.progress import TransferProgress

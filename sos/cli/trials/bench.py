@@ -17,8 +17,8 @@ from rich.console import Console
 from rich.table import Column, Table
 from rich.text import Text
 
+from sos.cli.live_display import LiveLine
 from sos.cli.options import TRIMMED, UserPath
-from sos.cli.progress import LiveLine
 from sos.cli.quantities import SIZE_LIMIT, Count, Timespan
 from sos.cli.signing_options import signing_options
 from sos.cli.tool_runner import run_tool
@@ -164,7 +164,7 @@ def bench(
 
 def _run(plan: Plan, as_json: bool) -> None:
     """Run the plan and print its report, which is partial after an interruption."""
-    line = LiveLine(Console(stderr=True, highlight=False))
+    line = LiveLine()
     run = Run(plan, line.show)
     try:
         with line:

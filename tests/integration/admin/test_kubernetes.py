@@ -10,8 +10,8 @@ import sys
 import pytest
 import yaml
 
-from sos.cli.commands import serve
-from sos.cli.options import given_flags
+from sos.cli.node_options import given_flags
+from sos.cli.serve import serve
 from sos.config.loader import load
 from tests.support.cluster.nodes import CLUSTER_KEY, REPOSITORY, Cluster
 

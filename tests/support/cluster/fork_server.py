@@ -34,6 +34,7 @@ _NODE_MODULES: Final = (
     "sos.admin.http_server",
     "sos.base.crypto.certificates",
     "sos.cli.commands",
+    "sos.cli.serve",
     "sos.config.loader",
     "sos.node.supervisor",
     "sos.node.admin_main",

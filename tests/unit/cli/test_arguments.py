@@ -13,7 +13,7 @@ from sos.cli import quantities
 from sos.cli.buckets.arguments import KEY_TEXT, KEY_TEXT_OR_EMPTY, Bucket
 from sos.cli.commands import sos
 from sos.cli.completion.kinds import Name, Names
-from sos.cli.options import NodeCommand
+from sos.cli.node_options import NodeCommand
 from sos.cli.repetition import OneValueOption
 from sos.cli.target.flags import admin_option_of
 from sos.config.parsers import BUCKET_LIST

@@ -1,9 +1,10 @@
 """What `sos doctor` and `sos status` say about replicas, disks and balance."""
 
+import click
 import pytest
 from msgspec.structs import replace
-from rich.console import Console
 
+from sos.cli.layout import lay_out
 from sos.cli.operations.status import render
 from sos.shared.redundancy import Scheme
 from sos.status.capacity import usable_bytes
@@ -146,10 +147,7 @@ def test_drained_disk_does_not_count_as_full():
 
 def test_status_shows_progress_balance_and_disks_as_text():
     state = status({"storage": FAILED, "balance": 1.05}, voters=3, **SHORT, progress=REPAIR)
-    console = Console(width=140)
-    with console.capture() as captured:
-        console.print(render(to_document(state)))
-    text = " ".join(captured.get().split())
+    text = " ".join(click.unstyle(lay_out(render(to_document(state)), 140)).split())
     assert "replicas 3, erasure off, 7 blob(s) under-replicated repair: 3 of 10 blobs" in text
     assert "n5 storage - 100 B 1000 B +5%" in text
     assert "n5 /a active 1000 B 900 B 10% n5 /[b]\\x1b FAILED" in text

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from sos.cli.commands import run, sos
-from sos.cli.options import NodeCommand, with_switch_values
+from sos.cli.node_options import NodeCommand, with_switch_values
 from tests.support.cluster.command_cases import visible
 from tests.support.manual import find_pages, read_blocks
 

@@ -16,16 +16,19 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
 from rich.console import Console
 
 from sos.admin.signing import CHALLENGE_PATH, RequestSignature
 from sos.base.errors import StartRefused
 from sos.base.text.advice import LOST_DIRECTORY_ADVICE, REJOIN_ADVICE
+from sos.cli.layout import lay_out
+from sos.cli.live_display import LiveLine
 from sos.cli.operations.scrub import follow_scrub, scrub_problems
 from sos.cli.operations.status import render, show
 from sos.cli.options import CommandFailed
-from sos.cli.progress import READY, LiveLine, StartupProgress, node_state
+from sos.cli.progress import READY, StartupProgress, node_state
 from sos.cli.trials.demo_examples import presign
 from sos.cluster.reporting.status import waiting_status
 from sos.net.address import Address
@@ -326,11 +329,10 @@ def test_small_terminal_shows_the_worst_problem_first() -> None:
         "commit_index": 7,
         "applied_index": 7,
     }
-    console = Console(width=80, record=True, file=io.StringIO())
 
-    console.print(render({**body, "members": rows, "quorum_impossible": ["n2"]}, is_narrow=True))
+    parts = render({**body, "members": rows, "quorum_impossible": ["n2"]}, is_narrow=True)
 
-    lines = console.export_text().splitlines()
+    lines = click.unstyle(lay_out(parts, 80)).splitlines()
     advice = next(at for at, line in enumerate(lines) if "no majority is possible" in line)
     assert advice < next(at for at, line in enumerate(lines) if "[fd00::1]:3210" in line)
     assert "version 1.0: n1; version 1.1: n2" in lines

@@ -10,7 +10,8 @@ import pytest
 
 from sos.base.errors import ConfigProblems
 from sos.cli.credentials import root_secret
-from sos.cli.minio_variables import Variables, master_keys, root_login
+from sos.cli.minio.kms_keys import master_keys
+from sos.cli.minio_variables import Variables, root_login
 from sos.cli.transfer.backup_options import read_passphrase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load

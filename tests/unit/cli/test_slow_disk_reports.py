@@ -1,5 +1,7 @@
 """What `sos status` and `sos doctor` say about a slow or sleeping disk."""
 
+import re
+
 import msgspec
 import pytest
 
@@ -17,7 +19,8 @@ def test_lagging_drive_is_catching_up_and_keeps_its_json_state():
 
     table = drive_table(msgspec.convert(status["drives"], list[DriveStatus]))
 
-    assert [cell.plain for cell in table.columns[2].cells] == ["catching up", "ok", "ok", "ok"]
+    _, *rows = (re.split(" {2,}", line) for line in table.lines(140))
+    assert [cells[2] for cells in rows] == ["catching up", "ok", "ok", "ok"]
     assert status["drives"][0]["state"] == "starting"
 
 

@@ -14,8 +14,8 @@ import pytest
 import yaml
 
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_REMOVED
-from sos.cli.commands import serve
-from sos.cli.options import given_flags
+from sos.cli.node_options import given_flags
+from sos.cli.serve import serve
 from sos.config.loader import load
 from sos.config.model import Config
 from sos.node.supervision.stop_deadline import STOP_S_MAX

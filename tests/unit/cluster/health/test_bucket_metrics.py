@@ -4,6 +4,7 @@ from sos.base.reporting.metrics import Metrics
 from sos.catalog.schema.commands import DeleteBucket, SetBucketQuota
 from sos.catalog.schema.model import Quota
 from sos.catalog.schema.snapshots.bucket_tasks import StartFork
+from sos.cli.layout import lay_out
 from sos.cli.operations.status import render
 from sos.cluster.reporting.catalog_metrics import (
     BUCKETS_EXAMINED_MAX,
@@ -56,5 +57,5 @@ def test_an_unfinished_fork_is_reported_as_a_task_and_not_as_a_bucket(tmp_path):
     samples = {sample[1]: sample[4] for sample in metrics.samples()}
     assert [value for _, value in samples["sos_tasks_running"]] == [1]
     assert not any("fork" in labels[0] for labels, _ in samples["sos_bucket_bytes"])
-    lines = map(str, render(to_document(status)).renderables)
-    assert "fork of source: applying, 0 of 1 keys" in list(lines)
+    lines = lay_out(render(to_document(status)), 140).splitlines()
+    assert "fork of source: applying, 0 of 1 keys" in lines
