@@ -70,7 +70,6 @@ def signing_options(command: _Command) -> _Command:
 
 def _from_profile(flags: Mapping[str, Any]) -> dict[str, str]:
     """Load the keys once, so that no renewal disturbs a measurement. Raises: StartRefused."""
-    from sos.tools.transfer.direct_transport import DirectTransport
     from sos.tools.transfer.s3_settings import key_source, region_of
 
     context = click.get_current_context()
@@ -81,7 +80,7 @@ def _from_profile(flags: Mapping[str, Any]) -> dict[str, str]:
         raise click.UsageError("give either a profile, or the flags for the keys")
     profile = read_profile(os.environ, profile_flag())
     store = flags["endpoints"][0]
-    keys = asyncio.run(key_source(os.environ, profile, store, transport=DirectTransport).load())
+    keys = asyncio.run(key_source(os.environ, profile, store).load())
     for name in _KEY_PARAMETERS:  # The commands drop a token whose key comes from elsewhere.
         context.set_parameter_source(name, ParameterSource.COMMANDLINE)
     has_region = source("region") is ParameterSource.COMMANDLINE

@@ -103,11 +103,10 @@ class ProfileKey:
 
     def _source(self) -> KeySource:
         preload(["sos.tools.transfer.s3_settings"])
-        from sos.tools.transfer.direct_transport import DirectTransport
         from sos.tools.transfer.s3_settings import key_source
 
         profile = read_profile(os.environ, self._flag)
-        return key_source(os.environ, profile, "the admin port", transport=DirectTransport)
+        return key_source(os.environ, profile, "the admin port")
 
 
 def chosen_profile_key() -> ProfileKey | None:

@@ -167,13 +167,10 @@ class Target:
 
     def aws_settings(self, url: str | None) -> S3Settings:
         """Return the settings that the AWS variables and the profile give. Raises: StartRefused."""
-        from sos.tools.transfer.direct_transport import DirectTransport
         from sos.tools.transfer.s3_settings import settings_from_environment
 
         flag = self.profile_flag
-        return settings_from_environment(
-            url, os.environ, profile_flag=flag, transport=DirectTransport
-        )
+        return settings_from_environment(url, os.environ, profile_flag=flag)
 
     def admin_source(self, origin: str, text: str) -> Source:
         return admin_source(origin, self._endpoint(text))

@@ -31,7 +31,6 @@ from sos.cli.target.sources import Cluster, Finding, Source
 from sos.config.root_keys_file import RootPair
 from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_address
 from sos.shared.cluster_names import public_name
-from sos.tools.transfer.direct_transport import DirectTransport
 from sos.tools.transfer.s3_client import RetryPolicy
 from sos.tools.transfer.s3_profiles import NamedEndpoint
 from sos.tools.transfer.s3_replies import S3Unreachable
@@ -187,7 +186,7 @@ def _settings(
             "AWS_SECRET_ACCESS_KEY": keys.secret_key,
             "AWS_CA_BUNDLE": os.environ.get("AWS_CA_BUNDLE", ""),
         }
-        settings = settings_from_environment(url, variables, transport=DirectTransport)
+        settings = settings_from_environment(url, variables)
     return replace(settings, tls=tls or settings.tls)
 
 

@@ -15,6 +15,7 @@ from yarl import URL
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import trim
 from sos.net.trust import verifying_context
+from sos.tools.transfer.direct_transport import DirectTransport
 from sos.tools.transfer.s3_key_choice import choose_key_source
 from sos.tools.transfer.s3_keys import KeySource
 from sos.tools.transfer.s3_profiles import Profile, applicable_profile, s3_endpoints, sts_endpoint
@@ -74,10 +75,13 @@ def settings_from_environment(
     endpoint: str | None,
     environ: Mapping[str, str],
     *,
-    transport: type[Transport],
+    transport: type[Transport] = DirectTransport,
     profile_flag: str = "",
 ) -> S3Settings:
-    """The flags override the variables, which override AWS_PROFILE. Raises: StartRefused."""
+    """The flags override the variables, which override AWS_PROFILE. Raises: StartRefused.
+
+    The proxy variables count only if ``transport`` supports a proxy.
+    """
     profile = applicable_profile(environ, profile_flag)
     endpoint = endpoint or next((named.url for named in s3_endpoints(environ, profile)), "")
     if not endpoint:
@@ -106,7 +110,11 @@ def settings_from_environment(
 
 
 def key_source(
-    environ: Mapping[str, str], profile: Profile, store: str, *, transport: type[Transport]
+    environ: Mapping[str, str],
+    profile: Profile,
+    store: str,
+    *,
+    transport: type[Transport] = DirectTransport,
 ) -> KeySource:
     """Choose the keys for ``store``, an S3 endpoint or a name. Raises: StartRefused."""
 

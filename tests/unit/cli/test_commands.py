@@ -68,7 +68,7 @@ main()
 """
 
 
-@pytest.mark.parametrize("module", ["sos.cli.commands", "click", "sos.config.model"])
+@pytest.mark.parametrize("module", ["sos.cli.commands", "click", "sos.cli.options"])
 def test_ctrl_c_during_imports_prints_no_traceback(module: str) -> None:
     """An early Ctrl-C prints nothing and exits with 130, as a later one does."""
     done = subprocess.run(

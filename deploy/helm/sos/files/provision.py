@@ -23,9 +23,8 @@ from sos.cli.identity.client import Client, action
 from sos.cli.operations.status import fetch
 from sos.cli.options import admins_option
 from sos.cli.quantities import SIZE_LIMIT
+from sos.cluster.health.status_types import parse_status
 from sos.net.address import Address
-from sos.status.status_types import parse_status
-from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 from sos.tools.transfer.s3_settings import settings_from_environment
@@ -87,7 +86,7 @@ class BucketSettings:
             "AWS_CA_BUNDLE": os.environ.get("SOS_ADMIN_CA", ""),
             "AWS_REGION": region,
         }
-        self._store = settings_from_environment(endpoint, variables, transport=PooledTransport)
+        self._store = settings_from_environment(endpoint, variables)
         # The Service routes to a new node only after its next readiness probe.
         self._retry = RetryPolicy(first_contact_attempts=RetryPolicy().attempts)
 

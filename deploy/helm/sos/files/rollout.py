@@ -23,9 +23,9 @@ from sos.admin.messages import JsonObject
 from sos.base.errors import SosError
 from sos.cli.operations.status import fetch
 from sos.cli.options import admins_option
+from sos.cluster.health.status_types import parse_status
+from sos.cluster.health.stop_check import reasons_not_to_stop
 from sos.net.address import Address
-from sos.status.status_types import parse_status
-from sos.status.stop_check import reasons_not_to_stop
 
 POLL_INTERVAL_S = 2
 RESPONSE_S_MAX = 10
