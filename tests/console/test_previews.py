@@ -26,6 +26,11 @@ TABLES = {
     "little.tsv": ("\ufeffname\tprice\r\nMüller €\t1,5".encode("utf-16-le"), PRICES),
     "big.CSV": ("\ufeffname\tprice\rMüller €\t1,5\r".encode("utf-16-be"), PRICES),
     "decimals.csv": (b"1,5;2,5\n3,5;4,5\n", [["1,5", "2,5"], ["3,5", "4,5"]]),
+    "notes.csv": (
+        b"a;b\n" + b'1,5;"x\ny, z"\n' * 30,
+        [["a", "b"], *[["1,5", "x\ny, z"]] * 30],
+    ),
+    "lists.csv": (b'1,"x;y"\n2,"y;z"\n', [["1", "x;y"], ["2", "y;z"]]),
     "quotes.csv": (
         b'a,b\n"x\r\ny;z","say ""hi"""\n5" disk,"so" what\n"",\n007,=1+1',
         [["a", "b"], ["x\ny;z", 'say "hi"'], ['5" disk', '"so" what'], ["", ""], ["007", "=1+1"]],

@@ -9,40 +9,45 @@ const DECLARATION = /^sep=([\t;|,])(?:\r\n?|\n)/i;
 /**
  * Returns the first `rowsMax` rows. Quotes that do not enclose a whole cell stay part of its text.
  * `hasMore` says that text follows these rows, and `endsInQuote` that the last cell is not closed.
+ * `strayCount` counts the cells with a quote that does not enclose them.
  * @type {(text: string, separator: string, rowsMax: number) =>
- *   {rows: string[][], hasMore: boolean, endsInQuote: boolean}}
+ *   {rows: string[][], hasMore: boolean, endsInQuote: boolean, strayCount: number}}
  */
 export function parseCsv(text, separator, rowsMax) {
   const cell = new RegExp(`("[^"]*(?:""[^"]*)*("|$))?([^${separator}\r\n]*)(\r\n|[^]|$)`, "y");
   cell.lastIndex = text.match(DECLARATION)?.[0].length ?? 0;
   const rows = [];
   let endsInQuote = false;
+  let strayCount = 0;
   while (cell.lastIndex < text.length && rows.length < rowsMax) {
     const row = [];
     for (let end = separator; end === separator; ) {
       const [, quoted = "", closing, rest, next] = /** @type {string[]} */ (cell.exec(text));
       endsInQuote = closing === "";
+      if (rest && (quoted || rest.includes('"'))) strayCount++;
       row.push(closing && !rest ? quoted.slice(1, -1).replaceAll('""', '"') : quoted + rest);
       end = next;
     }
     rows.push(row);
   }
-  return { rows, hasMore: /[^\r\n]/.test(text.slice(cell.lastIndex)), endsInQuote };
+  return { rows, hasMore: /[^\r\n]/.test(text.slice(cell.lastIndex)), endsInQuote, strayCount };
 }
 
 /**
- * Returns the separator that splits the most rows into equally many cells, or `usual`.
+ * Returns the separator that splits the largest share of rows into equally many cells, and leaves
+ * the fewest stray quotes. If none splits a row, returns `usual`.
  * @type {(text: string, usual: string) => string}
  */
 export function guessSeparator(text, usual) {
   const declared = text.match(DECLARATION)?.[1];
   if (declared) return declared;
-  let best = { separator: usual, score: 0 };
+  let best = { separator: usual, score: -Infinity };
   for (const separator of Object.keys(SEPARATORS)) {
-    const { rows } = parseCsv(text, separator, SAMPLE_ROWS);
+    const { rows, strayCount } = parseCsv(text, separator, SAMPLE_ROWS);
     const widths = rows.map((row) => row.length).filter((width) => width > 1);
+    if (widths.length === 0) continue;
     const counts = widths.map((width) => widths.filter((other) => other === width).length);
-    const score = widths.length + Math.max(0, ...counts);
+    const score = (widths.length + Math.max(...counts) - strayCount / 2) / rows.length;
     if (score > best.score) best = { separator, score };
   }
   return best.separator;

@@ -43,8 +43,6 @@ export class FolderScan {
   sort = parseSort("", []);
   /** Whether the user has chosen an order, which then applies across all parts. */
   sortsAll = false;
-  /** Whether a row of a later part belongs above a row of an earlier one. */
-  hasOverlappingParts = false;
 
   constructor(bucket, folder, { prefix, showsDeleted, filter, sort }) {
     this.bucket = bucket;
@@ -58,7 +56,7 @@ export class FolderScan {
 
   /** Whether the rows may differ from the start of the fully sorted list. */
   get isSortedInParts() {
-    return !this.sortsAll && (this.hasOverlappingParts || !this.isComplete);
+    return !this.sortsAll && (!this.isComplete || this.rows[0]?.part !== this.rows.at(-1)?.part);
   }
 
   /** Whether the first rows are known only after the last page. */
@@ -72,7 +70,6 @@ export class FolderScan {
     this.filter = fold(filter);
     this.sort = parseSort(sort, Object.keys(ORDERS));
     this.sortsAll = Boolean(sort);
-    this.hasOverlappingParts = false;
     this.rows = [];
     this.matchCount = 0;
     this.addRows(this.entries);
@@ -141,9 +138,6 @@ export class FolderScan {
     this.matchCount += matches.length;
     this.rows = merge(this.rows, matches.toSorted(compare), compare);
     this.rows.splice(ROWS_MAX);
-    const startsTooLate = (row, index, rows) =>
-      index > 0 && rows[index - 1].part !== row.part && inOrder(rows[index - 1], row) > 0;
-    this.hasOverlappingParts ||= !this.sortsAll && this.rows.some(startsTooLate);
   }
 }
 
