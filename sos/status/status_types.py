@@ -26,6 +26,7 @@ from sos.status.capacity_types import (
 )
 from sos.status.clock_types import ClockStatus
 from sos.status.drive_types import DriveStatus
+from sos.status.forecast import Forecast
 from sos.status.mirror_types import MirrorStatus, RemoteMirror
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
@@ -416,6 +417,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     # The cluster's pause stops no rule. See ``sos.catalog.rules.lifecycle.is_idle_pause``.
     is_lifecycle_pause_idle: bool = False
     is_history_paused: bool = False  # The cluster's pause holds a history window or a schedule.
+    forecast: Forecast | None = None  # From the usage records of the node that answered.
 
     @property
     def replica_number(self) -> int | None:

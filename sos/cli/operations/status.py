@@ -231,6 +231,8 @@ def _summary_line(state: ClusterStatus, *, has_problems: bool) -> Text:
     ]
     if state.usable_bytes is not None:
         facts.append(f"{format_bytes(state.usable_bytes)} usable")
+    if state.forecast is not None:
+        facts.append(for_terminal(state.forecast.summary))
     advice = "" if health == "healthy" and not has_problems else "  (see `sos doctor`)"
     return _health_word(health)._replace(plain_end=f"  {', '.join(facts)}{advice}")
 

@@ -35,6 +35,7 @@ from sos.status.capacity_types import FailureTolerance, ReplicationStatus
 from sos.status.clock_types import ClockStatus
 from sos.status.drive_types import DriveStatus
 from sos.status.drives import with_drives
+from sos.status.forecast import forecast_full
 from sos.status.shared_disks import shared_disk_warnings
 from sos.status.spares import only_working
 from sos.status.status_types import (
@@ -142,6 +143,11 @@ def formed_status(
         coded_warnings=warnings,
         used_bytes=counters.size_bytes,
         usable_bytes=capacity.usable_bytes,
+        forecast=forecast_full(
+            member.usage.space_by_hour(),
+            usable_bytes=capacity.usable_bytes,
+            now_s=member.usage.now_s(),
+        ),
         last_backup=None if backups.last is None else _backup_status(backups.last, now_ms),
         backups_running=len(backups.holds),
         history=history,

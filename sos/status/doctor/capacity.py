@@ -1,4 +1,4 @@
-"""Findings about the number of replicas, erasure coding, repair, balance and zones."""
+"""Findings about free space, the number of replicas, erasure coding, repair, balance and zones."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from sos.base.text.durations import approximate_duration
+from sos.base.text.units import format_bytes
 from sos.status.capacity import fill_levels
 from sos.status.capacity_types import ReplicationStatus
 from sos.status.doctor.findings import Finding, Severity
@@ -20,6 +21,7 @@ _FILL_SPREAD_MAX: Final = 0.2
 
 
 def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
+    yield from _check_forecast(status)
     replication = status.replication
     if replication is None or status.leader is None:
         return
@@ -31,6 +33,21 @@ def check_capacity(status: ClusterStatus) -> Iterator[Finding]:
         yield from _check_number(status, replication)
         if replication.progress is None:
             yield from _check_balance(status)
+
+
+def _check_forecast(status: ClusterStatus) -> Iterator[Finding]:
+    """Report a store that will be full soon. The note passes `--strict`: no data is at risk."""
+    if (forecast := status.forecast) is None or not forecast.is_soon:
+        return
+    yield Finding(
+        severity=Severity.NOTE,
+        runbook=Runbook.STORE_FILLING,
+        what=f"the store will be {forecast.summary}: {format_bytes(status.usable_bytes or 0)} are "
+        f"usable, and use grew by {format_bytes(forecast.growth_bytes_per_day)} a day in the last "
+        f"{forecast.observed_days} days",
+        do="add capacity, or delete objects, old versions, history or unfinished uploads; the "
+        "console's overview shows the buckets that grow fastest",
+    )
 
 
 def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:

@@ -23,6 +23,7 @@ class Runbook(Enum):
     NOT_IN_SYNC = "member-is-not-in-sync"
     LEAVING = "member-is-leaving"
     TOO_FEW_MEMBERS = "too-few-members"
+    STORE_FILLING = "store-will-be-full-soon"
     DISK_FILLING = "disk-is-filling-up"
     DISK_LOW = "disk-is-low"
     DISK_FULL = "disk-is-full"
