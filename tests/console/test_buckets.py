@@ -333,3 +333,10 @@ def test_settings_say_that_lifecycle_rules_are_paused(page, admin, bucket):
     visit(page, f"/buckets/{bucket}/settings")
     expect(page.get_by_text("Lifecycle rules are paused in this bucket.")).to_be_visible()
     expect(page.get_by_text(f"sos lifecycle resume {bucket}")).to_be_visible()
+
+
+def test_settings_claim_no_paused_rules_in_a_restored_bucket_without_any(page, admin, bucket):
+    admin("POST", "/lifecycle/pause", {"bucket": bucket, "reason": "restore"})
+    visit(page, f"/buckets/{bucket}/settings")
+    expect(page.get_by_text("Lifecycle rules that you add delete nothing until")).to_be_visible()
+    expect(page.get_by_text("Lifecycle rules are paused")).to_have_count(0)

@@ -17,7 +17,7 @@ def restart_with_growth(cluster, *, days, days_left):
     """Give the only node ``days`` of records in which its real free space was used up steadily."""
     (node,) = cluster.nodes
     status = cluster.wait(
-        lambda: (found := node.status())["usable_bytes"] and found, "the space is known"
+        lambda: (found := node.status())["raw_bytes"] and found, "the space is known"
     )
     assert status["forecast"] is None
     cluster.stop_node(node)
