@@ -245,3 +245,13 @@ class DiskRow:
     free_bytes: int
     reason: str  # Why the disk is missing or failed.
     drain: DrainRow | None
+
+
+class Forecast(Struct, frozen=True, kw_only=True):
+    """When the store will refuse writes, if it keeps growing as in the last ``observed_days``."""
+
+    full_in_s: int = 0
+    growth_bytes_per_day: int = 0  # In the units of ``usable_bytes``.
+    observed_days: int = 0
+    is_soon: bool = False  # `sos doctor` has a note.
+    summary: str = ""  # See ``sos.status.forecast.describe_time_left``.

@@ -12,12 +12,12 @@ from itertools import accumulate, pairwise
 from statistics import correlation, fmean, median
 from typing import Final, NamedTuple
 
-from msgspec import Struct
+from sos.status.capacity_types import Forecast
 
 _HOUR_S: Final = 3600
 _DAY_S: Final = 24 * _HOUR_S
 _WEEK_DAYS: Final = 7
-SOON_DAYS: Final = 30  # `sos doctor` has a note below this.
+_SOON_DAYS: Final = 30  # `sos doctor` has a note below this.
 _HORIZON_DAYS: Final = 5 * 365  # A few weeks of figures say nothing about a later date.
 _ALERT_DAYS: Final = 3  # The horizon of the alert SosCapacityFillsUp.
 
@@ -36,16 +36,6 @@ _NUMBERS: Final = (
     *("zero", "one", "two", "three", "four", "five", "six"),
     *("seven", "eight", "nine", "ten", "eleven", "twelve"),
 )
-
-
-class Forecast(Struct, frozen=True, kw_only=True):
-    """When the store will refuse writes, if it keeps growing as in the last ``observed_days``."""
-
-    full_in_s: int = 0
-    growth_bytes_per_day: int = 0  # In the units of ``usable_bytes``.
-    observed_days: int = 0
-    is_soon: bool = False  # The store is full in less than ``SOON_DAYS``.
-    summary: str = ""  # See ``describe_time_left``.
 
 
 class _Day(NamedTuple):
@@ -70,7 +60,7 @@ def forecast_full(
     # A nightly backup fills the store at its peak, and not at the present time of day.
     swing_bytes = median(day.peak - day.last for day in days[-_WEEK_DAYS:])
     days_left = max(usable_bytes - swing_bytes, 0) / growth_bytes
-    is_soon = days_left < SOON_DAYS
+    is_soon = days_left < _SOON_DAYS
     # The trend ignores a burst. A distant date would be false while that burst fills the store.
     is_overtaken = (days[-1].last - days[-2].last) * _ALERT_DAYS > usable_bytes and not is_soon
     if days_left > _HORIZON_DAYS or is_overtaken:

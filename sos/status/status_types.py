@@ -21,12 +21,12 @@ from sos.base.values import value
 from sos.status.capacity_types import (
     BlobDisk,
     FailureTolerance,
+    Forecast,
     ReplicationStatus,
     StorageReport,
 )
 from sos.status.clock_types import ClockStatus
 from sos.status.drive_types import DriveStatus
-from sos.status.forecast import Forecast
 from sos.status.mirror_types import MirrorStatus, RemoteMirror
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
