@@ -41,6 +41,7 @@ IMAGE_TEST = "tests/integration/admin/test_image.py"
 MINIO_JAVA_TEST = "tests/compat/test_minio_java.py"
 RECIPES_TEST = "tests/compat/test_recipes.py"
 KEY_SERVICES_TEST = "tests/compat/test_key_services.py"
+PDF_TEST = "tests/console/test_pdf_preview.py"
 LDAP_TEST = "tests/applications/test_ldap.py"
 
 
@@ -110,6 +111,8 @@ def install_for(selections: list[Selection], *, with_clients: bool) -> None:
         if os.environ.get("SOS_BROWSER_REQUIRE") == "1":
             fail("Chromium could not be installed, and SOS_BROWSER_REQUIRE=1 forbids skipping")
         say("missing here: Chromium; install it, or name it in SOS_TEST_CHROMIUM")
+    if any(selection.file == PDF_TEST for selection in selections):
+        _install_tools({"Xvfb": "xvfb"})
     if with_clients and "compat" in layers:
         _unpack_servers(PROXIES)
         _install_tools(SHELL_TOOLS)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -51,6 +52,26 @@ def launch_chromium(program: str) -> Iterator[Browser]:
             yield browser
         finally:
             browser.close()
+
+
+@contextmanager
+def launch_with_window(headless: Browser, program: str) -> Iterator[Browser]:
+    """Run a second Chromium, whose window is on an X server of its own. This needs Xvfb."""
+    command = ["Xvfb", "-displayfd", "1", "-nolisten", "tcp", "-screen", "0", "1400x1000x24"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            assert server.stdout is not None
+            number = server.stdout.readline().strip()
+            assert number, "Xvfb did not start"
+            with headless.browser_type.launch(
+                executable_path=program,
+                args=[*_FLAGS, "--ozone-platform=x11"],
+                headless=False,
+                env={**os.environ, "DISPLAY": f":{number}"},
+            ) as browser:
+                yield browser
+        finally:
+            server.terminate()
 
 
 class Visitor:

@@ -21,7 +21,9 @@ export async function previewTab(object) {
   if (/gzip|br|zstd|deflate/.test(headers["content-encoding"] ?? "")) {
     return noPreview("The object is compressed.");
   }
-  if (kind === "pdf") return pdf(object, url);
+  // Some clients store every file with a text type, so the name counts, too.
+  if ([kind, kindOf(key)].includes("pdf") && (await startsAsPdf(object))) return pdf(object, url);
+  if (kind === "pdf") return noPreview("The content is not a PDF.");
   if (kind === "audio" || kind === "video") return player(kind, object, headers["content-type"]);
   if (kind !== "image") {
     const text = await textPreview(object, size, headers["content-type"]);
@@ -35,10 +37,13 @@ function noPreview(reason) {
   return emptyState("file", "No preview", `${reason} Download the object to open it.`);
 }
 
-async function pdf(object, url) {
-  // A frame does not report that its request has failed.
+/** A frame does not report that its request has failed, so the content is checked first. */
+async function startsAsPdf(object) {
   const start = await s3("GET", { ...target(object), headers: { Range: "bytes=0-4" } });
-  if ((await start.text()) !== "%PDF-") return noPreview("The content is not a PDF.");
+  return (await start.text()) === "%PDF-";
+}
+
+function pdf(object, url) {
   if (!navigator.pdfViewerEnabled) {
     const download = button("Download PDF", { icon: "download", ...downloadLink(object) });
     const text = "Download the file, and open it in a PDF app.";

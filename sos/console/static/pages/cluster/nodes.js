@@ -4,6 +4,7 @@ import { ADMIN, administers } from "../../lib/administration.js";
 import { session } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, plural, visible } from "../../lib/format.js";
+import { sortedByName } from "../../lib/sorting.js";
 import { badge, facts } from "../../lib/ui.js";
 import { meter, timeLeft, withCode } from "../shared/widgets.js";
 import { demoButton } from "./demo.js";
@@ -23,7 +24,7 @@ export function nodeCards() {
     // A rebuilt node is listed twice for a while. The reachable incarnation comes last and wins.
     const listed = [...status.members, ...waiting].sort((a, b) => a.reachable - b.reachable);
     const members = new Map(listed.map((member) => [member.name, member]));
-    const names = [...members.keys()].sort();
+    const names = sortedByName(members.keys());
     if (names.join() !== [...cards.keys()].join()) {
       cards = new Map(names.map((name) => [name, nodeCard(name)]));
       fill(element, [...cards.values()].map((card) => card.element));
