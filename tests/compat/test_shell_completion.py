@@ -174,6 +174,15 @@ def test_an_argument_gets_the_names_that_it_takes(node, tmp_path, line, names):
     assert offered(line, tmp_path, SOS_DATA=node.data) == names.split()
 
 
+def test_tab_writes_nothing_to_the_catalog(sites, tmp_path):
+    source = sites.source.nodes[0]
+    succeed(source, "user", "create", "sam", "--policy", "read-only")
+    before = run_json(source, "status")["applied_index"]
+    for line in ("bucket delete \t", "user delete \t", "user detach sam \t", "snapshot delete \t"):
+        assert offered(line, tmp_path, SOS_DATA=source.data)
+    assert run_json(source, "status")["applied_index"] == before
+
+
 def test_a_name_that_looks_like_a_flag_is_not_offered_as_an_argument(node, tmp_path):
     names = offered("group delete \t", tmp_path, SOS_DATA=node.data)
     assert "staff" in names
@@ -207,7 +216,7 @@ def test_tab_gives_up_on_a_node_that_does_not_answer(tmp_path, command, is_liste
         if is_listening:
             port.listen()
         line = f"{command} --admin 127.0.0.1:{port.getsockname()[1]} \t"
-        assert offered(line, tmp_path, SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY, TAB_S_MAX=1) == []
+        assert offered(line, tmp_path, SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY, TAB_S_MAX="") == []
 
 
 def has_ended(pid):

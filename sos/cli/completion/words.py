@@ -26,7 +26,8 @@ def split_line(text: str, variables: Mapping[str, str], *, is_fish: bool = False
     quote = ""
     at = 0
     while at < len(text):
-        character, following = text[at], text[at + 1 : at + 2]
+        character = text[at]
+        following = text[at + 1 : at + 2]
         variable = _VARIABLE.match(text, at) if quote != "'" else None
         at += 1
         if character in " \t\n" and not quote:

@@ -24,6 +24,7 @@ _PROMPTS = {
     "fish": "function fish_prompt; echo ready:; end",
 }
 # A busy machine must not decide a test, and no test may contact the default admin port.
+# An empty TAB_S_MAX keeps the real time limit.
 _PROGRAM = """
 import os
 from sos.cli.completion import request
@@ -31,7 +32,7 @@ from sos.cli.main import main
 from sos.cli.target import resolver
 from sos.net.address import Address
 resolver.ADMIN_DEFAULT = Address(host="127.0.0.1", port=0)
-request.NAMES_S_MAX = float(os.environ.get("TAB_S_MAX", 60))
+request.NAMES_S_MAX = float(os.environ.get("TAB_S_MAX", 60) or request.NAMES_S_MAX)
 main()
 """
 _SOS = [sys.executable, "-c", _PROGRAM]
