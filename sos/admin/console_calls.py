@@ -18,6 +18,7 @@ from sos.admin.console_messages import Person, Questions
 from sos.admin.messages import JsonObject, Request, Response, error_response, json_response
 from sos.admin.operations.usage import UsageRange
 from sos.admin.routing import AdminBackend, NotInCluster, Stores
+from sos.admin.stores.bucket_usage import bucket_days, ranking_candidates
 from sos.admin.stores.usage import usage_report
 from sos.base.errors import Refusal
 
@@ -31,6 +32,8 @@ BUCKETS: Final = "/console-calls/buckets"
 GRANTED_BUCKETS: Final = "/console-calls/granted-buckets"
 BUCKET: Final = "/console-calls/bucket"
 USAGE: Final = "/console-calls/usage"
+RANKING_CANDIDATES: Final = "/console-calls/ranking-candidates"
+BUCKET_USAGE: Final = "/console-calls/bucket-usage"
 ABORT_UPLOAD: Final = "/console-calls/abort"
 
 
@@ -92,6 +95,19 @@ async def _usage(stores: Stores, usage_range: UsageRange) -> JsonObject:
     return report
 
 
+async def _ranking_candidates(stores: Stores, usage_range: UsageRange, **login: str) -> JsonObject:
+    includes = (await stores.logins()).listing_filter(**login)
+    candidates = await ranking_candidates(stores.member, usage_range, includes)
+    document: JsonObject = msgspec.to_builtins(candidates)
+    return document
+
+
+async def _bucket_usage(stores: Stores, name: str, **login: str) -> JsonObject:
+    includes = (await stores.logins()).listing_filter(**login)
+    document: JsonObject = msgspec.to_builtins(await bucket_days(stores.member, name, includes))
+    return document
+
+
 async def _abort_upload(stores: Stores, **upload: str) -> JsonObject:
     await stores.buckets.abort_upload(**upload)
     return {}
@@ -108,5 +124,7 @@ _CALLS: Final[dict[str, Callable[..., Awaitable[JsonObject]]]] = {
     GRANTED_BUCKETS: _granted_buckets,
     BUCKET: _bucket,
     USAGE: _usage,
+    RANKING_CANDIDATES: _ranking_candidates,
+    BUCKET_USAGE: _bucket_usage,
     ABORT_UPLOAD: _abort_upload,
 }

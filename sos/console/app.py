@@ -134,6 +134,8 @@ class Console:
             ("GET", "preview"): _Route(proxy.preview, _KeyCheck.BY_HANDLER),
             ("POST", "presign"): _Route(sharing.presign, _KeyCheck.REQUIRED),
             ("GET", "buckets"): _Route(buckets.list_buckets, _KeyCheck.REQUIRED),
+            ("GET", "buckets/ranking"): _Route(buckets.rank_buckets, _KeyCheck.REQUIRED),
+            ("GET", "buckets/usage"): _Route(buckets.describe_usage, _KeyCheck.REQUIRED),
             ("POST", "public"): _Route(buckets.set_public, _KeyCheck.REQUIRED),
             ("POST", "permissions"): _Route(
                 partial(predict_denials, admin, config.s3), _KeyCheck.IF_AVAILABLE

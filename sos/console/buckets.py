@@ -11,14 +11,18 @@ import msgspec
 from aiohttp import web
 
 from sos.admin import console_calls
+from sos.admin.bucket_ranking import Candidates, NotListable, rank
 from sos.admin.messages import NOTICES_FIELD, JsonObject
+from sos.admin.operations.bucket_usage import DESCRIBE_BUCKET_USAGE, RANK_BUCKETS
+from sos.admin.operations.buckets import ExistingBucket
+from sos.admin.operations.usage import UsageQuery
 from sos.base.errors import Conflict
 from sos.base.names.admin_actions import Admin
 from sos.base.names.prefix_advice import prefix_advice
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.model import BucketSetting
 from sos.console.admin_client import AdminClient
-from sos.console.call import Call, Caller, read_json
+from sos.console.call import Call, Caller, read_json, read_range
 from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
@@ -31,6 +35,7 @@ from sos.s3.probes import UNCOUNTED_HEADER
 from sos.shared.signer import Query
 
 _CONCURRENT_CHECKS_MAX: Final = 8
+_NAME_CHARS_MAX: Final = 63
 _POLICY: Final = (("policy", ""),)
 _BLOCK: Final = (("publicAccessBlock", ""),)
 _LISTING: Final = (("list-type", "2"), ("max-keys", "1"))
@@ -61,13 +66,13 @@ _ALL_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 class _PublicAccess(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    bucket: Annotated[str, msgspec.Meta(min_length=1, max_length=63)]
+    bucket: Annotated[str, msgspec.Meta(min_length=1, max_length=_NAME_CHARS_MAX)]
     is_public: bool
     prefix: str = ""
 
 
 class BucketRoutes:
-    """Serves the routes ``buckets`` and ``public``."""
+    """Serves ``public``, ``buckets`` and the routes below it."""
 
     def __init__(self, s3: S3Client, admin: AdminClient, logins: Logins) -> None:
         self._s3 = s3
@@ -95,6 +100,40 @@ class BucketRoutes:
 
             await asyncio.gather(*(complete(row) for row in rows if row["name"] in full_rows))
         return respond_json({"buckets": rows, **notes})
+
+    async def rank_buckets(self, call: Call) -> web.StreamResponse:
+        """Rank the buckets that the login sees and may list in full, over a ``range``."""
+        usage_range = read_range(call)
+        if await self._logins.has(call, Admin.BUCKETS):
+            ranking = await self._admin.perform(call.caller, RANK_BUCKETS, UsageQuery(usage_range))
+            return respond_json(msgspec.to_builtins(ranking))
+        arguments = {"usage_range": usage_range, **call.login}
+        candidates = await self._admin.ask_core("GET", console_calls.RANKING_CANDIDATES, arguments)
+        rows, _ = await self._visible_rows(call, "")
+        visible = {row["name"] for row in rows}
+
+        async def may_list(name: str) -> bool:
+            return name in visible and await self._may_read(call, name, _LISTING)
+
+        ranking = await rank(msgspec.convert(candidates, Candidates), may_list)
+        return respond_json(msgspec.to_builtins(ranking))
+
+    async def describe_usage(self, call: Call) -> web.StreamResponse:
+        """Return the days and the space of the bucket in the parameter ``name``."""
+        name = call.raw.query.get("name", "")
+        if not 0 < len(name) <= _NAME_CHARS_MAX:
+            raise ConsoleError(400, "The parameter name must be the name of a bucket.")
+        if await self._logins.has(call, Admin.BUCKETS):
+            bucket = ExistingBucket(name)
+            days = await self._admin.perform(call.caller, DESCRIBE_BUCKET_USAGE, bucket)
+            return respond_json(msgspec.to_builtins(days))
+        arguments = {"name": name, **call.login}
+        usage = await self._admin.ask_core("GET", console_calls.BUCKET_USAGE, arguments)
+        if not await self._may_read(call, name, _LISTING):
+            raise ConsoleError(403, str(NotListable(name)))
+        if not await self._may_read(call, name, _SNAPSHOTS):
+            usage["space"]["history_bytes_max"] = None
+        return respond_json(usage)
 
     async def set_public(self, call: Call) -> web.StreamResponse:
         """Do what `sos bucket public` or `sos bucket private` does, with the session's key."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final, TypeVar, get_args
 
 import msgspec
 from aiohttp import web
 
+from sos.admin.operations.usage import UsageRange
 from sos.base.limits import KIB
 from sos.base.text.validation import in_words
 from sos.console.origin import Browser
@@ -53,6 +54,15 @@ class Call:
             "address": self.browser.address,
             "scheme": self.browser.scheme,
         }
+
+
+def read_range(call: Call) -> UsageRange:
+    """Return the parameter ``range``, which is an hour by default. Raises: ConsoleError."""
+    ranges: tuple[UsageRange, ...] = get_args(UsageRange)
+    for usage_range in ranges:
+        if usage_range == call.raw.query.get("range", "hour"):
+            return usage_range
+    raise ConsoleError(400, f"The range must be one of: {', '.join(ranges)}.")
 
 
 async def read_json(

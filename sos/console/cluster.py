@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from contextlib import suppress
-from typing import Annotated, Final, Literal, get_args
+from typing import Annotated, Final, Literal
 
 import msgspec
 from aiohttp import web
@@ -16,7 +16,6 @@ from sos.admin.messages import JsonObject
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.admin.operations.public import SCRUB_PATH, STATUS_PATH
-from sos.admin.operations.usage import UsageRange
 from sos.admin.routes import ROUTES
 from sos.base.errors import Unavailable
 from sos.base.names.admin_actions import Admin
@@ -24,7 +23,7 @@ from sos.base.text.validation import text_form
 from sos.base.timing.clock import Clock
 from sos.config.model import Config
 from sos.console.admin_client import AdminClient
-from sos.console.call import Call, read_json
+from sos.console.call import Call, read_json, read_range
 from sos.console.demo_control import control_node, is_demo
 from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, NodeUnavailable, respond, respond_json
@@ -68,10 +67,7 @@ class ClusterRoutes:
     async def usage(self, call: Call) -> web.StreamResponse:
         """Return the whole store's usage records for the `range` in the query."""
         await self._require_cluster_access(call)
-        usage_range = call.raw.query.get("range", "hour")
-        if usage_range not in get_args(UsageRange):
-            raise ConsoleError(400, f"The range must be one of: {', '.join(get_args(UsageRange))}.")
-        arguments = {"usage_range": usage_range}
+        arguments = {"usage_range": read_range(call)}
         return respond_json(await self._admin.ask_core("GET", console_calls.USAGE, arguments))
 
     async def doctor(self, call: Call) -> web.StreamResponse:

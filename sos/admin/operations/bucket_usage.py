@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Literal
-
 from msgspec import Struct
 
 from sos.admin.operations.buckets import ExistingBucket
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, Operation
 from sos.admin.operations.resources import LIST, Lookup, OnBuckets
+from sos.admin.operations.usage import UsageQuery
 from sos.base.names.admin_actions import Admin
-
-
-class RankingQuestion(Struct, frozen=True, forbid_unknown_fields=True):
-    range: Literal["hour", "day", "month", "year"] = "month"
 
 
 class RankedBucket(Struct, frozen=True):
@@ -62,7 +57,7 @@ class BucketDays(Struct, frozen=True):
 RANK_BUCKETS = Operation(
     "GET",
     "/buckets/ranking",
-    body=RankingQuestion,
+    body=UsageQuery,
     reply=BucketRanking,
     needs=Admin.BUCKETS,
     audit=Audit("bucket.ranking", arguments=("range",), is_polled=True),

@@ -9,6 +9,7 @@ scripts/reference.py copies each handler's docstring to docs/reference/admin-api
 # Importing a module declares its routes.
 from sos.admin.routes import (
     backups,
+    bucket_usage,
     buckets,
     compaction,
     disks,
@@ -29,6 +30,7 @@ from sos.admin.routes.table import ROUTES
 __all__ = [
     "ROUTES",
     "backups",
+    "bucket_usage",
     "buckets",
     "compaction",
     "disks",

@@ -19,6 +19,7 @@ from sos.admin.console_messages import (
 from sos.admin.messages import ROOT_ACCOUNT, JsonObject, Request
 from sos.admin.signing import ACCESS_KEY_HEADER, TOKEN_HEADER
 from sos.admin.stores.bucket_denies import BucketDenies
+from sos.admin.stores.bucket_usage import BucketFilter
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.rights import granted_buckets
 from sos.base.errors import Conflict, NotFound, Refusal
@@ -26,7 +27,7 @@ from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import Admin
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.schema.model import AccountId
+from sos.catalog.schema.model import AccountId, BucketRecord
 from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.schema.tables import ACCOUNTS
@@ -210,6 +211,27 @@ class ConsoleLogins:
                     reasons.append(predictor.denial(caller, operation, target))
             await asyncio.sleep(0)  # Large policies must not delay Raft's heartbeats.
         return reasons
+
+    def listing_filter(
+        self, access_key: str, session_token: str, address: str, scheme: str
+    ) -> BucketFilter:
+        """Return a test that drops other accounts' buckets, and those that S3 would not list."""
+        context = context_of_connection(
+            address, scheme, region=self._region, now_ms=self._clock.wall_ms()
+        )
+        rules = RulesCache()
+        with self._member.store.view() as view:
+            caller = self._caller(view, access_key, session_token)
+
+        async def may_be_listable(bucket: BucketRecord) -> bool:
+            if bucket.owner != caller.account:
+                return False
+            await asyncio.sleep(0)  # Many policies must not delay Raft's heartbeats.
+            with self._member.store.view() as view:
+                predictor = Predictor(view, rules, context)
+                return not predictor.denial(caller, "ListObjectsV2", Target(bucket.name))
+
+        return may_be_listable
 
     async def providers(self) -> list[JsonObject]:
         """List the issuers through which people can sign in. The result is public."""

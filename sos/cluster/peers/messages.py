@@ -560,6 +560,28 @@ class UsageAnswer(Message, frozen=True, tag=93):
     steps: bytes | None  # As in the usage file, without checksums. None while it is being loaded.
 
 
+class BucketReadingsQuestion(Message, frozen=True, tag=94):
+    """A request for one bucket's counters. Days count from 1970, and ``end_day`` is excluded."""
+
+    number: int
+    bucket_id: int
+    first_day: int
+    end_day: int
+
+
+class BucketRecordQuestion(Message, frozen=True, tag=95):
+    """A request for ``BucketLog.nearest``: the counters of all buckets at about ``time_s``."""
+
+    number: int
+    time_s: int
+    before_s: int
+
+
+class BucketAnswer(Message, frozen=True, tag=96):
+    number: int
+    encoded: bytes  # The readings or the record. It is empty if the sender has none.
+
+
 # --- Test writes ----------------------------------------------------------------------------------
 class WriteCheck(Message, frozen=True, tag=100):
     """A request to make a synced write in each blob directory now."""

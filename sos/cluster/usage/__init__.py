@@ -2,5 +2,6 @@
 
 ``records`` holds them in memory, in the ``sections`` that ``layout`` defines, and ``steps`` encodes
 the time series. ``recorder`` fills the records, and decides when ``file`` saves them. ``exchange``
-fetches the steps of the other members. See docs/internals/formats.md, "Usage records".
+fetches the records of the other members. ``bucket_days`` encodes the buckets' section, and
+``bucket_sampler`` fills it. See docs/internals/formats.md, "Usage records".
 """

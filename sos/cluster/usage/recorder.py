@@ -31,6 +31,7 @@ _SAMPLE_WAIT_S: Final = 2.0  # Later figures are left to the next save.
 _LOAD_S_MAX: Final = 60.0
 _STOP_S_MAX: Final = 2.0  # A disk that hangs must not block a stop.
 _Result = TypeVar("_Result")
+Sampler = Callable[[int], Awaitable[None]]
 
 
 @value()
@@ -43,7 +44,8 @@ class Sources:
     is_disk_full: Callable[[], bool]
     # Each receives the time, and writes its own figures into the records. They run in the
     # background, once a minute and before a save.
-    samplers: Sequence[Callable[[int], Awaitable[None]]] = ()
+    samplers: Sequence[Sampler] = ()
+    stop_samplers: Sequence[Sampler] = ()  # These run at a stop, when no peer is reachable.
 
 
 class UsageRecorder:
@@ -103,7 +105,10 @@ class UsageRecorder:
         with suppress(TimeoutError):
             async with asyncio.timeout(_STOP_S_MAX):
                 await self._finish_file_work()
-                self._add_step()
+                now_s = self._add_step()
+                self._sampling = asyncio.create_task(
+                    self._sample(self._sources.stop_samplers, now_s)
+                )
                 self._start_save()
                 await self._finish_file_work()
 
@@ -120,10 +125,10 @@ class UsageRecorder:
     def _start_sampling(self, now_s: int) -> None:
         if self._sampling is None or self._sampling.done():
             self._sampled_minute = now_s // MINUTE_S
-            self._sampling = asyncio.create_task(self._sample(now_s))
+            self._sampling = asyncio.create_task(self._sample(self._sources.samplers, now_s))
 
-    async def _sample(self, now_s: int) -> None:
-        for sample in self._sources.samplers:
+    async def _sample(self, samplers: Sequence[Sampler], now_s: int) -> None:
+        for sample in samplers:
             try:
                 await sample(now_s)
             except Exception as error:  # noqa: BLE001 - a worker: no failure may stop the core

@@ -9,6 +9,8 @@ from sos.base.timing.clock import Clock
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.local_member import Consensus, LocalMember
 from sos.cluster.reporting.status import capacity_summary, leader_rows
+from sos.cluster.usage.bucket_days import BucketLog
+from sos.cluster.usage.bucket_sampler import BucketSampler
 from sos.cluster.usage.file import UsageFile
 from sos.cluster.usage.recorder import Sources, UsageRecorder
 from sos.cluster.usage.records import UsageRecords
@@ -36,12 +38,14 @@ def build_usage_recorder(
         disk, config.node.data, cluster_id=member.record.cluster_id, node_name=name_of(member.node)
     )
     has_threads = disk.worker("usage", lambda: None) is not None  # A simulated disk has none.
+    buckets = BucketSampler(BucketLog(member.usage.buckets), member.store, member.passes_barrier)
     sources = Sources(
         take_traffic=member.link.take_traffic,
         space=partial(_store_space, member),
         applied_index=lambda: member.raft.applied_index,
         is_disk_full=lambda: member.storage.disk.is_full,
-        samplers=[],
+        samplers=[buckets.sample],
+        stop_samplers=[buckets.sample_at_stop],
     )
     return UsageRecorder(
         member.usage,

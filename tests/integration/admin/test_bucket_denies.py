@@ -85,7 +85,8 @@ def test_every_operation_on_buckets_declares_its_resource():
 
     names = {name for name, operation in OPERATIONS.items() if concerns_buckets(operation)}
     listings = {"GET /buckets", "GET /lifecycle", "GET /mirrors", "GET /tasks", "GET /webhooks"}
-    assert names - BOUND.keys() == {*listings, "POST /webhooks/test"}
+    filtered = {"GET /buckets/ranking"}  # The handler leaves out each bucket with a Deny.
+    assert names - BOUND.keys() == {*listings, *filtered, "POST /webhooks/test"}
 
 
 @pytest.mark.parametrize("name", BOUND)
