@@ -21,9 +21,9 @@ DAYS_SHOWN: Final = 366
 BUCKETS_MAX: Final = 1000  # in one record
 SLOTS_PER_RECORD: Final = 6
 
-_HEADER: Final = struct.Struct("<QqqH?I")
-_ENTRY: Final = struct.Struct("<QQQ")
-_READING: Final = struct.Struct("<qQQ")
+_HEADER: Final = struct.Struct(">QqqH?I")
+_ENTRY: Final = struct.Struct(">QQQ")
+_READING: Final = struct.Struct(">qQQ")
 _COUNTER_MAX: Final = (1 << 64) - 1
 
 

@@ -1,7 +1,6 @@
 """The growth and the space of buckets on real nodes, and who may see them."""
 
 import itertools
-import json
 import struct
 import time
 
@@ -68,7 +67,7 @@ def usage(client, name):
 def await_saved(cluster, size):
     """Wait until each node's file has a bucket with one object of this size."""
     paths = [node.data / FILE_NAME for node in cluster.nodes]
-    entry = struct.pack("<QQ", size, 1)
+    entry = struct.pack(">QQ", size, 1)
     cluster.wait(
         lambda: all(path.exists() and entry in path.read_bytes() for path in paths),
         "the counters are saved",
@@ -254,7 +253,7 @@ def test_deny_in_a_bucket_policy_hides_that_bucket_from_users_and_administrators
         for client in (ConsoleClient(root.node).sign_in(**key), as_user(root, allow("s3:*"))):
             assert ranked_names(client) == LARGE[1:11]
             assert usage(client, LARGE[0]).status == 403
-        largest = json.loads(send(root, key, "GET", "/buckets/ranking").body)["largest"]
+        largest = send(root, key, "GET", "/buckets/ranking").body["largest"]
         assert [row["name"] for row in largest] == LARGE[1:11]
     finally:
         s3.delete_bucket_policy(Bucket=LARGE[0])
