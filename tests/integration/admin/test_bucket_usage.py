@@ -86,6 +86,7 @@ def test_days_and_growth_across_restarts_and_a_recreated_bucket(tmp_path):
 
         restart_on_day(cluster, 2)
         fill(root.sign_in(), "logs", 200, key="b")
+        assert usage(root, "logs").json["bytes"] == [100, None, 300]
         restart_on_day(cluster, 3)
         fill(root.sign_in(), "logs", 400, key="c")
         fill(root, "shrunk", 50)

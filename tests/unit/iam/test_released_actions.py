@@ -17,6 +17,7 @@ RELEASED = Path(__file__).parents[1] / "golden" / "released_actions.json"
 BY_HANDLER = "(the handler decides)"
 # What released actions have gained since. Each entry needs a line in the upgrade notes.
 GAINED = {
+    BY_HANDLER: ["GET /usage"],
     "sos:adminbuckets": ["GET /buckets/ranking", "GET /buckets/usage"],
     "s3:getbuckettagging": ["ListTagsForResource"],
     "s3:putbuckettagging": ["TagResource", "UntagResource"],
