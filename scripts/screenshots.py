@@ -1,4 +1,4 @@
-"""Takes the README's pictures of the console, from a demo cluster with made-up data.
+"""Takes the README's pictures of the console, from a demo cluster with sample objects.
 
     python3 scripts/screenshots.py                 renews the README's pictures
     python3 scripts/screenshots.py --review DIR    every page, in light, dark and phone width
@@ -49,9 +49,10 @@ KEYS = (
     {"name": "contractor", "access": "read", "buckets": ["training-data"], "expires_s": 30 * 86400},
 )
 ROUTES = {
-    "cluster": "/cluster",
+    "overview": "/overview",
     "buckets": "/buckets",
     "objects": "/buckets/product-assets/objects",
+    "usage": "/buckets/product-assets/usage",
     "settings": "/buckets/product-assets/settings",
     "users": "/users",
     "user": "/users?name=alice",
@@ -59,7 +60,7 @@ ROUTES = {
     "keys": "/keys",
     "connect": "/connect",
 }
-CHART_HISTORY_S = 36
+TRAFFIC_S = 330  # The charts show only what the demo has really served, in steps of a minute.
 
 
 def _call_admin(demo: Demo, path: str, body: dict[str, Any]) -> None:
@@ -104,7 +105,7 @@ def _traffic(s3: Any) -> Iterator[None]:  # noqa: ANN401
     stop = threading.Event()
 
     def read() -> None:
-        while not stop.wait(0.03 + 0.015 * math.sin(time.monotonic() / 3)):
+        while not stop.wait(0.03 + 0.015 * math.sin(time.monotonic() / 40)):
             key = random.choice(list(OBJECTS["service-logs"]))
             s3.get_object(Bucket="service-logs", Key=key)["Body"].read()
 
@@ -148,11 +149,11 @@ def _readme_pictures(browser: Browser, demo: Demo) -> None:
     with _signed_in(browser, demo, viewport={"width": 1280, "height": 720}) as page:
         _open(page, "objects")
         _save(page, images / "console-objects.png")
-    tall = {"width": 1280, "height": 1360}
+    tall = {"width": 1280, "height": 1240}
     with _signed_in(browser, demo, viewport=tall, color_scheme="dark") as page:
-        _open(page, "cluster")
-        say(f"collecting {CHART_HISTORY_S} s of traffic for the charts")
-        page.wait_for_timeout(CHART_HISTORY_S * 1000)  # Nodes sample only while the page is open.
+        say(f"serving {TRAFFIC_S} s of traffic for the charts")
+        page.wait_for_timeout(TRAFFIC_S * 1000)
+        _open(page, "overview")
         _save(page, images / "console-cluster.png")
 
 

@@ -52,9 +52,15 @@ def test_single_node_shows_its_traffic_and_runs_a_scrub(page, node, s3, bucket):
     expect(page.get_by_role("button", name="Kill")).to_have_count(0)
     s3.put_object(Bucket=bucket, Key="a", Body=bytes(1 << 20))
     expect(figure(page, "Data stored")).to_contain_text("1 MiB")
-    for chart in ("Requests", "Latency"):
-        name = re.compile(f"{chart} in the last .* at most (0\\.|[1-9])")
-        expect(page.get_by_role("img", name=name)).to_be_visible()
+    expect(page.get_by_role("button", name="Hour")).to_have_attribute("aria-pressed", "true")
+    expect(card(page, "Traffic")).to_contain_text("1 MiB received")
+    for title in ("Free space", "Traffic", "Requests", "Latency"):
+        expect(card(page, title).locator(".dot, .line").first).to_be_attached()
+    page.get_by_role("button", name="Year").click()
+    for title in ("Free space", "Traffic", "Requests", "Latency"):
+        expect(card(page, title).locator("svg")).to_contain_text("No records")
+        expect(card(page, title).locator(".dot").first).to_be_visible()
+    expect(page.get_by_text("full in")).to_have_count(0)
     with page.expect_response("**/api/admin") as started:
         page.get_by_role("button", name="Start scrub").click()
     assert started.value.json()["request"]
@@ -116,7 +122,6 @@ def test_drives_replace_the_nodes(page):
     page.route("**/api/cluster", lambda route: route.fulfill(json=route.fetch().json() | changed))
     visit(page, "/cluster")
     expect(card(page, "Scrub")).to_contain_text("/mnt/disk0")
-    expect(card(page, "Requests on /mnt/disk0")).to_contain_text("Requests on /mnt/disk0")
     expect(card(page, "Drive /mnt/disk0")).to_contain_text("5 GiB free")
     expect(card(page, "Drive /mnt/disk0")).to_contain_text("Not checked")
     expect(card(page, "Drive /mnt/disk2")).not_to_contain_text("Not checked")
@@ -175,6 +180,7 @@ def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
     expect(figure(page, "Leader")).to_contain_text(re.compile(rf"(?!{leader})n\d"))
     expect(figure(page, "Health")).to_contain_text("Degraded")
     expect(card(page, "Status")).to_contain_text(leader)
+    expect(page.get_by_text(f"{leader} is unreachable. Traffic, requests and")).to_be_visible()
     expect(page.get_by_role("button", name=f"Restart {leader}")).to_be_focused()
     expect(page.get_by_role("region").first).to_contain_text(re.compile("needs? your attention"))
     page.get_by_role("button", name="Show steps: member is unreachable").first.click()

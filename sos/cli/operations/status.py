@@ -174,7 +174,7 @@ def tolerance_lines(state: ClusterStatus) -> Iterator[str]:
     """Say which further failures the data survives."""
     if state.tolerance is not None and state.drives:
         yield state.tolerance.describe_for_drives()
-    elif state.tolerance is not None and state.is_member:
+    elif state.tolerance is not None and state.is_member and len(state.members) > 1:
         yield state.tolerance.describe()
     if risk := describe_disk_loss(state):
         yield risk

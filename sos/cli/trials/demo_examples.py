@@ -79,7 +79,7 @@ def show_endpoints(
         f"{curl} '{presigned('GET', first, '/demo3/hello.txt')}'",
     )
     # These come last, so that they stay on a small screen.
-    buttons = " (its Cluster page can kill and restart nodes)" if config.demo_directory else ""
+    buttons = " (its Overview page can kill and restart nodes)" if config.demo_directory else ""
     console.print(f"\n[bold]Web console[/bold]{buttons}")
     say(f"  {console_url(console_node)}")
     if others := [console_url(c) for c in configs if c is not console_node]:

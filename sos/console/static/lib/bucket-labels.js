@@ -27,14 +27,22 @@ export function exposureBadge({ exposure }) {
   return exposure in EXPOSURES && h("span", { class: "badge warning" }, EXPOSURES[exposure]);
 }
 
-/** Returns an element that gets the labels later. It stays empty if the login may not know them. */
-export function bucketLabels(name) {
+/**
+ * Resolves to the bucket's row, or to an empty object if the login may not know it.
+ * @returns {Promise<Record<string, any>>}
+ */
+export function recentRow(name) {
   if (latest.name !== name || performance.now() - latest.at > REUSE_MS) {
     const listing = api("GET", `buckets?${encodeQuery({ name })}`);
     const row = listing.then(({ buckets }) => buckets[0] ?? {}).catch(() => ({}));
     latest = { name, at: performance.now(), row };
   }
+  return latest.row;
+}
+
+/** Returns an element that gets the labels later. It stays empty if the login may not know them. */
+export function bucketLabels(name) {
   const element = h("div", { class: "row" });
-  latest.row.then((bucket) => fill(element, mirrorLabels(bucket)));
+  recentRow(name).then((bucket) => fill(element, mirrorLabels(bucket)));
   return element;
 }

@@ -7,6 +7,7 @@ const ROUTES = [
   { pattern: /^\/buckets\/(?<bucket>[^/]+)\/objects$/, page: "objects", section: "buckets" },
   { pattern: /^\/buckets\/(?<bucket>[^/]+)\/settings$/, page: "bucket-settings", section: "buckets" },
   { pattern: /^\/buckets\/(?<bucket>[^/]+)\/snapshots$/, page: "snapshots", section: "buckets" },
+  { pattern: /^\/buckets\/(?<bucket>[^/]+)\/usage$/, page: "bucket-usage", section: "buckets" },
   { pattern: /^\/(?<kind>users|groups|roles|policies)$/, page: "identities", section: "users" },
   { pattern: /^\/connect$/, page: "connect", section: "connect" },
   { pattern: /^\/keys$/, page: "keys", section: "keys" },

@@ -1,6 +1,6 @@
 /** The components that every page uses. css/components.css has their styles. */
 
-import { bucketLabels } from "./bucket-labels.js";
+import { bucketLabels, recentRow } from "./bucket-labels.js";
 import { fill, h, uniqueId } from "./dom.js";
 import { icon } from "./icons.js";
 import { bucketHref } from "./router.js";
@@ -110,7 +110,12 @@ export function pageHeader(title, { description, actions, labels } = {}) {
 export function bucketHeader(bucket, current, actions) {
   const tab = (page, label) =>
     h("a", { href: bucketHref(bucket, page), "aria-current": page === current && "page" }, label);
-  const tabs = ["Objects", "Snapshots", "Settings"].map((label) => tab(label.toLowerCase(), label));
+  const labels = ["Objects", "Usage", "Snapshots", "Settings"];
+  const tabs = labels.map((label) => tab(label.toLowerCase(), label));
+  // Only a login that may list the whole bucket gets its size.
+  recentRow(bucket).then(({ bytes }) => {
+    tabs[labels.indexOf("Usage")].hidden = !Number.isFinite(bytes) && current !== "usage";
+  });
   return h(
     "div",
     {},

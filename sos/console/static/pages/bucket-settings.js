@@ -15,7 +15,7 @@ import { changeFeedCard } from "./settings/change-feed.js";
 import { CORS } from "./settings/cors.js";
 import { encryptionCard } from "./settings/encryption.js";
 import { EVENTS } from "./settings/events.js";
-import { cardGroups } from "./settings/groups.js";
+import { cardGroups, jumpToGroup } from "./settings/groups.js";
 import { LIFECYCLE } from "./settings/lifecycle.js";
 import { lifecyclePauseNotice } from "./settings/lifecycle-pause.js";
 import { objectLockCard } from "./settings/object-lock.js";
@@ -50,7 +50,7 @@ const OPERATIONS = [
   "DeleteBucket",
 ];
 
-export async function render(container, { bucket: name }, signal) {
+export async function render(container, { bucket: name, group }, signal) {
   const content = h("div", { class: "stack settings" });
   fill(container, bucketHeader(name, "settings"), content);
 
@@ -69,6 +69,7 @@ export async function render(container, { bucket: name }, signal) {
     const may = await permissions({ bucket: name }, OPERATIONS, signal);
     return cards({ name, may, describe, signal }, bucket);
   });
+  jumpToGroup(content, group);
 }
 
 /** @param {SettingsPage} page */

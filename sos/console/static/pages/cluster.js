@@ -1,4 +1,4 @@
-/** The cluster, live: what is wrong, and then its figures, nodes, traffic and scrub. */
+/** The cluster, live: what is wrong, and then its figures, usage, nodes and scrub. */
 
 import { api, session } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
@@ -10,16 +10,18 @@ import { otherConsoles } from "./cluster/demo.js";
 import { poll, refill } from "./cluster/poll.js";
 import { scrubCard } from "./cluster/scrub.js";
 import { summaryPanel } from "./cluster/summary.js";
-import { trafficCharts } from "./cluster/traffic.js";
 import { verdictCard } from "./cluster/verdict.js";
+import { partHeader } from "./usage/ranges.js";
+import { usagePanel } from "./usage/store-usage.js";
 
 const OVERVIEW_INTERVAL_MS = 1000;
 
-export function render(container, _params, signal) {
+export function render(container, { range }, signal) {
   // A panel is {element, update}. Panels keep their buttons, so an update never takes the focus.
   const [verdict, summary] = [verdictCard(), summaryPanel()];
-  const storage = [driveCards(), capacityCard(), nodeCards()];
-  const all = [verdict, summary, ...storage, trafficCharts(signal), scrubCard()];
+  const storage = [driveCards(), nodeCards(), capacityCard(), scrubCard()];
+  const heading = { element: partHeader("Storage"), update() {} };
+  const all = [verdict, summary, usagePanel(range, signal), heading, ...storage];
   const outage = h("div", { class: "slot" }, loadingState());
   const panels = h("div", { class: "stack", hidden: true }, all.map((panel) => panel.element));
   let members = [];
@@ -47,7 +49,7 @@ export function render(container, _params, signal) {
     fill(outage, notice("danger", title, advice, session.is_demo && otherConsoles(members)));
   }
 
-  const description = `Live, as node ${session.node} sees it.`;
+  const description = "The health and the usage of the whole store.";
   fill(container, pageHeader("Overview", { description }), outage, panels);
   const request = (limited) => api("GET", "cluster", { signal: limited });
   poll(request, OVERVIEW_INTERVAL_MS, signal, show, showOutage);

@@ -3,6 +3,7 @@
 import { h } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatTime, plural } from "../../lib/format.js";
 import { stat } from "../shared/widgets.js";
+import { forecastText } from "../usage/store-charts.js";
 import { hasSeveralNodes, isSingleNode } from "./layout.js";
 import { refill } from "./poll.js";
 
@@ -27,20 +28,22 @@ export function summaryPanel() {
       hasNodes &&
         stat("Leader", status.leader?.split("@")[0] ?? "None", "The node that orders writes"),
       stat("Objects", format(status.objects, formatCount), `in ${buckets(status)}`),
-      stat(
-        "Data stored",
-        format(status.used_bytes, formatBytes),
-        Number.isFinite(status.usable_bytes) && `Room for ${formatBytes(status.usable_bytes)} more`,
-      ),
+      stat("Data stored", format(status.used_bytes, formatBytes), room(status)),
       status.history?.retained_bytes > 0 && historyStat(status.history),
       backupStat(status),
       hasNodes && nodeTlsStat(status),
     );
+    tiles.dataset.count = tiles.querySelectorAll(".stat").length;
   }
 
   const tiles = h("div", { class: "stats tiles" }, health, figures);
   const showUnknown = () => showHealth(["Unknown", ""], "No answer");
   return { element: tiles, update, showUnknown };
+}
+
+function room({ usable_bytes: bytes, forecast }) {
+  if (!Number.isFinite(bytes)) return null;
+  return [`Room for ${formatBytes(bytes)} more`, forecast && [", ", forecastText(forecast)]];
 }
 
 function nodesUp(status) {

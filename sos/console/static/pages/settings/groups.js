@@ -24,9 +24,17 @@ function group(title, rows) {
 }
 
 function jumpButton({ title, heading }) {
-  function onclick() {
-    heading.focus({ preventScroll: true });
-    heading.scrollIntoView();
-  }
-  return button(title, { kind: "small", onclick });
+  return button(title, { kind: "small", onclick: () => jump(heading) });
+}
+
+/** Scrolls to the group with this title, if `container` has one. */
+export function jumpToGroup(container, title) {
+  const headings = [...container.querySelectorAll(".group-title")];
+  const heading = headings.find((each) => each.textContent === title);
+  if (heading) jump(heading);
+}
+
+function jump(heading) {
+  heading.focus({ preventScroll: true });
+  heading.scrollIntoView();
 }
