@@ -26,8 +26,10 @@ _WRITE: Final = (
 )
 # A deploy key changes no tags, because a policy can depend on them.
 _UPLOAD: Final = tuple(name for name in _WRITE if not name.endswith("Tagging"))
-# These let a writer see what can be restored, and until when. Both cover the whole bucket.
+# These let a writer see what can be restored, and until when. Both cover the whole bucket, so a
+# writer with prefixes gets only the first, on the condition that also limits its listings.
 _PAST: Final = ("sos:ReadSnapshot", "s3:GetLifecycleConfiguration")
+RESTORE_IN_PREFIX_SID: Final = "RestoreInPrefix"
 # A key that could read snapshots or old versions could copy a deleted file into the next release.
 _READ_PRESENT: Final = ("GetObject", "GetObjectAttributes", "GetObjectTagging")
 _DEPLOY: Final = ("s3:GetBucketWebsite", "sos:CreateSnapshot", "sos:DeployWebsite")
@@ -64,6 +66,8 @@ def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
     statements = [_allow("Buckets", on_buckets, arns), listing, objects]
     if access == "write" and not prefixes:
         statements.append({"Sid": "Restore", "Effect": "Allow", "Action": _PAST, "Resource": arns})
+    if access == "write" and prefixes:
+        statements.append(listing | {"Sid": RESTORE_IN_PREFIX_SID, "Action": _PAST[:1]})
     if access == "deploy":
         statements.append({"Sid": "Deploy", "Effect": "Allow", "Action": _DEPLOY, "Resource": arns})
     return json.dumps({"Version": "2012-10-17", "Statement": statements})

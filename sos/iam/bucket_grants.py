@@ -3,20 +3,23 @@
 The policy is the only record of the grants. It consists of blocks, each with the statements of one
 ``access_policy``. From the second block on, the Sids end in the block's number. A document counts
 as generated only if writing its blocks again gives the same statements.
+
+A grant to write under a prefix is *without history* if its block lacks the statement that lets it
+restore, as in older releases. It stays so until that same grant is given again.
 """
 
 from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import cache
 from string import digits
 from typing import Any, Final, cast, get_args
 
 from sos.catalog.schema.security.identities import IdentityRecord
-from sos.iam.access_levels import Access, Names, access_policy
+from sos.iam.access_levels import RESTORE_IN_PREFIX_SID, Access, Names, access_policy
 from sos.iam.errors import InvalidInput
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.patterns import unescape_pattern
@@ -56,21 +59,23 @@ def highest_levels(grants: set[BucketGrant]) -> set[BucketGrant]:
     }
 
 
-def write_grants(grants: Iterable[BucketGrant]) -> str:
+def write_grants(grants: Iterable[BucketGrant], without_history: Collection[BucketGrant]) -> str:
     """Return the policy document. Buckets with the same level and prefixes share a block."""
     prefixes_by_place = defaultdict(list)
     for grant in sorted(grants):
-        prefixes_by_place[grant.access, grant.bucket, bool(grant.prefix)].append(grant.prefix)
+        level = (grant.access, grant not in without_history)
+        prefixes_by_place[level, grant.bucket, bool(grant.prefix)].append(grant.prefix)
     blocks = defaultdict(list)
-    for (access, bucket, _), prefixes in prefixes_by_place.items():
-        blocks[access, tuple(filter(None, prefixes)), bucket == ALL_BUCKETS].append(bucket)
+    for (level, bucket, _), prefixes in prefixes_by_place.items():
+        blocks[level, tuple(filter(None, prefixes)), bucket == ALL_BUCKETS].append(bucket)
     statements = []
-    for number, ((access, limits, is_global), buckets) in enumerate(blocks.items(), start=1):
+    for number, ((level, limits, is_global), buckets) in enumerate(blocks.items(), start=1):
+        access, has_history = level
         named_buckets = () if is_global else tuple(buckets)
         sid_suffix = str(number) if number > 1 else ""
         statements += [
             statement | {"Sid": f"{statement['Sid']}{sid_suffix}"}
-            for statement in _block(access, named_buckets, limits)
+            for statement in _block(access, named_buckets, limits, has_history=has_history)
         ]
     return json.dumps({"Version": _VERSION, "Statement": statements})
 
@@ -82,6 +87,25 @@ def stored_document(record: IdentityRecord) -> str | None:
 
 def stored_grants(record: IdentityRecord) -> list[BucketGrant] | None:
     """Return an identity's grants in order, or None if its policy was edited by hand."""
+    blocks = _stored_blocks(record)
+    if blocks is None:
+        return None
+    found = [_read_block(block) for block in blocks]
+    return sorted({grant for grants in found for grant in grants}) if all(found) else None
+
+
+def grants_without_history(record: IdentityRecord) -> set[BucketGrant]:
+    """Return an identity's grants to write under a prefix that cannot read its history."""
+    return {
+        grant
+        for block in _stored_blocks(record) or ()
+        if all(statement["Sid"] != RESTORE_IN_PREFIX_SID for statement in block)
+        for grant in _read_block(block)
+        if grant.access == "write" and grant.prefix
+    }
+
+
+def _stored_blocks(record: IdentityRecord) -> list[list[_Statement]] | None:
     text = stored_document(record)
     if text is None:
         return []
@@ -96,8 +120,7 @@ def stored_grants(record: IdentityRecord) -> list[BucketGrant] | None:
         sid = str(statement.get("Sid"))
         stem = sid.rstrip(digits)
         blocks[sid.removeprefix(stem)].append(statement | {"Sid": stem})
-    found = [_read_block(block) for block in blocks.values()]
-    return sorted({grant for grants in found for grant in grants}) if all(found) else None
+    return list(blocks.values())
 
 
 def _read_block(statements: list[_Statement]) -> set[BucketGrant]:
@@ -114,14 +137,18 @@ def _read_block(statements: list[_Statement]) -> set[BucketGrant]:
     prefixes = tuple(unescape_pattern(pattern) for pattern in patterns if pattern)
     for access in get_args(Access):
         with suppress(InvalidInput):
-            if _block(access, buckets, prefixes) == statements:
+            older = _block(access, buckets, prefixes, has_history=False)
+            if statements in (_block(access, buckets, prefixes), older):
                 return grants_for(access, buckets, prefixes)
     return set()
 
 
-def _block(access: str, buckets: Names, prefixes: Names) -> list[_Statement]:
+def _block(
+    access: str, buckets: Names, prefixes: Names, *, has_history: bool = True
+) -> list[_Statement]:
     document = json.loads(access_policy(cast(Access, access), buckets, prefixes))
-    return list(document["Statement"])
+    statements = document["Statement"]
+    return [each for each in statements if has_history or each["Sid"] != RESTORE_IN_PREFIX_SID]
 
 
 @cache

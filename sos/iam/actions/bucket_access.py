@@ -12,6 +12,7 @@ from sos.iam.bucket_grants import (
     POLICY_NAME,
     covers,
     grants_for,
+    grants_without_history,
     highest_levels,
     stored_document,
     stored_grants,
@@ -63,10 +64,13 @@ def add_access(
     scope.checked_policy(access_policy(access, buckets, prefixes))
     record = scope.identity(kind, name)
     before = _editable_grants(record)
-    after = highest_levels(before | grants_for(access, buckets, prefixes))
-    if after != before:
-        _store(scope, record, after)
-    return AccessChange(grants=sorted(after), added=sorted(after - before), removed=[])
+    given = grants_for(access, buckets, prefixes)
+    after = highest_levels(before | given)
+    without_history = grants_without_history(record)
+    added = (after - before) | (given & without_history)
+    if added or after != before:
+        _store(scope, record, after, without_history - given)
+    return AccessChange(grants=sorted(after), added=sorted(added), removed=[])
 
 
 @action("Remove{}Access", On.OPERATOR_ONLY, USER, GROUP, ROLE)
@@ -90,7 +94,7 @@ def remove_access(
         for grant in before
         if grant.bucket not in buckets or (prefixes and grant.prefix not in prefixes)
     }
-    _store(scope, record, after)
+    _store(scope, record, after, grants_without_history(record))
     return AccessChange(grants=sorted(after), added=[], removed=sorted(before - after))
 
 
@@ -128,11 +132,16 @@ def _editable_grants(record: IdentityRecord) -> set[BucketGrant]:
     return set(grants)
 
 
-def _store(scope: Scope, record: IdentityRecord, grants: set[BucketGrant]) -> None:
+def _store(
+    scope: Scope,
+    record: IdentityRecord,
+    grants: set[BucketGrant],
+    without_history: set[BucketGrant],
+) -> None:
     if not grants:
         delete_inline_policy(scope, record.kind, name=record.name, policy_name=POLICY_NAME)
         return
-    document = write_grants(grants)
+    document = write_grants(grants, without_history)
     try:
         put_inline_policy(
             scope, record.kind, name=record.name, policy_name=POLICY_NAME, policy_document=document

@@ -216,7 +216,8 @@ class RequestAuthorization:
     def _authorize_fully(self, view: View, lookups: Lookups, bucket: BucketRecord | None) -> None:
         self.is_authorized = False  # The fencing token changes below, even if a check fails.
         if is_alias(self.bucket):
-            self._ensure_evaluator().check_snapshot(view, lookups, self.bucket)
+            key = self._operation.key if isinstance(self._operation, ops.ObjectOperation) else ""
+            self._ensure_evaluator().check_snapshot(view, lookups, self.bucket, key)
         if bucket is None:
             if self._caller.account == NOBODY:  # Other callers get NoSuchBucket later.
                 raise NotAllowed(AccessDenied())

@@ -43,6 +43,9 @@ def check_snapshot_operation(
     for action in _ON_EVERY_KEY.get(type(operation), ()):
         if not decide_on_prefix(principal, rules, action, prefix, context).is_allowed:
             _deny(f"{action} on every key that it covers")
+    if isinstance(operation, ops.DiffSnapshots):  # Its cursors have digests of keys anywhere.
+        unlimited = {name: text for name, text in context.items() if name != "s3:prefix"}
+        check_bucket_action(ops.READ_SNAPSHOT, principal, rules, unlimited)
     if isinstance(operation, ops.MirrorOperation):
         _check_no_read_is_denied(principal, rules, context)
     if isinstance(operation, ops.DeployWebsite) and is_denied(
@@ -65,6 +68,16 @@ def check_snapshot_operation(
     key = operation.holding if isinstance(operation, ops.ListSnapshots) else ""
     if key and not may_list_key(principal, rules, key, context):
         _deny("s3:listbucket for the key")
+
+
+def may_read_past_of_key(
+    principal: Principal, rules: BucketRules, key: str, context: Mapping[str, str]
+) -> bool:
+    """Whether ``sos:ReadSnapshot`` is granted for ``key``, which counts as the ``s3:prefix``."""
+    permission = Permission(ops.READ_SNAPSHOT, rules.name)
+    if not key or is_denied(principal, rules, permission, context):
+        return False
+    return may(principal, rules, permission, {**context, "s3:prefix": key})
 
 
 def check_cancellation(

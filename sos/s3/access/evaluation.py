@@ -38,7 +38,7 @@ from sos.s3.access.actions import (
     source_permission,
     source_tags_permission,
 )
-from sos.s3.access.bucket_snapshots import check_snapshot_operation
+from sos.s3.access.bucket_snapshots import check_snapshot_operation, may_read_past_of_key
 from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
 from sos.s3.access.limited_keys import check_bucket
@@ -223,8 +223,11 @@ class Evaluator:
             if source is not None
         )
 
-    def check_snapshot(self, view: View, lookups: Lookups, alias: str) -> None:
-        """Check that the caller may read the snapshot, and that it exists. Raises: NotAllowed."""
+    def check_snapshot(self, view: View, lookups: Lookups, alias: str, key: str) -> None:
+        """Check that the caller may read the snapshot, and that it exists. Raises: NotAllowed.
+
+        ``key`` is the object that the request reads, or "".
+        """
         bucket = found = lookups.bucket(view, alias)
         if found is None and (names := split_alias(alias)):
             # Authorize against the real bucket first, so that a caller without the permission
@@ -235,7 +238,9 @@ class Evaluator:
                 check_bucket(self.key, bucket.name)
             except AccessDenied as error:
                 raise NotAllowed(error) from error
-            self._check_permission(view, bucket, Permission(ops.READ_SNAPSHOT, bucket.name))
+            rules = self.rules_of(view, bucket)
+            if not may_read_past_of_key(self.principal, rules, key, self.context_for(rules)):
+                self._check_permission(view, bucket, Permission(ops.READ_SNAPSHOT, bucket.name))
         if found is None:
             missing = NoSuchBucket(alias, message="No snapshot has this alias.")
             raise NotAllowed(missing if self._auth_type else AccessDenied())
@@ -258,7 +263,7 @@ class Evaluator:
         permission = source_permission(self._operation)
         assert permission is not None
         if is_alias(permission.bucket):
-            self.check_snapshot(view, lookups, permission.bucket)
+            self.check_snapshot(view, lookups, permission.bucket, permission.key)
         bucket = lookups.bucket(view, permission.bucket)
         if bucket is None:
             return SourceAccess.MISSING
@@ -323,7 +328,7 @@ class Evaluator:
         if permission is None:
             return ()
         if is_alias(permission.bucket):
-            self.check_snapshot(view, lookups, permission.bucket)
+            self.check_snapshot(view, lookups, permission.bucket, permission.key)
         bucket = lookups.bucket(view, permission.bucket)
         if bucket is None:
             if not self.principal.is_restricted:

@@ -28,6 +28,7 @@ from sos.s3.access import stored_principals
 from sos.s3.access.acl import OWN_OBJECT_ACTIONS
 from sos.s3.access.actions import BUCKET, DECIDED_ACTIONS, IDENTITY_ACTIONS, OBJECT, Permission
 from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
+from sos.s3.access.bucket_snapshots import may_read_past_of_key
 from sos.s3.access.decisions import Decision, Grant, decide, decide_trust
 from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3
@@ -216,8 +217,9 @@ class _Question:
         self._actions.append(READ_SNAPSHOT)
         principal = self._principal
         rules = self._rules_of(past)
-        decisions = [decide_s3(principal, rules, Permission(READ_SNAPSHOT, past.name), {})]
         key = past.stored_key(key) or key
+        context = {"s3:prefix": key} if may_read_past_of_key(principal, rules, key, {}) else {}
+        decisions = [decide_s3(principal, rules, Permission(READ_SNAPSHOT, past.name), context)]
         later = later_states(self._view, principal, rules, past, key)
         decisions += [self._decide(rules, key, record) for record in later]
         old = self._find(past, key)

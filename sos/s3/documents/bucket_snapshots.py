@@ -92,7 +92,7 @@ def diff_json(page: DiffPage, lost_objects: Mapping[str, LostObject]) -> Json:
     return {"changes": changes, "next": None if page.cursor is None else page.cursor.hex()}
 
 
-def past_json(page: PastPage) -> Json:
+def past_json(page: PastPage, keep_s: int) -> Json:
     found, cursor = page
     objects = [
         _fields(past, "key", "alias", "snapshot", "replaced_ms", "expires_ms")
@@ -100,7 +100,8 @@ def past_json(page: PastPage) -> Json:
         | {"size": past.record.size_bytes, "etag": f'"{past.record.etag}"'}
         for past in found
     ]
-    return {"objects": objects, "next": cursor and f"{cursor[0]:016x}{cursor[1]}"}
+    following = cursor and f"{cursor[0]:016x}{cursor[1]}"
+    return {"objects": objects, "next": following, "history_keep_s": keep_s}
 
 
 def task_error(task: BucketTask) -> S3Error | None:

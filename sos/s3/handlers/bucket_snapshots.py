@@ -96,7 +96,7 @@ class SnapshotHandlers:
         call = await self._call(exchange, operation)
         cursor = documents.parse_past_cursor(operation.after)
         result = await self._service.list_past(call, operation.prefix, operation.scope, cursor)
-        return _json(documents.past_json(_accepted(result, exchange, operation.bucket)))
+        return _json(documents.past_json(*_accepted(result, exchange, operation.bucket)))
 
     @handles(ops.RollbackBucket)
     async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:

@@ -132,8 +132,14 @@ class SnapshotService:
 
     async def list_past(
         self, call: BucketCall, prefix: str, scope: str, cursor: Cursor
-    ) -> PastPage | Rejection:
-        return await call.read(lambda view, bucket: list_past(view, bucket, prefix, scope, cursor))
+    ) -> tuple[PastPage, int] | Rejection:
+        """Return a page, and the length of the history window in seconds, or 0 without one."""
+
+        def query(view: View, bucket: BucketRecord) -> tuple[PastPage, int]:
+            keep_s = 0 if bucket.window is None else bucket.window.keep_s
+            return list_past(view, bucket, prefix, scope, cursor), keep_s
+
+        return await call.read(query)
 
     async def create(
         self, call: BucketCall, name: str, *, at_ms: int | None, ago_s: int | None

@@ -41,6 +41,18 @@ def test_released_policy_is_the_same_after_adding_and_removing(iam, case):
         assert json.loads(iam("GetUserPolicy", **POLICY)["PolicyDocument"]) == case
 
 
+def test_older_grant_on_a_prefix_gets_its_history_only_when_it_is_given_again(iam):
+    older = json.loads(WRITE)
+    assert older["Statement"].pop()["Action"] == ["sos:ReadSnapshot"]
+    iam("PutUserPolicy", **POLICY, PolicyDocument=json.dumps(older))
+    iam("AddUserAccess", **ANN, Access="write", Buckets=["abc"], Prefixes=["other/"])
+    iam("RemoveUserAccess", **ANN, Buckets=["abc"], Prefixes=["other/"])
+    assert json.loads(iam("GetUserPolicy", **POLICY)["PolicyDocument"]) == older
+    change = iam("AddUserAccess", **ANN, Access="write", Buckets=["abc"], Prefixes=["in/"])
+    assert places(change["Added"]) == {("write", "abc", "in/")}
+    assert json.loads(iam("GetUserPolicy", **POLICY)["PolicyDocument"]) == json.loads(WRITE)
+
+
 def test_random_edits_keep_every_other_grant(iam):
     rng = random.Random(1)
     levels = {}
