@@ -98,6 +98,7 @@ _ACTIONS = {
     "TagResource, UntagResource, a policy with a recent action of AWS": [
         "PutBucketSetting.if_document"
     ],
+    "**Undo** in the console, a transaction with `undo`": [(EXTENDED_TAG, LEVEL_TRUSTED_TIME)],
     "A webhook that is a queue, also from MinIO's variables": [(EXTENDED_TAG, LEVEL_TRUSTED_TIME)],
     "`sos cluster raise-level`": [
         (12, 12),

@@ -340,6 +340,12 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             )
         case Rejection.CONDITIONS_FAILED:
             return PreconditionFailed()
+        case Rejection.KEY_CHANGED_SINCE:
+            return PreconditionFailed(message="The key has changed again, so it was left as it is.")
+        case Rejection.EARLIER_STATE_GONE:
+            return NoSuchVersion(
+                subject.key, message="No version and no history holds the key's earlier state."
+            )
         case Rejection.KEY_WRITTEN_TWICE:
             return InvalidRequest(
                 message="A key can be written only once in a request. A move writes its source too."

@@ -167,7 +167,14 @@ from sos.catalog.schema.snapshots.history import (
     SetHistoryWindow,
     TrimHistory,
 )
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, PutKey, Transact
+from sos.catalog.schema.transaction import (
+    CopyKey,
+    DeleteKey,
+    KeyCondition,
+    PutKey,
+    Transact,
+    UndoKey,
+)
 from sos.catalog.schema.trusted_time import ClockJump, RecordTime, TrustedTime, WrongDates
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.shared.events import KEEP_MAX_S
@@ -689,6 +696,13 @@ key_operations = st.one_of(
     st.builds(PutKey, key=keys, body=bodies, md5=st.just(b"1" * 16), checksum=checksums),
     st.builds(CopyKey, key=keys, source=keys, is_move=st.booleans()),
     st.builds(DeleteKey, key=keys, own_objects_only=st.booleans()),
+    st.builds(
+        UndoKey,
+        key=keys,
+        change=st.integers(0, 40),
+        replaced=key_conditions,
+        removes_marker=st.booleans(),
+    ),
 )
 transactions = st.builds(
     Transact,

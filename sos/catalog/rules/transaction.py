@@ -7,6 +7,7 @@ and the quota. Every check sees the state before the transaction.
   headers and tags. The time, ACL and default retention are those of a new object.
 - Sharing cannot change the encryption. The rule therefore refuses an SSE-C source, and an
   unencrypted source where a default requires encryption.
+- An undo also shares bytes. It keeps their encryption in any case, because the key had them before.
 - The quota applies to the net change. It never refuses a delete marker.
 - Copies take no space, so the rule limits the size of all versions to 256 PiB. A counter that
   overflowed would stop every node.
@@ -26,6 +27,7 @@ from sos.catalog.rules.encryption_default import encryption_refusal, requires_en
 from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.undo import find_earlier, is_below_marker
 from sos.catalog.rules.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, Decision, Write
 from sos.catalog.schema.commands import Position
@@ -48,6 +50,7 @@ from sos.catalog.schema.transaction import (
     PutKey,
     SeenVersion,
     Transact,
+    UndoKey,
     seen_version,
     written_keys,
 )
@@ -93,8 +96,12 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
             copied_etags.append(change.place(operation.key, record, cause).etag)
             if operation.is_move:
                 marker_count += _delete(change, operation.source, command.modified_ms)
-        else:
+        elif isinstance(operation, PutKey):
             change.place(operation.key, record)
+        elif record.is_marker:
+            change.delete_version(operation.key, record.version)
+        else:
+            change.place(operation.key, record, Cause.COPY)
     if (refusal := change.quota_refusal(exempt_objects=marker_count)) is not None:
         return _refused(command, refusal)
     if change.added_bytes > max(TOTAL_BYTES_MAX - view.total_bytes(), 0):
@@ -181,7 +188,10 @@ class _Planner:
         self._new_blobs: set[BlobId] = set()
 
     def plan(self, operation: KeyOperation) -> ObjectRecord | Rejection | None:
-        """Return the version that an operation stores, or None for a delete."""
+        """Return the version that an operation stores, or None for a delete.
+
+        For an undo that removes a delete marker, return that marker.
+        """
         for key in written_keys(operation):
             refusal = ownership_refusal(
                 self._view,
@@ -199,6 +209,8 @@ class _Planner:
                 return self._copy(operation)
             case DeleteKey():
                 return None
+            case UndoKey():
+                return self._undo(operation)
         assert_never(operation)
 
     def _put(self, put: PutKey) -> ObjectRecord | Rejection:
@@ -249,9 +261,24 @@ class _Planner:
                 return Rejection.SOURCE_IN_CLEAR
         elif source.encryption.mode is EncryptionMode.SSE_C:
             return Rejection.SOURCE_HAS_CUSTOMER_KEY
+        return self._shared(source, copy.acl)
+
+    def _undo(self, undo: UndoKey) -> ObjectRecord | Rejection | None:
+        earlier = find_earlier(self._view, self._bucket, undo)
+        if isinstance(earlier, Rejection):
+            return earlier
+        if _has_changed(undo.seen, earlier.record):
+            return Rejection.SOURCE_CHANGED
+        if undo.removes_marker:
+            current = self._change.current(undo.key)
+            return current if is_below_marker(earlier, current) else Rejection.SOURCE_CHANGED
+        return None if earlier.record is None else self._shared(earlier.record, undo.acl)
+
+    def _shared(self, source: ObjectRecord, acl: str) -> ObjectRecord:
+        """Return a new version that references the bytes of ``source``."""
         self._change.references.share(source)
         return replace(
             as_new_version(source, self._command.modified_ms, self._position.index),
-            acl=copy.acl,
-            owner=owner_of_object(self._view, self._bucket, self._command.access_key, copy.acl),
+            acl=acl,
+            owner=owner_of_object(self._view, self._bucket, self._command.access_key, acl),
         )

@@ -119,6 +119,8 @@ class Rejection(Enum):
     SLASH_IN_KEY = 210  # The command's key begins with a slash, which the bucket drops.
     SLASH_IN_STORED_KEY = 211
     SLASH_IN_DENY = 212
+    KEY_CHANGED_SINCE = 220  # The change to undo is not the last change of the key.
+    EARLIER_STATE_GONE = 221  # Neither a version nor the history holds what the change replaced.
 
 
 @value()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, NamedTuple
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import TRANSACTION_OPERATIONS_MAX
 from sos.base.values import value
 from sos.catalog.schema.fields import (
@@ -32,6 +33,7 @@ from sos.catalog.schema.model import (
     StoredHeaders,
 )
 from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
+from sos.shared.since import Since
 
 REQUEST_DIGEST_BYTES_MAX: Final = 32
 
@@ -107,10 +109,31 @@ class DeleteKey:
     own_objects_only: bool = False
 
 
-KeyOperation = PutKey | CopyKey | DeleteKey
+@Since(LEVEL_TRUSTED_TIME)
+@value()
+class UndoKey:
+    """Return ``key`` to its state before ``change``, which must be its last change.
+
+    - ``replaced`` must hold for the version below the current one, unless the history window has
+      the change (see ``rules.undo``).
+    - ``seen`` is the earlier object on which the operation was authorized.
+    - With ``removes_marker``, a deletion is undone by removing its delete marker. Otherwise the
+      earlier object becomes a new version, like the destination of a ``CopyKey``.
+    """
+
+    key: ObjectKey
+    change: int
+    replaced: CopySourceCondition
+    seen: SeenVersion | None = None
+    removes_marker: bool = False
+    acl: str = ""
+    own_objects_only: bool = False
+
+
+KeyOperation = PutKey | CopyKey | DeleteKey | UndoKey
 
 # An operation is stored as ``[kind, fields...]``. Never reuse a kind.
-_KINDS: Final[dict[int, type]] = {1: PutKey, 2: CopyKey, 3: DeleteKey}
+_KINDS: Final[dict[int, type]] = {1: PutKey, 2: CopyKey, 3: DeleteKey, 4: UndoKey}
 _LAYOUTS: Final = {kind: Layout(cls) for kind, cls in _KINDS.items()}
 _ENCODERS: Final = {cls: _LAYOUTS[kind].encoder(1, kind) for kind, cls in _KINDS.items()}
 

@@ -4,15 +4,22 @@ A put is a PutObject, a copy a CopyObject, a delete a DeleteObject, and a move b
 An If-Match or If-None-Match that such a write could carry counts as its header. Every other
 condition needs the permissions of a HeadObject.
 
+An undo is the CopyObject of the earlier object from its version or from the history, or else a
+DeleteObject. A caller who may remove the delete marker of a deletion needs only that permission.
+
 The command carries the access epoch and the versions that were read. If apply finds either changed,
 the handler authorizes all parts again.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sos.base.errors import NotAllowed
+from sos.base.names.snapshot_names import window_alias
+from sos.catalog.rules.undo import find_earlier, is_below_marker
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -22,9 +29,12 @@ from sos.catalog.schema.model import (
     CopySourceCondition,
     WriteCondition,
 )
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, SeenVersion, seen_version
+from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, SeenVersion, UndoKey, seen_version
 from sos.s3.access.policy.context import SSE_KEY, context_of_encryption
 from sos.s3.auth.sigv4 import UNSIGNED
+from sos.s3.error_map import Subject, s3_error_for
+from sos.s3.errors import NoSuchBucket
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.protocol.checksums import DigestPlan
 from sos.s3.protocol.conditional import ANY, UNCONDITIONAL
@@ -40,6 +50,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.access.fencing import FencingToken
+    from sos.s3.cluster_info import ClusterInfo
     from sos.service.catalog_access.lookups import Lookups
     from sos.service.objects.transaction_requests import PutData, Step
 
@@ -59,11 +70,13 @@ class TransactionAuthorizer:
         self,
         whole: RequestAuthorization,
         lookups: Lookups,
+        cluster: ClusterInfo,
         conditions: Sequence[KeyCondition],
         acl: str,
     ) -> None:
         self._whole = whole
         self._lookups = lookups
+        self._cluster = cluster
         self._bucket = whole.bucket
         self._acl = acl
         self._conditions: dict[str, list[CopySourceCondition]] = {}
@@ -78,22 +91,27 @@ class TransactionAuthorizer:
             return self._copy(view, step)
         if isinstance(step, DeleteKey):
             return replace(step, own_objects_only=self._delete(view, step.key).own_objects_only)
+        if isinstance(step, UndoKey):
+            return self._undo(view, step)
         return self._put(view, step)
 
     def authorize_condition(self, view: View, condition: KeyCondition) -> KeyCondition:
         """Check that the caller may learn whether ``condition`` holds, and return it fenced."""
         if (condition.key, condition.condition) in self._covered:
             return condition
+        token = self._head(view, condition.key)
+        return condition._replace(seen=self._seen(token, self._current(view, condition.key)))
+
+    def _head(self, view: View, key: str) -> FencingToken:
         head = ops.HeadObject(
             bucket=self._bucket,
-            key=condition.key,
+            key=key,
             conditions=UNCONDITIONAL,
             overrides=(),
             shows_checksum=False,
             version_id=None,
         )
-        token = self._whole.authorize_part(view, self._lookups, head, _context_of(ALWAYS))
-        return condition._replace(seen=self._seen(token, self._current(view, condition.key)))
+        return self._whole.authorize_part(view, self._lookups, head, _context_of(ALWAYS))
 
     def _put(self, view: View, step: PutData) -> PutData:
         tested, condition = self._write_condition(step.key, is_delete=False)
@@ -126,6 +144,44 @@ class TransactionAuthorizer:
             own_objects_only |= self._delete(view, step.source).own_objects_only
         seen = self._seen(token, source)
         return replace(step, seen=seen, acl=token.acl, own_objects_only=own_objects_only)
+
+    def _undo(self, view: View, step: UndoKey) -> UndoKey:
+        """Authorize what the undo does in ``view``. Apply checks that it still does the same."""
+        key = step.key
+        bucket = self._lookups.bucket(view, self._bucket)
+        if bucket is None:
+            raise NotAllowed(NoSuchBucket(self._bucket))
+        earlier = find_earlier(view, bucket, step)
+        if isinstance(earlier, Rejection):
+            self._head(view, key)  # The reason reveals when the key has changed.
+            raise NotAllowed(s3_error_for(earlier, Subject(bucket=self._bucket, key=key)))
+        record = earlier.record
+        step = replace(step, seen=seen_version(record))
+        current = view.object(bucket.bucket_id, key)
+        if current is not None and is_below_marker(earlier, current):
+            marker_id = self._cluster.version_id(current.version)
+            with suppress(NotAllowed):  # Unlike a copy, this needs no quota and keeps the ACL.
+                token = self._delete_version(view, key, marker_id)
+                return replace(step, removes_marker=True, own_objects_only=token.own_objects_only)
+        if record is None:
+            return replace(step, own_objects_only=self._delete(view, key).own_objects_only)
+        if earlier.window_number is None:
+            source = CopySource(self._bucket, key, self._cluster.version_id(record.version))
+        else:
+            alias = window_alias(bucket.name, bucket.bucket_id, earlier.window_number)
+            source = CopySource(alias, key, None)
+        condition = WriteCondition(if_none_match_any=True)
+        if current is not None and not current.is_marker:
+            condition = WriteCondition(if_match=current.etag)
+        copy = replace(equivalent_copy(self._bucket, key, key, condition, self._acl), source=source)
+        token = self._write(view, copy, None, _context_of(condition) | _context_of_source(record))
+        return replace(step, acl=token.acl, own_objects_only=token.own_objects_only)
+
+    def _delete_version(self, view: View, key: str, version_id: str) -> FencingToken:
+        delete = ops.DeleteObject(
+            bucket=self._bucket, key=key, condition=ALWAYS, version_id=version_id
+        )
+        return self._write(view, delete, None, _context_of(ALWAYS))
 
     def _write(
         self,

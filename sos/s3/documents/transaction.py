@@ -9,6 +9,7 @@ from __future__ import annotations
 import binascii
 import json
 import re
+from datetime import datetime
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -22,7 +23,7 @@ from sos.base.limits import (
 )
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import CopySourceCondition
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, UndoKey
 from sos.s3.errors import (
     EntityTooLarge,
     InvalidRequest,
@@ -43,6 +44,9 @@ if TYPE_CHECKING:
     from sos.service.objects.transaction_requests import Step
 
 _Item = TypeVar("_Item")
+# A write that has this header gets the id of its change under the same name, for the op "undo".
+CHANGE_HEADER: Final = "x-sos-change"
+_CHANGE_ID: Final = re.compile(r"[1-9][0-9]{0,14}")
 TOKEN_CHARS_MAX: Final = 128
 _CONTENT_TYPE_BYTES_MAX: Final = KIB
 _ETAG: Final = re.compile(r"[!#-~]{1,128}")  # RFC 9110, 8.8.3
@@ -54,6 +58,7 @@ _OPERATION_FIELDS: Final = {
     "copy": frozenset({"op", "key", "from"}),
     "move": frozenset({"op", "key", "from"}),
     "delete": frozenset({"op", "key"}),
+    "undo": frozenset({"op", "key", "change", "etag", "last_modified"}),
 }
 _QUOTED_CHARS_MAX: Final = 200
 
@@ -119,7 +124,32 @@ def _parse_step(fields: dict[str, object], minio_compat: bool) -> Step:
         )
     if name == "delete":
         return DeleteKey(key=key)
+    if name == "undo":
+        return UndoKey(key=key, change=_parse_change(fields), replaced=_parse_replaced(fields))
     return CopyKey(key=key, source=_parse_key(fields, "from"), is_move=name == "move")
+
+
+def _parse_change(fields: dict[str, object]) -> int:
+    text = text_field(fields, "change")
+    if not _CHANGE_ID.fullmatch(text):
+        raise MalformedJSON(message=f'The field "change" must be a value of {CHANGE_HEADER}.')
+    return int(text)
+
+
+def _parse_replaced(fields: dict[str, object]) -> CopySourceCondition:
+    """Return the condition that describes the object which a change has replaced, if any."""
+    if "etag" not in fields and "last_modified" not in fields:
+        return CopySourceCondition(if_none_match=("*",))
+    text_field(fields, "etag")
+    since_s = None
+    if "last_modified" in fields:
+        try:
+            time = datetime.strptime(text_field(fields, "last_modified"), "%Y-%m-%dT%H:%M:%S.%f%z")
+        except ValueError as error:
+            message = 'The field "last_modified" must be a time like 2027-01-02T03:04:05.000Z.'
+            raise MalformedJSON(message=message) from error
+        since_s = int(time.timestamp()) - 1 if time.timestamp() >= 1 else None
+    return CopySourceCondition(if_match=_parse_etag(fields, "etag"), if_modified_since_s=since_s)
 
 
 def _parse_key(fields: dict[str, object], name: str) -> str:
@@ -250,7 +280,9 @@ def render_results(
             "etag": etag and f'"{etag}"',
             "version_id": version_id,
         }
-        if name == "delete":
+        if name == "undo":  # It can store a version, add a delete marker or remove one.
+            result = {"op": name, "key": step.key}
+        elif name == "delete":
             result["delete_marker"] = version_id is not None
         elif name == "move" and version_id is not None:
             result["source_version_id"] = version_id
@@ -261,6 +293,8 @@ def render_results(
 def _name_of(step: Step) -> str:
     if isinstance(step, CopyKey):
         return "move" if step.is_move else "copy"
+    if isinstance(step, UndoKey):
+        return "undo"
     return "put" if isinstance(step, PutData) else "delete"
 
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.catalog.rules.undo import change_id
 from sos.catalog.schema.model import account_number
 from sos.catalog.schema.results import Rejection
+from sos.s3.documents.transaction import CHANGE_HEADER
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied
 from sos.s3.exchange import Exchange, Response
@@ -106,6 +109,15 @@ class BucketChecker:
 def invocation_if(exchange: Exchange, *, is_conditional: bool) -> Invocation | None:
     """Return the SDK call of a conditional write. Other writes are not deduplicated."""
     return parse_invocation(exchange.head.headers) if is_conditional else None
+
+
+def change_headers(exchange: Exchange, commit_index: int) -> list[tuple[str, str]]:
+    """Return the id of a write's change, if the client asks for it and every member can undo."""
+    session = exchange.session
+    if CHANGE_HEADER not in exchange.head.headers or not session.supports(LEVEL_TRUSTED_TIME):
+        return []
+    epoch = session.peek(lambda view: view.member_list().epoch)
+    return [(CHANGE_HEADER, str(change_id(commit_index, epoch)))]
 
 
 def rejected(

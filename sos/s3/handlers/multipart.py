@@ -29,7 +29,7 @@ from sos.s3.errors import (
     InvalidRequest,
 )
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import handles, invocation_if
+from sos.s3.handlers.common import change_headers, handles, invocation_if
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
 from sos.s3.protocol.display_names import with_display_names
@@ -252,6 +252,7 @@ class MultipartHandlers:
         headers = expiration_headers(result.expiry)
         headers += self._cluster.encryption_headers(result, operation.encryption)
         headers += self._cluster.written_version_headers(result.version)
+        headers += change_headers(exchange, result.commit_index)
         return xml_response(document, headers)
 
     async def _wants_checksum(

@@ -18,7 +18,13 @@ from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
 from sos.s3.error_map import Subject, s3_error_for, unavailable_error
 from sos.s3.errors import AccessDenied, InvalidArgument, S3Error
 from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import DELETE_MARKER_HEADER, handles, invocation_if, rejected
+from sos.s3.handlers.common import (
+    DELETE_MARKER_HEADER,
+    change_headers,
+    handles,
+    invocation_if,
+    rejected,
+)
 from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.leading_slash import only_slashes, resolve_deletes
 from sos.s3.protocol.body import Upload, read_document
@@ -119,6 +125,7 @@ class ObjectWriteHandlers:
             raise rejected(result, exchange, operation.bucket, operation.key)
         headers = [("ETag", f'"{result.etag}"'), *checksum_headers(result.checksum)]
         headers += self._cluster.written_version_headers(result.version)
+        headers += change_headers(exchange, result.commit_index)
         if result.encryption_mode is not None:
             headers += self._cluster.encryption_headers(result, operation.encryption)
         if result.expiry is not None:
@@ -181,6 +188,7 @@ class ObjectWriteHandlers:
         headers = expiration_headers(result.expiry)
         headers += self._cluster.written_version_headers(result.version)
         headers += self._cluster.encryption_headers(result, encryption)
+        headers += change_headers(exchange, result.commit_index)
         if result.source_version is not None:
             name = "x-amz-copy-source-version-id"
             headers.append((name, self._cluster.version_id(result.source_version)))

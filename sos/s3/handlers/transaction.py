@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from sos.base.errors import NotAllowed
 from sos.base.limits import KIB
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
-from sos.catalog.schema.transaction import CopyKey, KeyCondition
+from sos.catalog.schema.transaction import CopyKey, KeyCondition, UndoKey
 from sos.s3.access.transactions import TransactionAuthorizer
 from sos.s3.audit import DONE, ChangeAudit
 from sos.s3.documents.transaction import (
@@ -24,7 +24,7 @@ from sos.s3.documents.transaction import (
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, MaxMessageLengthExceeded, PreconditionFailed, S3Error
 from sos.s3.exchange import Response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.handlers.common import change_headers, handles, rejected
 from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.leading_slash import resolve_transaction
 from sos.s3.protocol.body import read_document
@@ -105,7 +105,7 @@ class TransactionHandlers:
         exchange.audit.settle_remaining_keys(DONE)
         exchange.audit.note_result(version_id=version_id)
         body = render_results(request.steps, list(_etags(request.steps, result)), version_id)
-        return Response(headers=_JSON, body=body)
+        return Response(headers=[*_JSON, *change_headers(exchange, result.commit_index)], body=body)
 
     @handles(RenameObject)
     async def rename_object(self, exchange: Exchange, operation: RenameObject) -> Response:
@@ -133,6 +133,7 @@ class TransactionHandlers:
             raise _refusal(exchange, operation, request, result)
         exchange.audit.settle_remaining_keys(DONE)
         headers = [("ETag", f'"{result.copied_etags[0]}"')]
+        headers += change_headers(exchange, result.commit_index)
         return Response(headers=headers + self._cluster.written_version_headers(result.version))
 
     async def _parse(self, document: bytes) -> TransactionRequest:
@@ -204,12 +205,18 @@ class TransactionHandlers:
         self, exchange: Exchange, operation: Transaction | RenameObject, request: TransactionRequest
     ) -> TransactionRequest:
         """Return the request with the fields that authorization determines. Raises: S3Error."""
-        if exchange.authorization.allows_every_key:
+        # Even the owner's key may have limits that exclude the history.
+        has_undo = any(isinstance(step, UndoKey) for step in request.steps)
+        if exchange.authorization.allows_every_key and not has_undo:
             return request
         # A key may be denied only by a view taken after a read barrier.
         await self._checker.find_bucket(exchange, operation.bucket)
         authorizer = TransactionAuthorizer(
-            exchange.authorization, exchange.session.lookups, request.conditions, operation.acl
+            exchange.authorization,
+            exchange.session.lookups,
+            self._cluster,
+            request.conditions,
+            operation.acl,
         )
         is_named = isinstance(operation, Transaction)
         steps = await self._authorize_each(
@@ -259,6 +266,8 @@ def _note_keys(audit: ChangeAudit, steps: Sequence[Step]) -> None:
             audit.note_key("CopyObject", step.key, source=step.source)
             if step.is_move:
                 audit.note_key("DeleteObject", step.source, moved_to=step.key)
+        elif isinstance(step, UndoKey):
+            audit.note_key("Undo", step.key)
         else:
             audit.note_key("DeleteObject", step.key)
 

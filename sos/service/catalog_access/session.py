@@ -262,6 +262,10 @@ class CatalogSession:
         self.served_index = result.commit_index if isinstance(result, (Stored, Transacted)) else 0
         return result
 
+    def supports(self, level: int) -> bool:
+        """Return whether the leader would accept a command of the feature level ``level``."""
+        return self._catalog.link.state.reported_level >= level or self.peek(View.level) >= level
+
     async def raise_level(self, level: int) -> None:
         """Raise the feature level, unless a member runs an older release."""
         if self._catalog.link.state.reported_level >= level:
@@ -367,11 +371,7 @@ class CatalogSession:
         Catching FeatureNotEnabled is not enough. After a leader change it arrives as an unknown
         outcome, and the client would get a 500 during a rolling upgrade.
         """
-        link = self._catalog.link
-        if (
-            link.state.reported_level >= LEVEL_IDEMPOTENT_WRITES
-            or self.peek(View.level) >= LEVEL_IDEMPOTENT_WRITES
-        ):
+        if self.supports(LEVEL_IDEMPOTENT_WRITES):
             once = Idempotent(fingerprint=attempt.fingerprint, now_ms=attempt.now_ms, write=write)
             with suppress(FeatureNotEnabled):
                 return await self._commit(once)

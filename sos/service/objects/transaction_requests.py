@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from sos.base.values import value
 from sos.catalog.schema.model import StoredHeaders
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, UndoKey
 
 
 @value()
@@ -20,7 +20,7 @@ class PutData:
     own_objects_only: bool = False
 
 
-Step = PutData | CopyKey | DeleteKey
+Step = PutData | CopyKey | DeleteKey | UndoKey
 
 
 class TransactionRequest(NamedTuple):

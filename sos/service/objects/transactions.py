@@ -10,12 +10,13 @@ from sos.base.errors import BlobLost, FeatureNotEnabled, NotAllowed, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
+from sos.catalog.rules.undo import EarlierState, find_earlier
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
 from sos.catalog.schema.released.values import headers_fields, source_condition_fields
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, PutKey, Transact
+from sos.catalog.schema.transaction import CopyKey, DeleteKey, PutKey, Transact, UndoKey
 from sos.catalog.store.views import View
 from sos.service.catalog_access.invocations import Attempt
 from sos.service.objects.bodies import StagedBlob
@@ -196,14 +197,17 @@ class TransactionService:
     async def _check_sources(self, session: CatalogSession, commit: Commit) -> None:
         """Raise Corruption if a source has no replica left, so that it replaces no good object."""
         sources = {step.source for step in commit.request.steps if isinstance(step, CopyKey)}
-        if not sources:
+        undos = [step for step in commit.request.steps if isinstance(step, UndoKey)]
+        if not (sources or undos):
             return
 
         def without_replicas(view: View) -> list[BlobRecord]:
             bucket = session.lookups.bucket(view, commit.bucket)
             if bucket is None:
                 return []
-            records = (view.object(bucket.bucket_id, key) for key in sources)
+            records = [view.object(bucket.bucket_id, key) for key in sources]
+            states = (find_earlier(view, bucket, undo) for undo in undos)
+            records += [state.record for state in states if isinstance(state, EarlierState)]
             files = (record.blob for record in records if record and not record.inline)
             found = (self._reader.record_if_no_replicas(view, blob) for blob in files)
             return [blob for blob in found if blob is not None]
@@ -250,6 +254,8 @@ def _step_fields(step: Step) -> tuple[object, ...]:
         return "put", step.key, step.data, headers_fields(step.headers)
     if isinstance(step, DeleteKey):
         return "delete", step.key
+    if isinstance(step, UndoKey):
+        return "undo", step.key, step.change, source_condition_fields(step.replaced)
     condition = source_condition_fields(step.source_condition)
     return "move" if step.is_move else "copy", step.key, step.source, condition
 

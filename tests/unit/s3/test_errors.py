@@ -257,6 +257,8 @@ REJECTED: dict[Rejection, str] = {
     Rejection.SLASH_IN_KEY: "ServiceUnavailable",
     Rejection.SLASH_IN_STORED_KEY: "InvalidBucketState",
     Rejection.SLASH_IN_DENY: "InvalidBucketState",
+    Rejection.KEY_CHANGED_SINCE: "PreconditionFailed",
+    Rejection.EARLIER_STATE_GONE: "NoSuchVersion",
     Rejection.SOURCE_DIVERGED: "InternalError",
 }
 
