@@ -40,10 +40,11 @@ _REQUEST_HEADERS: Final = re.compile(
     r"|(metadata|tagging)-directive|storage-class|bypass-governance-retention|object-ownership"
     r"|bucket-object-lock-enabled|rename-source|client-token"
     r"|server-side-encryption(-bucket-key-enabled)?)"
-    r"|amz-sdk-invocation-id|x-amz-website-redirect-location|x-sos-if-deleted"
+    r"|amz-sdk-invocation-id|x-amz-website-redirect-location|x-sos-(if-deleted|change)"
 )
 _RESPONSE_HEADERS: Final = re.compile(
     r"content-(length|range|type)|accept-ranges|etag|last-modified|retry-after|x-amz-.+"
+    r"|x-sos-change"
 )
 # These would instruct the browser, so the page receives them under another name.
 _STORED_HEADERS: Final = re.compile(

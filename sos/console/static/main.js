@@ -8,6 +8,7 @@ import { currentRoute } from "./lib/router.js";
 import { finishSingleSignOn } from "./lib/single-sign-on.js";
 import { toast } from "./lib/toast.js";
 import { button, emptyState, errorState, loadingState } from "./lib/ui.js";
+import { closeUndoToasts } from "./lib/undo-toast.js";
 import { confirmLeaving, hasUnsavedEdits } from "./lib/unsaved.js";
 import { signInPage } from "./pages/sign-in.js";
 import { markSection, shell } from "./shell.js";
@@ -83,6 +84,7 @@ async function followAddress({ oldURL }) {
 }
 
 function showSignIn(options) {
+  closeUndoToasts();
   leavePage();
   for (const name of Object.keys(session)) delete session[name];
   fill(main);

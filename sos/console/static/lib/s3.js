@@ -25,7 +25,12 @@ export function s3(method, { bucket, key, query, ...options }) {
 
 /** Like `s3`, but returns the root element of the XML answer. */
 export async function s3Xml(method, request) {
-  const text = await (await s3(method, request)).text();
+  return xmlOf(await s3(method, request));
+}
+
+/** Returns the root element of a response. */
+export async function xmlOf(response) {
+  const text = await response.text();
   const root = new DOMParser().parseFromString(text.trim(), "application/xml").documentElement;
   // A copy or a completion can fail after its status line has been sent.
   if (root.localName === "Error") throw answerError(500, text.trim());

@@ -27,6 +27,7 @@ const FAILURES_SHOWN = 100;
  * @property {(signal: AbortSignal) => AsyncIterable<any[]>} find Yields items: {key, size, ...}.
  * @property {(items: any[], signal: AbortSignal) => Promise<Review>} review
  * @property {(items: any[], signal: AbortSignal) => AsyncIterable<Batch>} apply
+ * @property {import("./undo.js").UndoLog} [log] Where `apply` notes what can be undone.
  */
 
 /**
@@ -129,7 +130,8 @@ async function findAll(action, status, signal) {
   return { items, isPartial: false };
 }
 
-async function applyAll(action, items, status, signal) {
+/** Applies the action, and shows its progress in `status`. */
+export async function applyAll(action, items, status, signal) {
   /** @type {Failure[]} */
   const failures = [];
   const outcome = { total: items.length, done: 0, failures, error: "" };
@@ -156,25 +158,36 @@ async function applyAll(action, items, status, signal) {
   return outcome;
 }
 
-function report({ verb, past }, { total, done, failures, error }) {
+function report(action, { total, done, failures, error }) {
+  const { verb, past, log } = action;
   const summary = `${past} ${formatCount(done)} of ${plural(total, "object")}.`;
+  const undoable = log?.items.length ?? 0;
+  const isPart = undoable > 0 && undoable < done;
+  const scope = isPart ? ` Undo restores ${plural(undoable, "earlier object")}.` : "";
+  const announce = (text, tone) => (log ? log.announce(text + scope, tone) : toast(text, tone));
   if (!error && failures.length === 0) {
-    if (done === total) toast(`${past} ${plural(done, "object")}.`);
-    else toast(`Stopped. ${summary}`, "danger");
+    if (done === total) announce(`${past} ${plural(done, "object")}.`);
+    else announce(`Stopped. ${summary}`, "danger");
     return;
   }
+  const refused = `${plural(failures.length, "object")} could not be ${past.toLowerCase()}`;
+  showFailures(error ? `${verb} did not finish` : refused, summary, failures, error);
+  if (undoable > 0) announce(summary, "warning");
+}
+
+/** Opens the dialog that says which objects an action has not changed, and why. */
+export function showFailures(title, summary, failures, error) {
   const columns = [
     { label: "Key", class: "wrap", cell: ({ key }) => visible(key) },
     { label: "Reason", class: "wrap", cell: ({ message }) => message },
   ];
-  const refused = `${plural(failures.length, "object")} could not be ${past.toLowerCase()}`;
   openDialog({
-    title: error ? `${verb} did not finish` : refused,
+    title,
     kind: "wide",
     content: [
       Boolean(error) && notice("danger", error, " The last requests may have taken effect."),
       h("p", {}, summary),
-      failures.length > 0 && table(refused, columns, failures.slice(0, FAILURES_SHOWN)),
+      failures.length > 0 && table(title, columns, failures.slice(0, FAILURES_SHOWN)),
       failures.length > FAILURES_SHOWN && h("p", {}, `Only the first ${FAILURES_SHOWN} are shown.`),
     ],
   });

@@ -3,7 +3,9 @@
 import { childText, s3Xml } from "../lib/s3.js";
 import { writeInParts } from "../uploads/multipart.js";
 import { invocationHeader, withRetries } from "../uploads/retry.js";
-import { getTags, head, headersToStore, METADATA_HEADERS, pickHeaders } from "./object.js";
+import {
+  getTags, head, headersToStore, METADATA_HEADERS, pickHeaders, writeObject,
+} from "./object.js";
 
 const COPY_BYTES_MAX = 5 * 1024 ** 3; // The limit of CopyObject.
 const PART_BYTES = 256 * 1024 ** 2;
@@ -14,6 +16,7 @@ const STORAGE_HEADERS =
 /**
  * Copies {bucket, key, versionId, size, etag} to {bucket, key}, with its metadata, tags, encryption,
  * redirect and storage class. The copy fails with 412 if the source no longer has that ETag.
+ * Resolves to the id of the change.
  * @param {any} source
  * @param {any} destination
  * @param {object} options
@@ -34,8 +37,7 @@ export async function copyObject(source, { bucket, key }, options) {
   if (source.size <= COPY_BYTES_MAX) {
     const replaced = metadata && { "x-amz-metadata-directive": "REPLACE", ...metadata };
     Object.assign(headers, sourceHeaders, invocationHeader(), headersToStore(replaced ?? {}));
-    await withRetries(() => s3Xml("PUT", { bucket, key, headers }));
-    return;
+    return withRetries(() => writeObject("PUT", { bucket, key, headers }));
   }
 
   // Unlike CopyObject, a multipart copy takes neither metadata nor tags from its source.
@@ -54,5 +56,5 @@ export async function copyObject(source, { bucket, key }, options) {
     return childText(root, "ETag");
   }
 
-  await writeInParts({ bucket, key, headers, size, partBytes: PART_BYTES, sendPart, signal });
+  return writeInParts({ bucket, key, headers, size, partBytes: PART_BYTES, sendPart, signal });
 }

@@ -7,14 +7,21 @@ import { chunks, isRefusal, runBulkAction } from "./bulk.js";
 import { objectsIn } from "./listing.js";
 import { target } from "./object.js";
 import { lossNotice, retentionOf } from "./retention.js";
+import { transactAll } from "./transaction.js";
+import { canUndo, UndoLog } from "./undo.js";
 
 export const BATCH_KEYS = 1000;
 const NOT_IN_XML = /[\p{Cc}\ufffe\uffff]/u;
 const CHANGED = "The object has changed in the meantime, so it was kept.";
 
+/** @type {(object: any) => {key: string, etag?: string}} */
+const keyAndEtag = ({ key, etag }) => ({ key, etag });
+
 /** Asks, then deletes the entries of a listing. Resolves to whether a deletion was attempted. */
 export function deleteEntries(bucket, entries) {
+  const log = new UndoLog();
   return runBulkAction(entries, {
+    log,
     verb: "Delete",
     past: "Deleted",
     isDanger: true,
@@ -26,11 +33,33 @@ export function deleteEntries(bucket, entries) {
       // A condition on the ETag needs the permission to read.
       const may = await permissions({ bucket, key: objects[0].key }, ["GetObject"], signal);
       const pick = ({ key, etag }) => (may.reason("GetObject") ? { key } : { key, etag });
+      if (await canUndo(bucket, objects[0].key, ["deletion"])) {
+        const note = (replaced, change) => log.add({ bucket, key: replaced.key, change, replaced });
+        yield* deleteUndoably(bucket, objects, note, pick);
+        return;
+      }
       for (const batch of chunks(objects, BATCH_KEYS)) {
         yield { count: batch.length, failures: await deleteAll(bucket, batch.map(pick)) };
       }
     },
   });
+}
+
+/**
+ * Deletes in transactions, because only these name their change, and yields the batches.
+ * Calls `note(object, change)` for each deleted object. `pick` returns its entry for `deleteAll`.
+ */
+export async function* deleteUndoably(bucket, objects, note, pick = keyAndEtag) {
+  const toTransaction = (batch) => ({
+    conditions: batch.map(pick).flatMap(({ key, etag }) => (etag ? { key, if_match: etag } : [])),
+    operations: batch.map(({ key }) => ({ op: "delete", key })),
+  });
+  for await (const { batch, receipt } of transactAll(bucket, objects, toTransaction)) {
+    if (receipt) for (const object of batch) note(object, receipt.change);
+    // Unlike a transaction, a plain delete tells a changed object from one that is gone.
+    const failures = receipt ? [] : await deleteAll(bucket, batch.map(pick));
+    yield { count: batch.length, failures };
+  }
 }
 
 /**

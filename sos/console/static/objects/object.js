@@ -1,6 +1,6 @@
 /** S3 requests on one object. An object is {bucket, key, versionId}; the version is optional. */
 
-import { childText, escapeXml, s3, s3Url, s3Xml, xml } from "../lib/s3.js";
+import { childText, escapeXml, s3, s3Url, s3Xml, xml, xmlOf } from "../lib/s3.js";
 
 const RENAMED = /^(cache-control|content-(disposition|encoding|language)|expires)$/;
 /** The headers that describe an object's content, with their labels. */
@@ -19,6 +19,17 @@ export const METADATA_HEADERS = new RegExp(
 export const CUSTOMER_KEY_NEEDED =
   "The object is encrypted with a customer key (SSE-C), which SOS does not store. " +
   "Only an S3 client that has the key can read or copy it.";
+
+export const CHANGE_HEADER = "x-sos-change";
+/** With this header, the response to a write has the id that undo.js needs. */
+export const ASK_FOR_CHANGE = { [CHANGE_HEADER]: "true" };
+
+/** Sends a request that creates an object and answers in XML. Returns the id of its change. */
+export async function writeObject(method, { headers, ...request }) {
+  const response = await s3(method, { ...request, headers: { ...headers, ...ASK_FOR_CHANGE } });
+  await xmlOf(response);
+  return response.headers.get(CHANGE_HEADER);
+}
 
 /** Returns the target of an S3 request for this object. */
 export function target({ bucket, key, versionId }, query = {}) {

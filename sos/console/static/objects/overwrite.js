@@ -39,13 +39,15 @@ export async function overwriteChoice(existing, retention, isDecided = false) {
   return { content, replaces: () => replace.checked };
 }
 
-/** Resolves to {key, file, condition} for each {key, file} that the user still wants to upload. */
+/** Resolves to {key, file, condition, replaced} for each {key, file} that is still wanted. */
 export async function confirmUploads(bucket, files) {
   const existing = await findObjects(bucket, files.map(({ key }) => key));
   const withCondition = (each) => ({ ...each, condition: writeCondition(existing.get(each.key)) });
   const fresh = files.filter(({ key }) => !existing.has(key)).map(withCondition);
   // An empty directory that exists already needs no upload.
-  const taken = files.filter(({ key }) => existing.has(key) && !key.endsWith("/"));
+  const taken = files
+    .filter(({ key }) => existing.has(key) && !key.endsWith("/"))
+    .map((each) => ({ ...each, replaced: existing.get(each.key) }));
   if (taken.length === 0) return fresh;
 
   const may = await permissions({ bucket, key: taken[0].key }, ["GetObject"]);

@@ -3,11 +3,13 @@
 import { formDialog } from "../lib/dialog.js";
 import { visible } from "../lib/format.js";
 import { s3 } from "../lib/s3.js";
-import { toast } from "../lib/toast.js";
 import { field } from "../lib/ui.js";
 import { textInput } from "../pages/shared/widgets.js";
 import { randomToken } from "../uploads/retry.js";
 import { folderOf, nameOf } from "./keys.js";
+import { findObjects } from "./listing.js";
+import { ASK_FOR_CHANGE, CHANGE_HEADER } from "./object.js";
+import { canUndo, UndoLog } from "./undo.js";
 
 const HINT = "To move the object into a folder and keep its name, end the key with a /.";
 
@@ -30,7 +32,7 @@ export function renameObject({ bucket, key }) {
     title: `Rename ${nameOf(key)}`,
     content: field("New key", input, HINT),
     submitLabel: "Rename",
-    async submit() {
+    async submit(signal) {
       const newKey = destinationOf(key, input.value);
       if (input.value === unchanged || newKey === key) {
         throw new Error("Enter a key that differs from the current one.");
@@ -40,14 +42,24 @@ export function renameObject({ bucket, key }) {
         "x-amz-rename-source": `/${bucket}/${encodeURIComponent(key)}`,
         "x-amz-client-token": tokens.get(newKey),
         "If-None-Match": "*",
+        ...ASK_FOR_CHANGE,
       };
+      const log = new UndoLog();
+      const isUndoable =
+        (await canUndo(bucket, key, ["deletion"])) && (await canUndo(bucket, newKey, ["creation"]));
+      const listed = isUndoable ? (await findObjects(bucket, [key])).get(key) : undefined;
+      signal.throwIfAborted();
       try {
-        await s3("PUT", { bucket, key: newKey, query: { renameObject: "" }, headers });
+        const query = { renameObject: "" };
+        const response = await s3("PUT", { bucket, key: newKey, query, headers });
+        const change = response.headers.get(CHANGE_HEADER);
+        const replaced = { ...listed, etag: response.headers.get("ETag") };
+        if (isUndoable) log.add({ bucket, key, change, replaced }, { bucket, key: newKey, change });
       } catch (error) {
         if (error.status === 412) error.message = `${visible(newKey)} exists already.`;
         throw error;
       }
-      toast(`Renamed to ${visible(newKey)}.`);
+      log.announce(`Renamed to ${visible(newKey)}.`);
     },
   });
   input.setSelectionRange(folderOf(key).length, key.length);

@@ -3,7 +3,7 @@
 import { formatCount, formatPeriod, formatTime, plural } from "../lib/format.js";
 import { childText, children, s3Xml } from "../lib/s3.js";
 import { notice } from "../lib/ui.js";
-import { listSnapshots } from "../snapshots/requests.js";
+import { listSnapshots, request } from "../snapshots/requests.js";
 import { findObjects, ignoreDenial, versioningOf } from "./listing.js";
 
 const DAY_MS = 86_400_000;
@@ -21,6 +21,15 @@ export async function retentionOf(bucket, signal) {
   ]);
   const rules = versioning === "Off" ? [] : await expiryRules(bucket, signal);
   return { bucket, versioning, past, rules };
+}
+
+/**
+ * Returns how long the history keeps what `key` holds, or 0. Returns null if the login may not read
+ * that history. Unlike the list of snapshots, this needs no right outside the key's folder.
+ */
+export async function historyKeepS(bucket, key, signal) {
+  const asked = request("GET", bucket, "past", { prefix: key, scope: "key" }, signal);
+  return (await asked.catch(ignoreDenial))?.history_keep_s ?? null;
 }
 
 /** A rule's other conditions can only spare a version, so its `days` are a lower bound. */
@@ -71,7 +80,10 @@ function scheduledEndMs(name, past) {
 /** Says whether current objects can be restored after they are deleted or replaced. */
 export async function lossNotice(retention, objects, signal) {
   const { versioning, past, rules } = retention;
-  const period = past?.history && formatPeriod(past.history.keep_s);
+  const keepS = past
+    ? past.history?.keep_s
+    : objects.length > 0 && (await historyKeepS(retention.bucket, objects[0].key, signal));
+  const period = keepS && formatPeriod(keepS);
   const keepers = [
     versioning === "Enabled" &&
       `The current content stays as a version${lifetime(rules, objects)}.`,

@@ -1,25 +1,24 @@
 /**
  * Copies and moves objects and folders. Every write is conditional, so it replaces only an object
- * that the user was shown. An item is {key, size, etag, newKey, replaced}.
+ * that the user was shown. An item is {key, size, etag, modified, newKey, replaced}.
  */
 
 import { api } from "../lib/api.js";
 import { formDialog } from "../lib/dialog.js";
 import { fill, h, uniqueId } from "../lib/dom.js";
 import { visible } from "../lib/format.js";
-import { s3 } from "../lib/s3.js";
 import { field, notice } from "../lib/ui.js";
 import { textInput } from "../pages/shared/widgets.js";
-import { randomToken, withRetries } from "../uploads/retry.js";
 import { chunks, describe, isRefusal, runBulkAction } from "./bulk.js";
 import { copyObject } from "./copy.js";
-import { deleteAll } from "./delete.js";
+import { deleteAll, deleteUndoably } from "./delete.js";
 import { findObjects, objectsIn } from "./listing.js";
 import { writeCondition } from "./object.js";
 import { overwriteChoice, SUSPENDED_WARNING } from "./overwrite.js";
 import { retentionOf } from "./retention.js";
+import { transactAll } from "./transaction.js";
+import { canUndo, UndoLog } from "./undo.js";
 
-const TRANSACTION_OBJECTS = 250; // With keys of 1 KiB, the request stays below 1 MiB.
 const COPIES_AT_ONCE = 4;
 const CHANGED = "The source or the destination has changed in the meantime. Both were kept.";
 
@@ -34,18 +33,22 @@ export async function transferEntries(kind, { bucket, folder, snapshot }, entrie
 
 function transfer(kind, bucket, entries, destination) {
   const { newBucket, oldPrefix, newPrefix } = destination;
-  const job = { kind, bucket, ...destination };
-  const toItem = ({ key, size, etag }) => {
-    return { key, size, etag, newKey: newPrefix + key.slice(oldPrefix.length) };
+  const job = { kind, bucket, ...destination, log: new UndoLog(), isUndoable: false };
+  const toItem = ({ key, size, etag, modified }) => {
+    return { key, size, etag, modified, newKey: newPrefix + key.slice(oldPrefix.length) };
   };
   return runBulkAction(entries, {
     ...kind,
     needsAll: true,
+    log: job.log,
     async *find(signal) {
       for await (const objects of objectsIn(bucket, entries, signal)) yield objects.map(toItem);
     },
     review: (items, signal) => review(job, items, signal),
-    apply: (items, signal) => (newBucket === bucket ? commitAll : copyEach)(job, items, signal),
+    async *apply(items, signal) {
+      job.isUndoable = await canUndoAll(job, items);
+      yield* (newBucket === bucket ? commitAll : copyEach)(job, items, signal);
+    },
   });
 }
 
@@ -125,39 +128,54 @@ async function review({ bucket, newBucket, newPrefix }, items, signal) {
   };
 }
 
-async function* commitAll(job, items, signal, batchSize = TRANSACTION_OBJECTS) {
-  for (const batch of chunks(items, batchSize)) yield* commit(job, batch, signal);
+/** Undo reverts a whole move, but of a copy only the overwrites. */
+async function canUndoAll({ kind, bucket, newBucket }, items) {
+  const overwrite = items.find(({ replaced }) => replaced);
+  if (kind === COPY) {
+    return Boolean(overwrite) && canUndo(newBucket, overwrite.newKey, ["overwrite"]);
+  }
+  const effects = new Set(items.map(({ replaced }) => (replaced ? "overwrite" : "creation")));
+  const [{ key, newKey }] = items;
+  return (await canUndo(bucket, key, ["deletion"])) && canUndo(newBucket, newKey, [...effects]);
 }
 
-/** Applies a batch atomically. A refused batch is halved until the refused objects are known. */
-async function* commit(job, items, signal) {
-  const body = JSON.stringify({
-    conditions: items.map(({ newKey: key, replaced }) =>
+/** Notes the write of an item's destination, and in a move the deletion of its source. */
+function note({ kind, bucket, newBucket, log, isUndoable }, item, written, deleted) {
+  if (!isUndoable) return;
+  const { key, newKey, replaced } = item;
+  const destination = { bucket: newBucket, key: newKey, change: written, replaced };
+  if (deleted) log.add({ bucket, key, change: deleted, replaced: item }, destination);
+  else if (replaced || kind === MOVE) log.add(destination);
+}
+
+/** Copies or moves within a bucket, in atomic batches. */
+async function* commitAll(job, items, signal) {
+  const toTransaction = (batch) => ({
+    conditions: batch.map(({ newKey: key, replaced }) =>
       replaced ? { key, if_match: replaced.etag } : { key, if_none_match: "*" },
     ),
-    operations: items.map(({ key, newKey }) => ({ op: job.kind.op, key: newKey, from: key })),
-    token: randomToken(),
+    operations: batch.map(({ key, newKey }) => ({ op: job.kind.op, key: newKey, from: key })),
   });
-  const headers = { "Content-Type": "application/json" };
-  const request = { bucket: job.bucket, query: { "sos-transaction": "" }, headers, body };
-  try {
-    await withRetries(async () => (await s3("POST", request)).body?.cancel());
-    yield { count: items.length, failures: [] };
-  } catch (error) {
-    if (!isRefusal(error)) throw error;
-    if (items.length > 1) {
-      yield* commitAll(job, items, signal, Math.ceil(items.length / 2));
+  for await (const { batch, receipt, error } of transactAll(job.bucket, items, toTransaction)) {
+    if (receipt) {
+      const { change, results } = receipt;
+      for (const [index, item] of batch.entries()) {
+        // The source may have changed since it was listed.
+        note(job, { ...item, etag: results[index].etag }, change, job.kind === MOVE && change);
+      }
+      yield { count: batch.length, failures: [] };
     } else if (["InvalidRequest", "NotImplemented"].includes(error.code)) {
       // For example, the bucket's default encryption needs the bytes to be rewritten.
-      yield* copyEach(job, items, signal);
+      yield* copyEach(job, batch, signal);
     } else {
-      yield { count: 1, failures: [failure(items[0], error)] };
+      yield { count: 1, failures: [failure(batch[0], error)] };
     }
   }
 }
 
 /** Copies without a transaction. A move then deletes each source that still equals its copy. */
-async function* copyEach({ kind, bucket, newBucket }, items, signal) {
+async function* copyEach(job, items, signal) {
+  const { kind, bucket, newBucket } = job;
   const copy = (item) => {
     const options = { headers: writeCondition(item.replaced), signal };
     return copyObject({ bucket, ...item }, { bucket: newBucket, key: item.newKey }, options);
@@ -168,20 +186,34 @@ async function* copyEach({ kind, bucket, newBucket }, items, signal) {
     const errors = [];
     const attempt = async (item) => {
       try {
-        await copy(item);
-        copied.push(item);
+        const written = await copy(item);
+        copied.push({ ...item, written });
+        if (kind === COPY) note(job, item, written);
       } catch (error) {
         if (isRefusal(error)) failures.push(failure(item, error));
         else errors.push(error);
       }
     };
     await Promise.all(batch.map(attempt));
-    for (const { key, message } of kind === MOVE ? await deleteAll(bucket, copied) : []) {
+    for (const { key, message } of kind === MOVE ? await deleteSources(job, copied) : []) {
       failures.push({ key, message: `Copied, but not deleted. ${message}` });
     }
     yield { count: batch.length - errors.length, failures };
     if (errors.length > 0) throw errors[0];
   }
+}
+
+/** Returns the failures. If a source was gone already, its only copy is not noted for removal. */
+async function deleteSources(job, copied) {
+  if (!job.isUndoable) return deleteAll(job.bucket, copied);
+  const onDeleted = (item, change) => change && note(job, item, item.written, change);
+  const failures = [];
+  for await (const batch of deleteUndoably(job.bucket, copied, onDeleted)) {
+    failures.push(...batch.failures);
+  }
+  const stayed = copied.filter(({ key }) => failures.some((each) => each.key === key));
+  for (const item of stayed) note(job, item, item.written);
+  return failures;
 }
 
 function failure({ key }, error) {

@@ -18,17 +18,17 @@ import { actionButton, folderPermissions } from "../objects/actions.js";
 import { describe, sizeOf } from "../objects/bulk.js";
 import { openDetails } from "../objects/details.js";
 import { breadcrumbs, deniedState, folderActions, ownPrefixes } from "../objects/folder.js";
+import { followUploads } from "../objects/follow-uploads.js";
 import { folderOf } from "../objects/keys.js";
 import { hiddenNotice, retentionOf } from "../objects/retention.js";
 import { FIRST_PART_PAGES, FolderScan, ROWS_MAX } from "../objects/scan.js";
 import { ObjectTable } from "../objects/table.js";
+import { events as undoEvents } from "../objects/undo.js";
 import { findSnapshot } from "../snapshots/requests.js";
 import { rollbackDialog } from "../snapshots/tasks.js";
-import { events as uploadEvents } from "../uploads/queue.js";
 import { textInput } from "./shared/widgets.js";
 
 const SEARCH_MS = 200;
-const REFRESH_MS = 700;
 const SHALLOW = "You may list only one folder at a time, so subfolders are not searched.";
 const IN_PARTS = "A long list is sorted in parts, so a name may come further down than expected.";
 const FILTERED = "This applies to the whole folder. Clear the filters, or select rows.";
@@ -57,6 +57,8 @@ class ObjectBrowser {
   isStopped = false;
   /** The old rows stay until a new scan has this many pages, so the scroll position stays. */
   pagesToRefresh = 0;
+  /** Whether an upload into this folder is not listed yet. */
+  expectsUploads = () => false;
   /** @type {ReturnType<typeof openDetails> | null} The open object's panel. */
   panel = null;
 
@@ -112,12 +114,14 @@ class ObjectBrowser {
       this.failure,
       this.table.selectionBar,
     );
-    const refresh = throttled(() => (this.loading ? refresh() : this.refresh()), REFRESH_MS);
-    const onStored = (event) => {
-      const { bucket, key } = event.detail;
-      if (bucket === place.bucket && key.startsWith(this.view.prefix)) refresh();
+    const listing = {
+      covers: ({ bucket, key }) => bucket === place.bucket && key.startsWith(this.view.prefix),
+      isLoading: () => Boolean(this.loading),
+      refresh: () => this.refresh(),
+      redraw: () => this.scan.isComplete && this.scan.rows.length === 0 && this.draw(),
     };
-    uploadEvents.addEventListener("stored", onStored, { signal });
+    this.expectsUploads = followUploads(listing, signal);
+    undoEvents.addEventListener("undone", () => this.refresh(), { signal });
     this.changeListing({});
   }
 
@@ -323,6 +327,7 @@ class ObjectBrowser {
       const text = "“Name contains” also searches subfolders. “Starts with” is case-sensitive.";
       return emptyState("search", "No matches", text);
     }
+    if (this.expectsUploads()) return loadingState("Uploading…");
     if (place.snapshot) return emptyState("history", "The snapshot has no objects here");
     const title = `This ${place.folder ? "folder" : "bucket"} is empty`;
     const advice = "Drop files or folders here, or use the upload buttons.";

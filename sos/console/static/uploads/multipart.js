@@ -1,7 +1,7 @@
 /** Multipart uploads that either complete or are aborted, so that no parts stay behind. */
 
 import { childText, escapeXml, s3, s3Xml, xml } from "../lib/s3.js";
-import { headersToStore, pickHeaders } from "../objects/object.js";
+import { headersToStore, pickHeaders, writeObject } from "../objects/object.js";
 import { invocationHeader, withRetries } from "./retry.js";
 
 const PARTS_MAX = 10000;
@@ -17,6 +17,7 @@ const abandoned = new Set();
  * `sendPart(target, {number, start, end}, signal)` sends one part and resolves to its ETag.
  * `signal` has no effect once the last part has been stored.
  * The conditions among `headers` are tested when the upload is completed.
+ * Resolves to the id of the change.
  */
 export async function writeInParts({ bucket, key, headers, size, partBytes, sendPart, signal }) {
   const stored = headersToStore(pickHeaders(headers, /^(?!if-)/i));
@@ -31,8 +32,10 @@ export async function writeInParts({ bucket, key, headers, size, partBytes, send
     const part = (etag, index) =>
       xml("Part", xml("PartNumber", index + 1), xml("ETag", escapeXml(etag)));
     const body = xml("CompleteMultipartUpload", etags.map(part));
-    await withRetries(() => s3Xml("POST", { ...upload, headers: conditions, body }));
+    const request = { ...upload, headers: conditions, body };
+    const change = await withRetries(() => writeObject("POST", request));
     unfinished.delete(upload);
+    return change;
   } catch (error) {
     await abort(upload);
     throw error;

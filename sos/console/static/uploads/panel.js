@@ -6,6 +6,7 @@ import { button, iconButton, progressBar } from "../lib/ui.js";
 import {
   cancel, cancelAll, events, forget, hasConflict, isBusy, overwrite, retry, uploads,
 } from "./queue.js";
+import { offerUndoAfterUploads } from "./undo-offer.js";
 
 const ROWS_MAX = 100;
 const REDRAW_MS = 150;
@@ -32,6 +33,7 @@ export const uploadPanel = h(
 );
 
 events.addEventListener("change", throttled(draw, REDRAW_MS));
+offerUndoAfterUploads();
 window.addEventListener("hashchange", () => isFinished() && forget());
 
 /** Whether nothing is left that needs the user's attention. */

@@ -1,9 +1,11 @@
 /**
  * The uploads of this tab, which continue while the user changes page.
  * An upload is {bucket, key, file, condition, state, sent, error}. Its state goes from "waiting"
- * through "sending" to "done", "failed" or "cancelled".
+ * through "sending" to "done", "failed" or "cancelled". `replaced` is the object that it
+ * overwrites, if any, and `change` the id of its write.
  */
 
+import { findObjects } from "../objects/listing.js";
 import { sendFile } from "./send-file.js";
 
 // A file uses up to two connections, and browsers open six for each host.
@@ -39,7 +41,10 @@ export function hasConflict({ error }) {
 }
 
 /** Repeats an upload without its condition. */
-export function overwrite(upload) {
+export async function overwrite(upload) {
+  const found = await findObjects(upload.bucket, [upload.key]).catch(() => null);
+  if (!uploads.has(upload) || !hasConflict(upload)) return;
+  upload.replaced = found?.get(upload.key);
   upload.condition = {};
   retry([upload]);
 }
@@ -82,7 +87,7 @@ function advance() {
 async function run(upload, signal) {
   upload.state = "sending";
   try {
-    await sendFile(upload, signal, (sent) => {
+    upload.change = await sendFile(upload, signal, (sent) => {
       upload.sent = sent;
       changed();
     });

@@ -2,20 +2,22 @@
 
 import { answerError, session, unreachableError } from "../lib/api.js";
 import { s3Url } from "../lib/s3.js";
-import { headersToStore } from "../objects/object.js";
+import { ASK_FOR_CHANGE, CHANGE_HEADER, headersToStore } from "../objects/object.js";
 import { writeInParts } from "./multipart.js";
 import { invocationHeader, withRetries } from "./retry.js";
 
 const PART_BYTES = 8 * 1024 * 1024;
 
-/** Stores `file` as an object. `onProgress` receives the number of bytes sent so far. */
+/**
+ * Stores `file` as an object, and resolves to the id of the change.
+ * `onProgress` receives the number of bytes sent so far.
+ */
 export async function sendFile({ bucket, key, file, condition }, signal, onProgress) {
   const headers = { "Content-Type": file.type || "application/octet-stream", ...condition };
   if (file.size <= PART_BYTES) {
-    const sent = { ...headersToStore(headers), ...invocationHeader() };
+    const sent = { ...headersToStore(headers), ...invocationHeader(), ...ASK_FOR_CHANGE };
     const options = { headers: sent, signal, onProgress, isFinal: true };
-    await withRetries(() => put({ bucket, key }, file, options), signal);
-    return;
+    return withRetries(() => put({ bucket, key }, file, options), signal);
   }
   const sentByPart = new Map();
   let sent = 0;
@@ -29,12 +31,13 @@ export async function sendFile({ bucket, key, file, condition }, signal, onProgr
       },
     });
   const { size } = file;
-  await writeInParts({ bucket, key, headers, size, partBytes: PART_BYTES, sendPart, signal });
+  return writeInParts({ bucket, key, headers, size, partBytes: PART_BYTES, sendPart, signal });
 }
 
 /**
  * Sends a PUT and resolves to its ETag. Unlike fetch, XMLHttpRequest reports upload progress.
  * A request that `isFinal` creates the object, so it is too late to abort it after its last byte.
+ * It resolves to the id of its change instead.
  */
 function put(target, blob, { headers = {}, signal, onProgress, isFinal }) {
   return new Promise((resolve, reject) => {
@@ -50,8 +53,9 @@ function put(target, blob, { headers = {}, signal, onProgress, isFinal }) {
     request.onloadend = ignoreSignal;
     request.onabort = () => reject(signal.reason ?? unreachableError());
     request.onerror = async () => reject(await explainFailure(blob));
+    const resultHeader = isFinal ? CHANGE_HEADER : "ETag";
     request.onload = () => {
-      if (request.status === 200) resolve(request.getResponseHeader("ETag"));
+      if (request.status === 200) resolve(request.getResponseHeader(resultHeader));
       else reject(answerError(request.status, request.responseText));
     };
     request.send(blob);
