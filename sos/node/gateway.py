@@ -61,7 +61,7 @@ from sos.node.gateway_wiring.components import (
     memory_sizes,
     open_gateway,
 )
-from sos.node.gateway_wiring.jobs import open_jobs, run_in_background
+from sos.node.gateway_wiring.jobs import check_idle_forever, open_jobs, run_in_background
 from sos.node.gateway_wiring.s3_settings import s3_settings
 from sos.node.gateway_wiring.services import open_app
 from sos.node.startup.folder_buckets import FolderBuckets
@@ -184,6 +184,8 @@ async def serve(
         serving = asyncio.get_running_loop().create_future()
         if gateway.number == 0:
             open_jobs(gateway, stack, metrics, serving)
+        else:
+            run_in_background(partial(check_idle_forever, gateway), stack)
         # An earlier request could use a replaced root secret, or store an object unencrypted.
         if config.provisioning and not await _unless_stopped(provisioned.wait(), stop):
             _exit_if_removed(link)

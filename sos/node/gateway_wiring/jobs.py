@@ -113,11 +113,11 @@ def open_jobs(
     run_in_background(lambda: gateway.inventory.run_routinely(collector, period_s), stack)
     run_in_background(lambda: gateway.dropped.run(collector.poll_interval_s), stack)
     run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
-    run_in_background(lambda: _check_idle_forever(gateway), stack)
+    run_in_background(lambda: check_idle_forever(gateway), stack)
 
 
-async def _check_idle_forever(gateway: Gateway) -> None:
-    """Keep the workers' periodic reads from writing to the lock file of an idle catalog."""
+async def check_idle_forever(gateway: Gateway) -> None:
+    """Keep a gateway's reads from writing to the lock file of an idle catalog."""
     while True:
         await asyncio.sleep(until_tick_s(_IDLE_CHECK_S))
         gateway.reader.check_idle()

@@ -29,7 +29,8 @@ def test_idle_node_writes_neither_to_its_directory_nor_to_its_blob_disk(tmp_path
 
         def monitor():
             assert console.api("GET", "cluster").status == 200
-            assert usage(console)["missing"] == []
+            for _ in range(10):  # Either gateway may check the console's key.
+                assert usage(console)["missing"] == []
             urlopen(f"http://127.0.0.1:{machine.s3_port + 1}/metrics").close()
             urlopen(f"http://127.0.0.1:{machine.s3_port}/_sos/readyz").close()
 
