@@ -79,13 +79,17 @@ def describe_time_left(days: float) -> str:
     if days < 1:
         return "full within a day"
     if days < 13.5:
-        count, unit = round(days), "day"
+        count = round(days)
+        unit = "day"
     elif days < 60:
-        count, unit = round(days / _WEEK_DAYS), "week"
+        count = round(days / _WEEK_DAYS)
+        unit = "week"
     elif days < 700:
-        count, unit = round(days * 12 / 365), "month"
+        count = round(days * 12 / 365)
+        unit = "month"
     else:
-        count, unit = round(days / 365), "year"
+        count = round(days / 365)
+        unit = "year"
     number = _NUMBERS[count] if count < len(_NUMBERS) else count
     return f"full in about {number} {unit}{'' if count == 1 else 's'}"
 
@@ -121,7 +125,8 @@ def _trend(days: Sequence[_Day]) -> tuple[int, float] | None:
         changes = _without_single_event(changes, sign=-1)
     elif len(changes) >= _WEEK_DAYS:
         # The peaks do not show a cleanup of the last 24 hours yet, which may be a weekly one.
-        week_ago, today = days[-1 - _WEEK_DAYS], days[-1]
+        week_ago = days[-1 - _WEEK_DAYS]
+        today = days[-1]
         if today.last - week_ago.last <= (today.peak - week_ago.peak) / 4:
             return None
     for period_days in _PERIODS_DAYS:
