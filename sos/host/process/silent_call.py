@@ -48,7 +48,8 @@ def call_silently(work: Callable[[], bytes], deadline_s: float) -> bytes:
 
 
 def _detach(end_s: float) -> None:
-    assert sys.platform != "win32"
+    if sys.platform == "win32":
+        raise AssertionError("Windows cannot fork")
     os.setsid()
     nothing = os.open(os.devnull, os.O_RDWR)
     for stream in range(3):
@@ -58,7 +59,8 @@ def _detach(end_s: float) -> None:
 
 
 def _kill(group: int) -> None:
-    assert sys.platform != "win32"
+    if sys.platform == "win32":
+        raise AssertionError("Windows cannot fork")
     with suppress(OSError):  # The group does not exist yet, or has no live process.
         os.killpg(group, signal.SIGKILL)
 
