@@ -12,6 +12,7 @@ from tests.support.cluster.admin_requests import send
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import run_json, s3_client
+from tests.support.cluster.usage import start_and_await_save
 from tests.support.console_client import ConsoleClient
 
 NUMBERS = itertools.count()
@@ -26,13 +27,6 @@ def set_day(directory, day):
     path.with_suffix(".new").write_text(str((FIRST_DAY + day + 0.5) * DAY_S - time.time()))
     path.with_suffix(".new").replace(path)
     return {"SOS_TEST_CLOCK_FILE": str(path)}
-
-
-def start_and_await_save(cluster):
-    path = cluster.nodes[0].data / FILE_NAME
-    before_ns = path.stat().st_mtime_ns if path.exists() else 0
-    cluster.start()
-    cluster.wait(lambda: path.exists() and path.stat().st_mtime_ns != before_ns, "a first save")
 
 
 def restart_on_day(cluster, day):

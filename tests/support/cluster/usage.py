@@ -9,6 +9,7 @@ from sos.base.names.node_id import name_of
 from sos.cluster.bootstrap.identity import IDENTITY_NAME
 from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.usage.file import UsageFile
+from sos.cluster.usage.layout import FILE_NAME
 from sos.cluster.usage.records import UsageRecords
 from sos.config import root_keys_file
 from sos.host.storage.disk import SystemDisk
@@ -27,6 +28,13 @@ def past_records(data):
     records.load(file.read())
     yield records
     file.write(records.take_changes())
+
+
+def start_and_await_save(cluster):
+    path = cluster.nodes[0].data / FILE_NAME
+    before_ns = path.stat().st_mtime_ns if path.exists() else 0
+    cluster.start()
+    cluster.wait(lambda: path.exists() and path.stat().st_mtime_ns != before_ns, "a first save")
 
 
 def console_of(machine):

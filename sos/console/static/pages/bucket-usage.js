@@ -2,7 +2,7 @@
 
 import { api, encodeQuery } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { formatBytes, formatCount, plural } from "../lib/format.js";
+import { formatBytes, plural } from "../lib/format.js";
 import { bucketHref } from "../lib/router.js";
 import { bucketHeader, button, card, emptyState, load, progressBar } from "../lib/ui.js";
 import { dayLabel } from "./usage/axes.js";
@@ -11,6 +11,7 @@ import { partHeader, rangePicker } from "./usage/ranges.js";
 import { BYTES, COUNT } from "./usage/scales.js";
 
 const RANGE_DAYS = { month: 31, year: 366 };
+const DAYS_MIN = 7;
 const NOT_SHOWN = "A bucket's figures need the right to list all of it.";
 
 export async function render(container, { bucket: name, range }, signal) {
@@ -36,8 +37,9 @@ function growthPart(usage, chosen, signal) {
   /** @param {string} range */
   function show(range) {
     picker.mark(range);
-    size.update(dailySeries(usage, usage.bytes, RANGE_DAYS[range], "Size", BYTES));
-    objects.update(dailySeries(usage, usage.objects, RANGE_DAYS[range], "Objects", COUNT));
+    const days = Math.min(RANGE_DAYS[range], Math.max(usage.bytes.length, DAYS_MIN));
+    size.update(dailySeries(usage, usage.bytes, days, "Size", BYTES));
+    objects.update(dailySeries(usage, usage.objects, days, "Objects", COUNT));
   }
 
   show(Object.hasOwn(RANGE_DAYS, chosen) ? chosen : "month");
@@ -85,8 +87,8 @@ function spaceCard({ name, space }) {
       title: "Unfinished uploads",
       bytes: space.upload_bytes,
       bound: space.is_counting && "at least ",
-      detail: `${formatCount(space.uploads)} neither completed nor aborted`,
-      actions: lifecycle("Expire uploads"),
+      detail: `${plural(space.uploads, "upload")} that no client has completed or aborted`,
+      actions: space.uploads > 0 && lifecycle("Expire uploads"),
     },
   ].filter(({ bytes }) => bytes !== null);
   const largest = Math.max(...parts.map(({ bytes }) => bytes));

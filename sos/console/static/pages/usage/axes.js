@@ -33,9 +33,10 @@ const TIME_UNITS = [
   },
   {
     seconds: DAY_S,
-    strides: [7, 14],
+    strides: [1, 2, 7, 14],
     after: (from, count) => new Date(from.getFullYear(), from.getMonth(), from.getDate() + count),
-    isTick: (date, stride) => date.getDate() % stride === 1 && date.getDate() < 29,
+    // A tick late in the month would crowd the next month's first.
+    isTick: (date, stride) => (date.getDate() - 1) % stride === 0 && date.getDate() + stride <= 32,
     label: (date) => DAY.format(date),
   },
   {

@@ -28,15 +28,15 @@ export function rankingCards() {
       bytes: growth,
       figure: `+${formatBytes(growth)}`,
       detail:
-        sinceMs > ranking.since_ms
+        sinceMs !== ranking.since_ms
           ? `since ${formatTime(sinceMs / 1000)}`
           : `now ${formatBytes(bytes)}`,
     });
     const lacksRecords = ranking.largest.some((row) => row.growth_bytes === null);
-    const noGrowth = lacksRecords ? "No records to compare with yet." : "No bucket has grown.";
+    const noGrowth = lacksRecords ? "No records to compare with yet." : "No bucket that you may list has grown.";
     refill(since, `Since ${formatTime(ranking.since_ms / 1000)}`);
     keepingFocus(element, () => {
-      refill(largest, list(ranking.largest.map(sizeRow), "No bucket holds data."));
+      refill(largest, list(ranking.largest.map(sizeRow), "No bucket that you may list holds data."));
       refill(growing, list(ranking.growing.map(growthRow), noGrowth));
     });
   }
