@@ -235,6 +235,39 @@ def test_a_cancelled_deletion_is_undone_once_and_with_progress(page, client, s3,
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 600
 
 
+def test_a_stopped_undo_offers_the_rest(page, client, s3, bucket, keep):
+    keep(bucket)
+    put_many(client, bucket, [f"d/{number}" for number in range(260)])
+    browse(page, bucket)
+    delete(page, "d/")
+    held = []
+    page.route(re.compile("sos-transaction"), lambda route: held.append(route), times=1)
+    with page.expect_request(re.compile("sos-transaction")):
+        undo_button(page).click()
+    click(page, "Stop")
+    held[0].continue_()
+    shows(page, "Restored 250 of 260 objects. Undo tries again for 10.")
+    undo_button(page).click()
+    shows(page, "Restored 10 objects.")
+    assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 260
+
+
+def test_an_upload_that_replaces_after_a_conflict_can_be_undone(page, s3, bucket, keep):
+    keep(bucket, "versions")
+    browse(page, bucket)
+
+    def write_first(route):
+        s3.put_object(Bucket=bucket, Key="a", Body=b"theirs")
+        route.continue_()
+
+    page.route(re.compile("key=a$"), write_first, times=1)
+    upload(page, a=b"mine")
+    click(page, "Replace")
+    undo_button(page).click()
+    shows(page, "Restored 1 object.")
+    assert contents(s3, bucket) == {"a": "theirs"}
+
+
 def test_undo_can_be_repeated_after_a_full_quota(page, admin, s3, bucket, keep):
     keep(bucket)
     put(s3, bucket, "a")
