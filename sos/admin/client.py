@@ -6,7 +6,6 @@ import json
 import secrets
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
-from dataclasses import dataclass
 from typing import Any, Final, Generic, NamedTuple
 
 import msgspec
@@ -22,6 +21,7 @@ from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.reporting.level_notice import RAISED_LEVEL_FIELD, announce_rise
+from sos.base.values import value
 from sos.net.address import Address, is_loopback
 from sos.net.http_connection import HandshakeFailed
 
@@ -86,7 +86,7 @@ class TlsFailed(AdminRefused):
     """The scheme is wrong or the certificate is not accepted, so no request reached a node."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class AdminResponse:
     """A response. ``body`` is the decoded JSON, or the text if the body is not JSON."""
 

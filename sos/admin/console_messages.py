@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Final
 
 import msgspec
+
+from sos.base.values import value
 
 CONSOLE_HEADERS: Final = {"user-agent": "sos-console"}  # of its requests to S3 and to the core
 SESSION_S_MAX: Final = 12 * 3600
@@ -37,7 +38,7 @@ class Rights(msgspec.Struct, frozen=True):
     policies: tuple[str, ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Profile:
     """Who is signed in, and what the page should offer them."""
 
@@ -53,7 +54,7 @@ class Profile:
     sessions_ended_ms: int | None = None  # only for a user's key; 0 for never
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Person:
     """What a verified token says, and the issuer's settings under which it was verified."""
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Callable
-from concurrent.futures import wait
 from typing import Final, TypeVar
 
 from sos.admin.endpoint import AdminEndpoint
+from sos.host.background_call import BackgroundCall
 from sos.net.connection_errors import reason_of
-from sos.net.http_connection import ConnectFailed, HandshakeFailed, HttpConnection, start_thread
+from sos.net.http_connection import ConnectFailed, HandshakeFailed, HttpConnection
 
 _T = TypeVar("_T")
 
@@ -60,13 +60,13 @@ class AdminConnection:
 
 def _run_until(deadline_s: float, call: Callable[[], _T], late: str) -> _T:
     """Run ``call``. ``late`` is the cause to report after the deadline."""
-    result = start_thread(call)
-    while not result.done():
+    running = BackgroundCall(call)
+    while not running.is_done:
         if (left_s := deadline_s - time.monotonic()) <= 0:
             raise RequestFailed(late)
-        wait([result], min(left_s, _WAIT_S_MAX))
+        running.wait(min(left_s, _WAIT_S_MAX))
     try:
-        return result.result()
+        return running.result()
     except HandshakeFailed:
         raise
     except OSError as error:

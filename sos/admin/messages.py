@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.admin.operations.codes import default_code
+from sos.base.values import value
 
 # A JSON object that is passed on or printed as it is. Other releases may add or omit fields.
 JsonObject = dict[str, Any]
@@ -20,7 +20,7 @@ ACCESS_LEVELS: Final = ("read", "write", "admin")
 HOLD_LEASE_S: Final = 300  # the default time for which a GC hold outlives its last renewal
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Request:
     """A complete HTTP request."""
 
@@ -36,7 +36,7 @@ class Request:
     is_console_call: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Response:
     """A complete HTTP response. The HTTP server adds ``Retry-After`` to every 503."""
 

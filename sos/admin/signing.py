@@ -16,7 +16,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 from collections.abc import Mapping
-from dataclasses import dataclass
 from math import inf
 from typing import Final
 from urllib.parse import quote
@@ -24,6 +23,7 @@ from urllib.parse import quote
 from sos.base.crypto.cipher import ChaCha20Poly1305, InvalidTag
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.values import value
 
 CHALLENGE_PATH: Final = "/challenge"
 CHALLENGE_HEADER: Final = "x-sos-challenge"
@@ -38,7 +38,7 @@ _CHALLENGE_LIFETIME_S: Final = SPIN_UP_S_MAX + 15.0
 _CHALLENGES_MAX: Final = 16_384  # more than the rate limit allows within one lifetime
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class RequestSignature:
     """The signature of one request, and the key that seals its response."""
 

@@ -6,9 +6,9 @@ Importing rich would add a sixth to that command's time. All text is escaped bef
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import zip_longest
 from typing import Final, NamedTuple
 
@@ -18,6 +18,7 @@ from rich.cells import cell_len, chop_cells, set_cell_size
 from sos.admin.client import for_terminal
 
 _PIPE_WIDTH: Final = 140  # The width of output that does not go to a terminal.
+_USUAL_WIDTH: Final = 80
 _GAP: Final = "  "
 
 
@@ -70,7 +71,14 @@ Part = Text | Table
 
 
 def output_width() -> int:
-    return shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_WIDTH
+    """Return the terminal's width, which COLUMNS overrides."""
+    if not sys.stdout.isatty():
+        return _PIPE_WIDTH
+    if (given := os.environ.get("COLUMNS", "")).isdecimal() and int(given):
+        return int(given)
+    with suppress(OSError, ValueError):
+        return os.get_terminal_size(sys.stdout.fileno()).columns or _USUAL_WIDTH
+    return _USUAL_WIDTH
 
 
 def lay_out(parts: Sequence[Part], width: int) -> str:

@@ -10,7 +10,7 @@ import sys
 def main() -> None:
     """Run the command line. Ctrl-C exits with code 130."""
     code: object = None
-    atexit.register(lambda: _exit_if_threads_remain(code))  # The first handler runs last.
+    atexit.register(lambda: _exit_without_teardown(code))  # The first handler runs last.
     try:
         _run()
     except SystemExit as end:
@@ -31,15 +31,15 @@ def _run() -> None:
         raise SystemExit(130) from None
 
 
-def _exit_if_threads_remain(code: object) -> None:
-    """Skip the exit handlers of C libraries while a daemon thread runs.
+def _exit_without_teardown(code: object) -> None:
+    """Skip the interpreter's teardown, and the exit handlers of C libraries.
 
-    OpenSSL's handler frees locks that the thread may still use. The crash would replace ``code``.
+    The teardown only frees memory, and takes a twentieth of a short command's time. OpenSSL's
+    handler frees locks that a daemon thread may still use, and the crash would replace ``code``.
     """
-    import threading
     from contextlib import suppress
 
-    if isinstance(code, int) and threading.active_count() > 1:
+    if isinstance(code, int):
         with suppress(OSError, ValueError):  # The interpreter's own exit reports lost output.
             sys.stdout.flush()
             sys.stderr.flush()

@@ -70,7 +70,8 @@ def signing_options(command: _Command) -> _Command:
 
 def _from_profile(flags: Mapping[str, Any]) -> dict[str, str]:
     """Load the keys once, so that no renewal disturbs a measurement. Raises: StartRefused."""
-    from sos.tools.transfer.s3_settings import key_source, region_of
+    from sos.tools.transfer.s3_endpoint import region_of
+    from sos.tools.transfer.s3_settings import key_source
 
     context = click.get_current_context()
     source = context.get_parameter_source

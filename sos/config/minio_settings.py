@@ -10,9 +10,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from types import MappingProxyType
 from typing import Final, NamedTuple
+
+from sos.base.values import value
 
 NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
 REGION_VARIABLES: Final = ("SITE_REGION", "REGION", "REGION_NAME")  # In the order of precedence.
@@ -100,7 +102,7 @@ _AUTHORITIES: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class MinioSettings:
     """The values can be secrets. ``stored`` has no empty value."""
 

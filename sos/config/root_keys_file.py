@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import shlex
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 
 from sos.base.text.text_input import decode_text
+from sos.base.values import value
 from sos.config.environment_file import parse_assignments, unquoted
 from sos.host.filesystem.user_files import open_without_atime
 
@@ -19,7 +20,7 @@ SECRET_VARIABLE: Final = "SOS_ROOT_SECRET_KEY"  # noqa: S105 - the name of a var
 _FILE_BYTES_MAX: Final = 1024 * 1024
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class RootPair:
     """A root access key and its secret."""
 

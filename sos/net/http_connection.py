@@ -1,7 +1,7 @@
 """The HTTP connection of every command, on the standard library's client.
 
 Importing aiohttp would take longer than all other work of a command. The calls here block, and a
-name lookup can hang, so callers run them with ``start_thread`` and may abandon them.
+name lookup can hang, so callers run them as a ``BackgroundCall`` and may abandon them.
 """
 
 from __future__ import annotations
@@ -14,13 +14,10 @@ import ssl
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import Future
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from http import client
-from typing import Final, NamedTuple, TypeVar
-
-_T = TypeVar("_T")
+from typing import Final, NamedTuple
 
 _NEXT_ADDRESS_S: Final = 0.25  # RFC 8305, section 5
 _IDLE_S_MAX: Final = 15.0  # A firewall may forget an older connection without closing it.
@@ -180,24 +177,10 @@ class HttpConnection:
         self._response = self._socket = None
 
 
-def start_thread(call: Callable[[], _T]) -> Future[_T]:
-    """Run ``call`` in a daemon thread. A pool would wait on exit for a thread that hangs."""
-    result: Future[_T] = Future()
-    result.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            result.set_result(call())
-        except Exception as error:  # noqa: BLE001 - the caller raises it
-            result.set_exception(error)
-
-    threading.Thread(target=run, daemon=True).start()
-    return result
-
-
 def _connect(host: str, port: int, timeout_s: float) -> socket.socket:
     """Return a connection to the first address that answers. The attempts overlap."""
-    addresses = deque(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+    name = host.encode() if host.isascii() else host  # A text would load the IDNA codec.
+    addresses = deque(socket.getaddrinfo(name, port, type=socket.SOCK_STREAM))
     deadline_s = time.monotonic() + timeout_s
     failure = OSError(None, "the host name has no address")
     attempts: set[socket.socket] = set()

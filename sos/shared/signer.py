@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final
 from urllib.parse import quote
 
+from sos.base.values import value
 from sos.shared.dates import format_iso
 from sos.shared.signing_keys import ALGORITHM, UNSIGNED_PAYLOAD, SigningKeys
 
@@ -19,7 +20,7 @@ Query = Sequence[tuple[str, str]]  # names and values that are not percent-encod
 _DATE_CHARS: Final = len("YYYYMMDD")
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Credentials:
     """An access key and its secret. Temporary credentials also have a session token."""
 

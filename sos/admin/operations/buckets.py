@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -41,7 +40,7 @@ class NewBucket(Struct, frozen=True, forbid_unknown_fields=True):
 _Digits = Annotated[str, text_form("[0-9]{1,19}", "1 to 19 digits")]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class DeletionPosition:
     """How far the deletion of a bucket has come. The client returns it with its next request."""
 
@@ -151,7 +150,7 @@ class BucketRow:
     is_lifecycle_pause_idle: bool = False  # The pause is a precaution, and there is no rule.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class DeletionProgress:
     """The state of a bucket's deletion. ``left`` counts versions and delete markers."""
 

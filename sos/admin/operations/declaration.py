@@ -15,6 +15,7 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.resources import OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import in_words
+from sos.base.values import value
 
 Body = TypeVar("Body")
 Reply = TypeVar("Reply")
@@ -38,7 +39,7 @@ class DirectoryAccess(enum.Enum):
     ALWAYS = enum.auto()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class AuthPolicy:
     """How a route authenticates its requests. Every route accepts the root secret key."""
 
@@ -51,7 +52,7 @@ class AuthPolicy:
 DEFAULT_AUTH: Final = AuthPolicy()
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Audit:
     """What the audit log records for a route. The listed fields must never hold a secret."""
 

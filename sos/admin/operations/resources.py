@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from sos.base.values import value
 
 LIST: Final = ("s3:ListBucket",)
 PUT_POLICY: Final = ("s3:PutBucketPolicy",)
@@ -26,7 +27,7 @@ class Lookup(enum.Enum):
     TASK = "a bucket of the task"
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class OnBuckets:
     """An explicit Deny of one of the actions on one of the buckets refuses an administrator."""
 

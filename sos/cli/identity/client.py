@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import json
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from typing import Final
 
 import click
@@ -15,6 +14,7 @@ from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Body, Operation, Reply
 from sos.admin.operations.identities import RUN_ACTIONS, Actions, NamedAction
+from sos.base.values import value
 from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.replies import ask
@@ -39,7 +39,7 @@ def rows_of(pages: list[JsonObject], field: str) -> list[JsonObject]:
     return [row for page in pages for row in decode(page.get(field), list[JsonObject])]
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Client:
     """Runs IAM actions in one account as the operator. Any failure ends the command."""
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from copy import copy
-from dataclasses import dataclass
 from functools import partial, wraps
 from typing import Final, cast
 
@@ -17,6 +16,7 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
+from sos.base.values import value
 from sos.cli.buckets.arguments import KEY_TEXT, KEY_TEXT_OR_EMPTY, UNCHECKED_BUCKET
 from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
@@ -38,7 +38,7 @@ from sos.shared.iam_results import AccessChange, Description, Identity
 from sos.shared.iam_shapes import named
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Kind:
     """Users, groups or roles. IAM names their actions and fields alike."""
 

@@ -42,7 +42,7 @@ from sos.cli.quantities import DURATION_S
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask
 from sos.cli.rights import fetch_rights, rights_text
-from sos.cli.security.key import ONE_LEVEL_PER_KEY, import_options, print_pair, sealed_import
+from sos.cli.security.key_pairs import ONE_LEVEL_PER_KEY, import_options, print_pair, sealed_import
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.shared.iam_results import AccessKey

@@ -17,7 +17,6 @@ from sos.admin.client import (
     AdminRefused,
     ResponseLost,
     SecretSource,
-    decode,
     fixed_secret,
     for_terminal,
     send_signed,
@@ -46,56 +45,29 @@ from sos.cli.credentials import (
     cluster_key,
     data_option,
     environment_root_secret,
-    seal_for_node,
     signing_secret,
 )
-from sos.cli.options import TRIMMED, CommandFailed, Function, UserPath, fail, warn
+from sos.cli.options import TRIMMED, CommandFailed, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, checked, list_all
 from sos.cli.rights import ListedRights, list_rights, rights_text
+from sos.cli.security.key_pairs import ONE_LEVEL_PER_KEY, import_options, print_pair, sealed_import
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.target.profile import own_profile_flag
 from sos.cli.target.resolver import current_target
-from sos.cli.text import TEXT_FILE, columns, read_secret
+from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.config import root_keys_file
 from sos.net.address import Address
 
 # The flag behind each request field that an older node refuses as unknown.
 _NEWER_FLAGS = {"access": "--access write", "expires_s": "--expires", "access_key": "--access-key"}
-ONE_LEVEL_PER_KEY: Final = (
-    "a key has one level for every --bucket, so create a key for each level, or give a user each "
-    "level with `sos user add-access`"
-)
 _IF_DONE: Final = (
     "if so, DATA/root-keys on each node has the new pair, and this command can be repeated with "
     "--data DIR or the cluster key"
 )
-
-
-def import_options(function: Function) -> Function:
-    """Add the flags that import an existing pair. ``sealed_import`` reads them."""
-    access_key = one_value_option(
-        "--access-key", metavar="ID", type=TRIMMED, help="Import an existing pair with this id."
-    )
-    secret_key_file = one_value_option(
-        "--secret-key-file",
-        metavar="FILE",
-        type=TEXT_FILE,
-        help="The file with the secret of --access-key, or - for standard input.",
-    )
-    return access_key(secret_key_file(function))
-
-
-def sealed_import(data: str | None, access_key: str | None, path: str | None) -> str | None:
-    """Return the sealed secret of the pair to import, or None if there is no import."""
-    if (access_key is None) != (path is None):
-        raise click.UsageError("an import needs both --access-key and --secret-key-file")
-    if path is None:
-        return None
-    return seal_for_node(data, read_secret("--secret-key-file", path, "secret key"))
 
 
 @click.group(cls=Verbs)
@@ -386,19 +358,6 @@ def _limits(row: KeyReply) -> str:
     if row.get("has_policy"):
         words.append("within its own policy")
     return " ".join(words)
-
-
-def print_pair(body: JsonObject, as_json: bool) -> None:
-    if as_json:
-        click.echo(json.dumps(body, indent=2))
-        return
-    pair = decode(body, KeyReply)
-    click.echo(f"access key {pair['access_key']}")
-    if "secret_key" in pair:  # An import does not return the secret.
-        click.echo(f"secret key {pair['secret_key']}")
-    if "session_token" in body:
-        click.echo(f"session token {body['session_token']}")
-        click.echo(f"expires {format_iso_time(body['expires'])}")
 
 
 @key.command()

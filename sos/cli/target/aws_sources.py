@@ -1,26 +1,23 @@
 """The sources that name an S3 port: ``--endpoint``, the AWS variables and the AWS profile.
 
-Importing this module loads the S3 client, so an admin command does so only if an endpoint is named.
+Importing this module loads a URL parser, so an admin command does so only if an endpoint is named.
 """
 
 from __future__ import annotations
 
-import asyncio
 import os
 import re
 import shlex
 import ssl
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from yarl import URL
 
 from sos.base.errors import StartRefused
-from sos.base.packing import PackingError
-from sos.base.wire import Extensible, decoder
 from sos.cli.target.sources import (
+    NAME_QUERY,
     Cluster,
     Finding,
     Response,
@@ -29,30 +26,25 @@ from sos.cli.target.sources import (
     unverifying_context,
 )
 from sos.shared.cluster_names import name_in_host_id
-from sos.tools.transfer.s3_client import RetryPolicy, S3Client
+from sos.tools.transfer.s3_endpoint import is_aws, parse_endpoint, tls_for
 from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, has_key_variables
-from sos.tools.transfer.s3_replies import S3Refused
-from sos.tools.transfer.s3_settings import S3Settings, is_aws, parse_endpoint, tls_for
 
-_NAME_QUERY: Final = "sos-mirror"
+if TYPE_CHECKING:
+    from sos.tools.transfer.s3_settings import S3Settings
+
 _BARE_ADDRESS: Final = re.compile(r"[\w.:\[\]-]+(/[^/\s]+)*/?")
 _HOST_ID: Final = re.compile("<HostId>([^<]*)")
 _S3_DOCUMENT: Final = re.compile(rb"<Error[\s>].*<Code>|<ListAllMyBucketsResult", re.DOTALL)
-_ONE_ATTEMPT: Final = RetryPolicy(attempts=1, first_contact_attempts=1)
-
-
-class _MirrorSource(Extensible, frozen=True):
-    """The first fields of the reply to ``?sos-mirror``."""
-
-    cluster: str
-    buckets: tuple[str, ...]
 
 
 def s3_source(named: NamedEndpoint, profile: Profile, settings: Callable[[], S3Settings]) -> Source:
     """Return the source for an S3 endpoint. ``settings`` has the keys that belong to it."""
 
     def ask(timeout_s: float) -> Cluster | Finding:
-        name = name_at(settings(), replace(_ONE_ATTEMPT, connect_s=timeout_s, stall_s=timeout_s))
+        # Only release 0.6.0 hides its cluster, so other probes do without the S3 client.
+        from sos.cli.target.signed_probe import name_within
+
+        name = name_within(settings(), timeout_s)
         return Cluster(name) if name else Finding.HIDDEN
 
     lacks_scheme = _BARE_ADDRESS.fullmatch(named.url) is not None
@@ -93,7 +85,7 @@ def _probe_both_schemes(address: str, timeout_s: float) -> Cluster | Finding:
 
 def _probe(url: URL, tls: ssl.SSLContext | None, timeout_s: float) -> Cluster | Finding:
     """Send one anonymous request. SOS names its cluster in every response, also in a refusal."""
-    path = f"{url.raw_path.rstrip('/')}/?{_NAME_QUERY}"
+    path = f"{url.raw_path.rstrip('/')}/?{NAME_QUERY}"
     response = get_anonymously(url.raw_host or "", url.port or 0, tls, path, timeout_s)
     if isinstance(response, Finding):
         return response
@@ -127,27 +119,3 @@ def _recognize(response: Response) -> Cluster | Finding:
     # Any other response may come from a proxy in front of SOS, such as its error page.
     is_s3 = "x-amz-id-2" in headers or _S3_DOCUMENT.search(body)
     return Finding.OTHER_STORE if is_s3 else Finding.NOTHING
-
-
-def name_at(settings: S3Settings, retry: RetryPolicy) -> str | None:
-    """Ask with a key for the public name of an S3 port's cluster. Another store gives None.
-
-    Release 0.6.0 gives the name only to keys that may mirror. Raises: S3ClientError.
-    """
-
-    async def ask() -> str:
-        async with S3Client(settings, retry) as client:
-            reply = await client.request("GET", query=[(_NAME_QUERY, "")])
-        return (
-            name_in_host_id(reply.headers)
-            or decoder(_MirrorSource, PackingError)(reply.body).cluster
-        )
-
-    try:
-        return asyncio.run(ask())
-    except S3Refused as error:
-        if error.is_transient:
-            raise
-        return name_in_host_id(error.headers)
-    except PackingError:
-        return None

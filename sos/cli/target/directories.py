@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import re
 import socket
+import threading
 from collections import deque
-from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from threading import Thread
 from typing import Any, Final, NamedTuple
+
+import click
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import trim
@@ -19,6 +21,7 @@ from sos.config.addresses_file import FILE_NAME as ADDRESSES_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.drive_paths import RECORD_NAME, expand_paths, store_of
 from sos.config.root_keys_file import FILE_NAME as ROOT_KEYS_NAME
+from sos.host.background_call import BackgroundCall
 from sos.host.filesystem.user_files import read_file
 from sos.host.running_nodes import running_directories
 from sos.host.storage.atomic_file import decode_document
@@ -30,6 +33,7 @@ _IDENTITY_NAME: Final = "identity"
 _RESTORING_NAME: Final = "restoring"
 _CONNECT_S_MAX: Final = 1.0
 _DRIVE_WAIT_S: Final = 1.0
+_CONTAINER_KEY: Final = "sos.container_directory"
 
 
 def default_directory() -> str | None:
@@ -40,7 +44,19 @@ def default_directory() -> str | None:
 
 
 def container_directory() -> str | None:
-    """Return the directory of `sos minio server`, whose arguments `docker exec` cannot see."""
+    """Return the directory of `sos minio server`, whose arguments `docker exec` cannot see.
+
+    The search reads several paths in threads, so a command makes it only once.
+    """
+    context = click.get_current_context(silent=True)
+    known = context.meta if context else {}
+    if _CONTAINER_KEY not in known:
+        known[_CONTAINER_KEY] = _find_container_directory()
+    directory: str | None = known[_CONTAINER_KEY]
+    return directory
+
+
+def _find_container_directory() -> str | None:
     volumes = []
     with suppress(ConfigProblems):
         volumes = Variables(os.environ).take("VOLUMES").split()
@@ -74,26 +90,21 @@ class _Drive(NamedTuple):
 def _examine(paths: list[str]) -> list[_Drive]:
     """Read the drives in turn until one is complete. A hung drive does not hold up the next."""
 
-    def read(path: str, result: Future[_Drive]) -> None:
-        try:
-            data = store_of(path)
-            result.set_result(_Drive(data, _completeness(data)))
-        except Exception as error:  # noqa: BLE001 - the caller raises it
-            result.set_exception(error)
+    def read(path: str) -> _Drive:
+        data = store_of(path)
+        return _Drive(data, _completeness(data))
 
     unread = deque(paths)
-    results: list[Future[_Drive]] = []
+    reads: list[BackgroundCall[_Drive]] = []
+    progress = threading.Event()
     while True:
-        pending = [result for result in results if not result.done()]
-        drives = [result.result() for result in results if result not in pending]
-        if any(all(drive.completeness) for drive in drives) or not (unread or pending):
+        progress.clear()
+        drives = [running.result() for running in reads if running.is_done]
+        if any(all(drive.completeness) for drive in drives) or len(drives) == len(paths):
             return drives
         if unread:
-            results.append(Future())
-            pending.append(results[-1])
-            # A pool would wait for the hung thread on exit.
-            Thread(target=read, args=(unread.popleft(), results[-1]), daemon=True).start()
-        wait(pending, _DRIVE_WAIT_S, FIRST_COMPLETED)
+            reads.append(BackgroundCall(partial(read, unread.popleft()), progress.set))
+        progress.wait(_DRIVE_WAIT_S)
 
 
 def _completeness(data: str) -> tuple[bool, ...]:

@@ -19,7 +19,6 @@ from sos.base.errors import SosError
 from sos.cli.credentials import has_root_secret, root_pair, root_secret
 from sos.cli.options import fail, warn
 from sos.cli.replies import list_all
-from sos.cli.target.aws_sources import name_at
 from sos.cli.target.directories import cluster_of, is_admin_port, is_listening
 from sos.cli.target.resolver import (
     Target,
@@ -27,6 +26,7 @@ from sos.cli.target.resolver import (
     describe_cluster,
     wrong_cluster,
 )
+from sos.cli.target.signed_probe import name_at
 from sos.cli.target.sources import Cluster, Finding, Source
 from sos.config.root_keys_file import RootPair
 from sos.net.address import ANY_HOSTS, Address, is_loopback, parse_address

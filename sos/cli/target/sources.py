@@ -15,8 +15,8 @@ import enum
 import re
 import shlex
 import ssl
+import time
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import Future, wait
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
@@ -31,9 +31,11 @@ from sos.admin.client import (
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.public import STATUS_PATH
 from sos.cli.target.directories import cluster_of
-from sos.net.http_connection import HandshakeFailed, HttpConnection, start_thread
+from sos.host.background_call import BackgroundCall
+from sos.net.http_connection import HandshakeFailed, HttpConnection
 from sos.shared.cluster_names import public_name
 
+NAME_QUERY: Final = "sos-mirror"  # An S3 port answers it with the name of its cluster.
 _CONNECT_S_MAX: Final = 1.0
 _BODY_BYTES_MAX: Final = 4096
 _ID: Final = re.compile("([0-9a-f]{2})+")
@@ -166,14 +168,15 @@ def get_anonymously(
 
 def probe_all(sources: Iterable[Source], timeout_s: float) -> dict[Source, Cluster | Finding]:
     """Probe the sources concurrently, for at most ``timeout_s`` in all."""
-    results: dict[Source, Future[Cluster | Finding]] = {source: Future() for source in sources}
-    for source in results:
+    deadline_s = time.monotonic() + timeout_s
+    found: dict[Source, Cluster | Finding] = {}
+    running = {}
+    for source in sources:
         if isinstance(source.probe, Cluster | Finding):
-            results[source].set_result(source.probe)
-        else:
-            results[source] = start_thread(partial(source.probe, timeout_s))
-    wait(results.values(), timeout_s)
-    return {
-        source: result.result() if result.done() else Finding.SILENT
-        for source, result in results.items()
-    }
+            found[source] = source.probe
+        elif source not in running:
+            running[source] = BackgroundCall(partial(source.probe, timeout_s))
+    for source, probe in running.items():
+        is_done = probe.wait(max(deadline_s - time.monotonic(), 0))
+        found[source] = probe.result() if is_done else Finding.SILENT
+    return found

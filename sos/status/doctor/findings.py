@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
+from sos.base.values import value
 from sos.status.doctor.runbooks import Runbook
 
 
@@ -16,7 +16,7 @@ class Severity(Enum):
     NOTE = "note"
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class FindingRow:
     """A finding in a node's reply."""
 
@@ -27,7 +27,7 @@ class FindingRow:
     fails_strict: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Finding:
     """One problem (``what``), the recommended action (``do``), and the runbook for it."""
 

@@ -6,12 +6,14 @@ import asyncio
 import ssl
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import ClassVar, TypeVar
 
 from yarl import URL
 
-from sos.net.http_connection import ConnectFailed, HttpConnection, ResponseHead, start_thread
+from sos.host.background_call import BackgroundCall
+from sos.net.http_connection import ConnectFailed, HttpConnection, ResponseHead
 from sos.net.trust import verifying_context
 from sos.tools.transfer.s3_proxy import Proxy
 
@@ -81,8 +83,17 @@ class _Response:
 
 async def _run(connection: HttpConnection, call: Callable[[], _T]) -> _T:
     """Run a call of ``connection``. A failure or a cancellation closes the connection."""
+    loop = asyncio.get_running_loop()
+    done = asyncio.Event()
+
+    def wake() -> None:
+        with suppress(RuntimeError):  # The loop has closed after a cancellation.
+            loop.call_soon_threadsafe(done.set)
+
     try:
-        return await asyncio.wrap_future(start_thread(call))
+        running = BackgroundCall(call, wake)
+        await done.wait()
+        return running.result()
     except BaseException:
         connection.close()
         raise

@@ -14,7 +14,7 @@ import ssl
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final, Self
 
 from yarl import URL
@@ -24,9 +24,11 @@ from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER, announce_rise
 from sos.base.reporting.log_text import printable
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
+from sos.base.values import value
 from sos.net.http_connection import ConnectFailed, HandshakeFailed
 from sos.shared.signer import Query, Signer, encode_query
 from sos.shared.signing_keys import EMPTY_SHA256, UNSIGNED_PAYLOAD
+from sos.tools.transfer.s3_endpoint import REGION_NAME
 from sos.tools.transfer.s3_keys import KeyCache, Keys
 from sos.tools.transfer.s3_replies import (
     CredentialsExpired,
@@ -34,7 +36,7 @@ from sos.tools.transfer.s3_replies import (
     S3Refused,
     S3Unreachable,
 )
-from sos.tools.transfer.s3_settings import REGION_NAME, S3Settings
+from sos.tools.transfer.s3_settings import S3Settings
 from sos.tools.transfer.transport import ProxyRefused, Response, read_reply
 
 _DOCUMENT_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -45,7 +47,7 @@ _RENEWALS_MAX: Final = 2
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d{1,20})-(\d{1,20})/")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class RetryPolicy:
     """When the client repeats a request. The pause doubles after each failure, with jitter."""
 
@@ -57,7 +59,7 @@ class RetryPolicy:
     stall_s: float = 60.0  # The longest time without a byte in either direction.
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class _Request:
     method: str
     bucket: str
@@ -329,7 +331,7 @@ class S3Client:
         return printable(f"{request.method} {self.endpoint}/{path}")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Download:
     """A reply whose body is still arriving. ``chunks`` yields all of the body or raises."""
 

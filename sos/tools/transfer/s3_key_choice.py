@@ -15,11 +15,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import trim
+from sos.base.values import value
 from sos.tools.transfer.s3_keys import KeySource, ProcessKeys, StoredKeys, VariableKeys
 from sos.tools.transfer.s3_profiles import (
     ACCESS_KEY_SETTING,
@@ -58,7 +58,7 @@ def choose_key_source(
     return source
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class _Chooser:
     environ: Mapping[str, str]
     find_sts: Callable[[Role], StsSettings]

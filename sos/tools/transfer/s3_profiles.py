@@ -9,17 +9,18 @@ import configparser
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import field
 from typing import Final, NamedTuple
 
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import decode_text, trim
+from sos.base.values import value
 from sos.host.filesystem.user_files import read_file
 
 ACCESS_KEY_SETTING: Final = "aws_access_key_id"
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Profile:
     """The settings of a profile. Those that are nested below ``s3`` replace the general ones."""
 

@@ -8,15 +8,16 @@ from __future__ import annotations
 import ipaddress
 from base64 import b64encode
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 
 from yarl import URL
 
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import split_list, trim
+from sos.base.values import value
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Proxy:
     """A forward proxy. Its password is in ``headers``, so messages may quote ``url``."""
 

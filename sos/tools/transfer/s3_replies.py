@@ -5,11 +5,11 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from sos.base.errors import SosError
 from sos.base.reporting.log_text import printable
+from sos.base.values import value
 
 if TYPE_CHECKING:
     from lxml import etree
@@ -101,7 +101,7 @@ class S3Refused(S3ClientError):
         return is_busy and not self.is_full
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class Reply:
     """A complete reply. ``headers`` takes lower-case names. ``raw_headers`` is as sent."""
 

@@ -10,7 +10,7 @@ import hashlib
 import os
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
@@ -21,6 +21,7 @@ from sos.base.reporting.log_text import printable
 from sos.base.text.text_input import decode_text, trim
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
+from sos.base.values import value
 from sos.host.filesystem.user_files import read_file
 from sos.net.http_connection import HandshakeFailed
 from sos.shared.signer import Signer, encode_query
@@ -39,7 +40,7 @@ _ATTEMPTS: Final = 12  # Together, these take longer than an election.
 _FIRST_CONTACT_ATTEMPTS: Final = 3  # An endpoint that has never answered is probably wrong.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class StsSettings:
     """How to reach STS."""
 
@@ -50,7 +51,7 @@ class StsSettings:
     transport: type[Transport]
 
 
-@dataclass(frozen=True, slots=True)
+@value(kw_only=False)
 class Role:
     origin: str  # Names the role in a message.
     arn: str

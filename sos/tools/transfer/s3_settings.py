@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-import os
 import re
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote
 
 from yarl import URL
 
 from sos.base.errors import StartRefused
-from sos.base.text.text_input import trim
-from sos.net.trust import verifying_context
+from sos.base.values import value
 from sos.tools.transfer.direct_transport import DirectTransport
+from sos.tools.transfer.s3_endpoint import (
+    AWS_HOST,
+    ENDPOINT_FORM,
+    is_aws,
+    parse_endpoint,
+    region_of,
+    setting_of,
+    tls_for,
+)
 from sos.tools.transfer.s3_key_choice import choose_key_source
 from sos.tools.transfer.s3_keys import KeySource
 from sos.tools.transfer.s3_profiles import Profile, applicable_profile, s3_endpoints, sts_endpoint
@@ -23,15 +29,11 @@ from sos.tools.transfer.s3_proxy import Proxy, choose_proxy
 from sos.tools.transfer.s3_roles import Role, StsSettings
 from sos.tools.transfer.transport import Transport
 
-DEFAULT_REGION: Final = "us-east-1"
-REGION_NAME: Final = re.compile(r"[A-Za-z0-9_.-]{1,64}")
-_AWS_HOST: Final = re.compile(r"s3(\.dualstack)?(?:[.-][a-z]+(?:-[a-z]+)+-\d+)?\.amazonaws\.com")
 _HOST_LABEL: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _IP_ADDRESS: Final = re.compile(r"[\d.]+|.*:.*")
-_ENDPOINT_FORM: Final = "use http://HOST:PORT or https://HOST, such as https://s3.amazonaws.com"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@value()
 class S3Settings:
     """How to reach one S3 store. ``endpoint`` is ``SCHEME://HOST[:PORT][/PATH]``."""
 
@@ -61,7 +63,7 @@ class S3Settings:
     def endpoint_for(self, region: str) -> str:
         """The endpoint that serves ``region``. Only AWS has one for each region."""
         scheme, _, host = self.endpoint.partition("://")
-        aws = _AWS_HOST.fullmatch(host)
+        aws = AWS_HOST.fullmatch(host)
         if aws is None:
             return self.endpoint
         return f"{scheme}://s3{aws[1] or ''}.{region}.amazonaws.com"
@@ -86,12 +88,12 @@ def settings_from_environment(
     endpoint = endpoint or next((named.url for named in s3_endpoints(environ, profile)), "")
     if not endpoint:
         raise NoEndpoint(
-            f"no S3 endpoint is given: pass --endpoint or set AWS_ENDPOINT_URL; {_ENDPOINT_FORM}"
+            f"no S3 endpoint is given: pass --endpoint or set AWS_ENDPOINT_URL; {ENDPOINT_FORM}"
         )
     endpoint = parse_endpoint(endpoint)
     url = URL(endpoint)
     region = region_of(environ, profile)
-    style = _setting(environ, profile, "addressing_style", "AWS_S3_ADDRESSING_STYLE").lower()
+    style = setting_of(environ, profile, "addressing_style", "AWS_S3_ADDRESSING_STYLE").lower()
     if style not in ("", "auto", "path", "virtual"):
         raise StartRefused(
             f"{style!r} is not an addressing style: set AWS_S3_ADDRESSING_STYLE or the profile's"
@@ -140,58 +142,3 @@ def key_source(
         )
 
     return choose_key_source(environ, profile, store, find_sts)
-
-
-def is_aws(endpoint: str) -> bool:
-    """Whether the host of ``endpoint`` is Amazon S3."""
-    return _AWS_HOST.fullmatch(endpoint.partition("://")[2].rstrip("/")) is not None
-
-
-def region_of(environ: Mapping[str, str], profile: Profile) -> str:
-    """Return the region to sign for. Raises: StartRefused."""
-    region = _setting(environ, profile, "region", "AWS_REGION", "AWS_DEFAULT_REGION")
-    if region and not REGION_NAME.fullmatch(region):
-        raise StartRefused(
-            f"{region!r} is not a region: correct AWS_REGION, AWS_DEFAULT_REGION or the profile"
-        )
-    return region or DEFAULT_REGION
-
-
-def tls_for(
-    url: URL, environ: Mapping[str, str], profile: Profile, proxy: Proxy | None = None
-) -> ssl.SSLContext | None:
-    """Return the trusted authorities, or None if no connection uses TLS. Raises: StartRefused."""
-    bundle = _setting(environ, profile, "ca_bundle", "AWS_CA_BUNDLE")
-    return _load_authorities(bundle) if bundle or proxy or url.scheme == "https" else None
-
-
-def _setting(environ: Mapping[str, str], profile: Profile, name: str, *variables: str) -> str:
-    given = (trim(environ.get(variable, "")) for variable in variables)
-    return next(filter(None, given), profile.get(name))
-
-
-def parse_endpoint(text: str) -> str:
-    """Return ``SCHEME://HOST[:PORT][/PATH]``. Raises: StartRefused."""
-    if "@" in text:  # The text may hold a secret, so the message does not quote it.
-        raise StartRefused(
-            "the S3 endpoint must not contain keys: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-        )
-    refusal = StartRefused(f"{text!r} is not an S3 endpoint: {_ENDPOINT_FORM}")
-    try:
-        url = URL(text)
-        (url.raw_host or "").encode("idna")
-    except ValueError as error:
-        raise refusal from error
-    if url.scheme not in ("http", "https") or not url.raw_host or url.query_string:
-        raise refusal
-    return f"{url.scheme}://{url.host_port_subcomponent}{url.raw_path.rstrip('/')}"
-
-
-def _load_authorities(path: str) -> ssl.SSLContext:
-    try:
-        return verifying_context(os.path.expanduser(path) or None)
-    except OSError as error:
-        raise StartRefused(
-            f"cannot load {path!r}: {error.strerror}; AWS_CA_BUNDLE or the profile's ca_bundle"
-            " must be a PEM file"
-        ) from error
