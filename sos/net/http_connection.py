@@ -100,19 +100,25 @@ class HttpConnection:
         first_values = {name.lower(): text for name, text in reversed(lines)}
         return ResponseHead(response.status, first_values, raw_headers)
 
-    def read(self, bytes_max: int = _CHUNK_BYTES) -> bytes:
-        """Return the next bytes of the response's body. They are fewer only at its end."""
-        body = bytearray()
+    def read_chunk(self, bytes_max: int = _CHUNK_BYTES) -> bytes:
+        """Return the next bytes of the response's body, or b"" at its end."""
         with self._using_socket():
-            while (response := self._response) is not None and len(body) < bytes_max:
-                chunk = response.read(min(bytes_max - len(body), _CHUNK_BYTES))
-                body += chunk
-                if response.isclosed() or not chunk:
-                    if response.length:
-                        raise client.IncompleteRead(b"")
-                    response.close()
-                    self._response = None
-                    self._used_s = time.monotonic()
+            if (response := self._response) is None:
+                return b""
+            chunk = response.read1(min(bytes_max, _CHUNK_BYTES))
+            if not chunk and response.length:
+                raise client.IncompleteRead(b"")
+            if not chunk or response.length == 0:
+                response.close()
+                self._response = None
+                self._used_s = time.monotonic()
+        return chunk
+
+    def read(self, bytes_max: int) -> bytes:
+        """Return the response's body, or its first ``bytes_max`` bytes."""
+        body = bytearray()
+        while len(body) < bytes_max and (chunk := self.read_chunk(bytes_max - len(body))):
+            body += chunk
         return bytes(body)
 
     @property

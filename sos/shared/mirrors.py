@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from sos.base.wire import Fixed
 
 CA_CHARS_MAX: Final = 16_384
 ALL_BUCKETS: Final = "*"  # Names the record that adds a mirror for each bucket of its source.
 RENEWAL_S_MAX: Final = 300  # Renewals distinguish an idle mirror from one that no longer exists.
 
 
-class Mismatch(NamedTuple):
+class Mismatch(Fixed, frozen=True):
     """``original`` and ``copy`` are digests of each side's ``Facts``, or empty if absent."""
 
     key: str
@@ -18,7 +20,7 @@ class Mismatch(NamedTuple):
     copy: bytes
 
 
-class Comparison(NamedTuple):
+class Comparison(Fixed, frozen=True):
     """What the target reports to `sos mirror verify` about some keys."""
 
     equal: int

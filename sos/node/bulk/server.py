@@ -14,6 +14,7 @@ import msgspec
 from sos.admin.bulk.export import ExportRoutes
 from sos.admin.bulk.server import BulkCall, BulkServer
 from sos.admin.bulk.snapshots import ExportSnapshots
+from sos.base import wire
 from sos.base.errors import NotFound
 from sos.base.names.bucket_names import check_bucket_name
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
@@ -99,4 +100,4 @@ async def _compare_mirror(gateway: Gateway, services: Services, call: BulkCall) 
     async with operator_client(mirror.source, gateway.master_keys, gateway.clock) as client:
         comparer = Comparer(services, client, bucket, is_deep=is_deep)
         result = await (comparer.page(scope) if isinstance(scope, str) else comparer.keys(scope))
-    await call.send_message([encode(result)])
+    await call.send_message([wire.encode(result)])

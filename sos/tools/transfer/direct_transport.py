@@ -71,7 +71,7 @@ class _Response:
     async def read_chunk(self) -> bytes:
         connection = self._connection
         assert connection is not None, "the response has been released"
-        return b"" if connection.is_idle else await _run(connection, connection.read)
+        return b"" if connection.is_idle else await _run(connection, connection.read_chunk)
 
     def release(self) -> None:
         connection, self._connection = self._connection, None

@@ -1,13 +1,15 @@
-"""The tools' S3 client against a scripted server."""
+"""The S3 client of tools and commands against a scripted server."""
 
 import asyncio
 import gzip
 import ssl
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 
 from sos.base.errors import StartRefused
+from sos.tools.transfer.direct_transport import DirectTransport
 from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import (
@@ -34,8 +36,14 @@ def error(status, code, more=""):
     return reply(status, f"<Error><Code>{code}</Code>{more}</Error>".encode())
 
 
+@pytest.fixture(autouse=True, params=[DirectTransport, PooledTransport])
+def _with_each_transport(request, monkeypatch):
+    make_settings = partial(settings_from_environment, transport=request.param)
+    monkeypatch.setitem(globals(), "settings_from_environment", make_settings)
+
+
 @asynccontextmanager
-async def scripted(*replies, environ=None, tls=None, retry=QUICK, transport=PooledTransport):
+async def scripted(*replies, environ=None, tls=None, retry=QUICK):
     """Yield a client of a server that sends ``replies`` in order, and the heads it received."""
     heads, script, finished = [], iter(replies), asyncio.Event()
 
@@ -52,9 +60,7 @@ async def scripted(*replies, environ=None, tls=None, retry=QUICK, transport=Pool
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=tls) as server:
         url = f"http{'s' if tls else ''}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        async with S3Client(
-            settings_from_environment(url, KEYS | (environ or {}), transport=transport), retry
-        ) as s3:
+        async with S3Client(settings_from_environment(url, KEYS | (environ or {})), retry) as s3:
             try:
                 yield s3, heads
             finally:
@@ -186,9 +192,7 @@ def test_region_is_discovered(redirect):
 
 def test_only_aws_has_an_endpoint_for_each_region():
     def endpoint(url):
-        return settings_from_environment(url, KEYS, transport=PooledTransport).endpoint_for(
-            "eu-west-3"
-        )
+        return settings_from_environment(url, KEYS).endpoint_for("eu-west-3")
 
     assert endpoint("https://s3.amazonaws.com") == "https://s3.eu-west-3.amazonaws.com"
     assert endpoint("https://s3.us-east-2.amazonaws.com/") == "https://s3.eu-west-3.amazonaws.com"
@@ -260,4 +264,4 @@ def test_web_page_is_not_taken_for_an_empty_listing():
 )
 def test_bad_settings_are_refused(endpoint, environ, message):
     with pytest.raises(StartRefused, match=message):
-        settings_from_environment(endpoint, environ, transport=PooledTransport)
+        settings_from_environment(endpoint, environ)
