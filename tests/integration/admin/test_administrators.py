@@ -79,7 +79,8 @@ def test_routes_that_reach_the_clusters_secrets_or_hosts_have_no_action():
         *("/member", "/disks/add", "/disks/drain", "/disks/remove", "/disks/retiring"),
     }
     assert {path for _, path, route in SIGNED if route.operation.auth.accepts_any_key} == {
-        "/iam/own"
+        "/iam/own",
+        "/usage",  # Its handler requires the right to read the status.
     }
 
 
@@ -129,9 +130,12 @@ def test_no_console_route_serves_a_user_without_rights(root, tmp_path):
         if name in personal:
             continue
         query = "&query=uploads" if (method, name) == ("POST", "s3") else ""
+        query += "&name=private" if name == "buckets/usage" else ""
         reply = console.api(method, f"{name}?bucket=private&key=file{query}", bodies.get(name))
         if name == "buckets":
             assert reply.json["buckets"] == []
+        elif name == "buckets/ranking":
+            assert reply.json["largest"] == reply.json["growing"] == []
         else:
             assert reply.status == (404 if name == "demo" else 403), (method, name, reply.body)
 
