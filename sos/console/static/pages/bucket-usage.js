@@ -74,7 +74,10 @@ function spaceCard({ name, space }) {
       title: "Objects and versions",
       bytes: space.bytes,
       detail: `${plural(space.objects, "object")}, ${plural(space.versions, "old version")}`,
-      actions: [link("Browse objects", "objects"), space.versions > 0 && lifecycle("Expire versions")],
+      actions: [
+        link("Browse objects", "objects"),
+        space.versions > 0 && lifecycle("Expire versions"),
+      ],
     },
     {
       title: "History",
@@ -92,13 +95,14 @@ function spaceCard({ name, space }) {
     },
   ].filter(({ bytes }) => bytes !== null);
   const largest = Math.max(...parts.map(({ bytes }) => bytes));
+  const spread = (...ends) => h("div", { class: "row spread" }, ends);
   const row = ({ title, bytes, bound = false, detail, actions }) =>
     h(
       "div",
       { class: "space-part", role: "group", "aria-label": title },
-      h("div", { class: "row spread" }, h("b", {}, title), h("b", {}, bound, formatBytes(bytes))),
+      spread(h("b", {}, title), h("b", {}, bound, formatBytes(bytes))),
       progressBar(`${title}, compared with the largest part`, bytes, largest),
-      h("div", { class: "row spread" }, h("p", { class: "hint" }, detail), h("div", { class: "row" }, actions)),
+      spread(h("p", { class: "hint" }, detail), h("div", { class: "row" }, actions)),
     );
   const description = "Sizes before replication or erasure coding";
   return card({ title: "What holds the space", description }, parts.map(row));

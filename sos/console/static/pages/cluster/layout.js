@@ -5,7 +5,7 @@ export function isSingleNode({ members, drives, waiting_nodes: waiting }) {
   return members.length === 1 && drives.length === 0 && !waiting?.length;
 }
 
-/** Whether the store has a leader and a network between its members that an operator cares about. */
+/** Whether the members are nodes, whose leader and network concern the operator. */
 export function hasSeveralNodes(status) {
   return status.drives.length === 0 && !isSingleNode(status);
 }

@@ -13,11 +13,11 @@ const STEP = dateFormat({ month: "short", day: "numeric", hour: "numeric", minut
 const UTC_DAY = dateFormat({ dateStyle: "medium", timeZone: "UTC" });
 
 /**
- * A unit of the local calendar. `strides` are the numbers of units between two ticks to choose from.
+ * A unit of the local calendar. `strides` are the possible numbers of units between two ticks.
  * @typedef {object} TimeUnit
  * @property {number} seconds The usual length.
  * @property {number[]} strides
- * @property {(from: Date, count: number) => Date} after The start of the `count`th unit after `from`.
+ * @property {(from: Date, count: number) => Date} after The start of a later unit.
  * @property {(date: Date, stride: number) => boolean} isTick
  * @property {(date: Date) => string} label
  */

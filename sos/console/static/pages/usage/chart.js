@@ -146,7 +146,8 @@ export class Chart {
     fill(this.readout, h("div", {}, time), rows.length > 0 ? rows : h("b", {}, "No records"));
     const before = x(at) - READOUT_OFFSET_PX - this.readout.offsetWidth;
     const spare = this.frame.clientWidth - this.readout.offsetWidth;
-    this.readout.style.left = `${before >= 0 ? before : Math.min(x(at) + READOUT_OFFSET_PX, spare)}px`;
+    const after = Math.min(x(at) + READOUT_OFFSET_PX, spare);
+    this.readout.style.left = `${before >= 0 ? before : after}px`;
   }
 }
 

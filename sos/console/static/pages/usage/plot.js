@@ -56,8 +56,9 @@ export function plot({ startS, stepS, scale, lines }, { width, height }) {
   function gap([first, last]) {
     const [from, to] = [x(Math.max(first - 1, 0)), x(Math.min(last + 1, times.length - 1))];
     const [middle, span] = [(from + to) / 2, Math.max(to - from, MARK_PX_MIN)];
+    const box = { x: middle - span / 2, y: top, width: span, height: bottom - top };
     return [
-      svg("rect", { class: "gap", x: middle - span / 2, y: top, width: span, height: bottom - top }),
+      svg("rect", { class: "gap", ...box }),
       span >= GAP_LABEL_PX_MIN && text("No records", middle, y(levels[2] * 0.72), "middle"),
     ];
   }

@@ -6,6 +6,10 @@ import { bucketHref } from "../../lib/router.js";
 import { card, progressBar } from "../../lib/ui.js";
 import { refill } from "../cluster/poll.js";
 
+const NO_DATA = "No bucket that you may list holds data.";
+const NO_GROWTH = "No bucket that you may list has grown.";
+const NO_RECORDS = "No records to compare with yet.";
+
 export function rankingCards() {
   const [largest, growing, since] = [h("div"), h("div"), h("span")];
   const element = h(
@@ -33,10 +37,10 @@ export function rankingCards() {
           : `now ${formatBytes(bytes)}`,
     });
     const lacksRecords = ranking.largest.some((row) => row.growth_bytes === null);
-    const noGrowth = lacksRecords ? "No records to compare with yet." : "No bucket that you may list has grown.";
+    const noGrowth = lacksRecords ? NO_RECORDS : NO_GROWTH;
     refill(since, `Since ${formatTime(ranking.since_ms / 1000)}`);
     keepingFocus(element, () => {
-      refill(largest, list(ranking.largest.map(sizeRow), "No bucket that you may list holds data."));
+      refill(largest, list(ranking.largest.map(sizeRow), NO_DATA));
       refill(growing, list(ranking.growing.map(growthRow), noGrowth));
     });
   }

@@ -34,8 +34,8 @@ export const MILLISECONDS = {
 };
 
 /**
- * Returns the shortest unit of time in which the peak rate is at least 1, and the scale for rates in
- * that unit. A quiet store then shows "3/min" instead of "0.05/s".
+ * Returns the shortest unit of time in which the peak rate is at least 1, and the scale for rates
+ * in that unit. A quiet store then shows "3/min" instead of "0.05/s".
  * @param {number} peakPerS
  * @returns {{unitS: number, scale: Scale}}
  */

@@ -41,13 +41,14 @@ function spaceSeries(usage) {
 }
 
 function trafficSeries({ totals, ...usage }) {
+  const [received, sent] = [totals.received_bytes, totals.sent_bytes].map(formatBytes);
   return {
     scale: BYTE_RATE,
     lines: [
       { label: "Received", tone: "accent", values: usage.received_bytes_per_s },
       { label: "Sent", tone: "second", values: usage.sent_bytes_per_s },
     ],
-    summary: `${formatBytes(totals.received_bytes)} received, ${formatBytes(totals.sent_bytes)} sent`,
+    summary: `${received} received, ${sent} sent`,
   };
 }
 
@@ -67,8 +68,9 @@ function requestSeries({ totals, ...usage }) {
 
 /** A step without requests has no latency. It is drawn as zero, so that only downtime is a gap. */
 function latencySeries({ totals, ...usage }) {
+  const idle = usage.requests_per_s.map((rate) => (rate === null ? null : 0));
   const line = (label, tone, measured) => {
-    const values = measured.map((ms, index) => ms ?? (usage.requests_per_s[index] === null ? null : 0));
+    const values = measured.map((ms, index) => ms ?? idle[index]);
     return { label, tone, values, zeroText: "no requests" };
   };
   const { format } = MILLISECONDS;

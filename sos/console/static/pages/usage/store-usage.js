@@ -56,7 +56,8 @@ export function usagePanel(chosen, signal) {
     };
     const options = { signal: current.signal, retry: () => show(range, isDefault) };
     chartPart.follow(`usage?range=${range}`, INTERVALS_MS[range], showUsage, options);
-    rankingPart.follow(`buckets/ranking?range=${range}`, RANKING_INTERVAL_MS, ranking.update, options);
+    const rankingRoute = `buckets/ranking?range=${range}`;
+    rankingPart.follow(rankingRoute, RANKING_INTERVAL_MS, ranking.update, options);
   }
 
   function update({ status }) {
