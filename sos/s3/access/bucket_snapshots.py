@@ -43,9 +43,6 @@ def check_snapshot_operation(
     for action in _ON_EVERY_KEY.get(type(operation), ()):
         if not decide_on_prefix(principal, rules, action, prefix, context).is_allowed:
             _deny(f"{action} on every key that it covers")
-    if isinstance(operation, ops.DiffSnapshots):  # Its cursors have digests of keys anywhere.
-        unlimited = {name: text for name, text in context.items() if name != "s3:prefix"}
-        check_bucket_action(ops.READ_SNAPSHOT, principal, rules, unlimited)
     if isinstance(operation, ops.MirrorOperation):
         _check_no_read_is_denied(principal, rules, context)
     if isinstance(operation, ops.DeployWebsite) and is_denied(

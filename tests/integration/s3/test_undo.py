@@ -4,10 +4,12 @@ import json
 
 import pytest
 
+from sos.catalog.rules.history.reads import SCAN_ROWS_MAX
+from sos.catalog.schema.snapshots.history_tables import key_digest
 from sos.iam.access_levels import access_policy
 from tests.support.cluster.identity import allow
 from tests.support.s3 import snapshots
-from tests.support.s3.transactions import delete, results, transact
+from tests.support.s3.transactions import copy, delete, results, transact
 
 endpoint = snapshots.endpoint
 ids = snapshots.ids
@@ -133,7 +135,7 @@ def test_a_folder_writer_reads_the_past_of_its_folder_only(past, ids):
         "GET /BUCKET?sos-past",
         "GET /BUCKET?sos-past&prefix=in",
         "GET /BUCKET?sos-snapshots",
-        "GET /BUCKET?sos-diff&from=s&prefix=in/",
+        "GET /BUCKET?sos-diff&from=s",
         "GET /BUCKET?sos-task&id=1",
         "GET /ALIAS",
         "GET /ALIAS/kept",
@@ -143,3 +145,18 @@ def test_a_folder_writer_reads_the_past_of_its_folder_only(past, ids):
     ):
         assert past.ask(line, writer).code == "AccessDenied", line
     assert past.ask("PUT /BUCKET/in/gone ALIAS/in/gone", writer).status == 200
+
+
+def test_the_diff_of_a_folder_has_no_digest_of_a_key_outside_it(past, ids):
+    outside = [f"secret/{number}" for number in range(SCAN_ROWS_MAX + 100)]
+    for start in range(0, len(outside), 100):
+        keys = outside[start : start + 100]
+        copies = [copy(key, "kept") for key in keys]
+        assert transact(past.owner, past.name, *copies).status == 200
+    past.put(past.owner, "in/last")
+    writer = folder_writer(past, ids)
+    request = "GET /BUCKET?sos-diff&from=s&prefix=in/"
+    first = past.json(request, client=writer)
+    assert not any(key_digest(key.encode()).hex() in first["next"] for key in outside)
+    second = past.json(f"{request}&after={first['next']}", client=writer)
+    assert [change["key"] for change in second["changes"]] == ["in/last"]

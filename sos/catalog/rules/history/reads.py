@@ -42,7 +42,7 @@ from sos.catalog.schema.snapshots.history_tables import (
 from sos.catalog.schema.tables import Record, Table
 
 CURSOR_BYTES: Final = 8 + NODE_BYTES
-SCAN_ROWS_MAX: Final = 1000  # A page of a diff ends after this many changes, even if it is empty.
+SCAN_ROWS_MAX: Final = 1000  # A page of a diff ends after about this many changes, even if empty.
 
 
 def bucket_rows(
@@ -178,16 +178,24 @@ def diff(
     cursor: bytes = b"",
     limit: int = SCAN_ROWS_MAX,
 ) -> DiffPage:
-    """Compare the states at two numbers, in either order. None stands for what readers see now."""
+    """Compare the states at two numbers, in either order. None stands for what readers see now.
+
+    A cursor has the digest of a key only if the page lists that key, because the caller may have no
+    right to the other keys. A page that is not full therefore ends between two numbers.
+    """
     first, last = sorted((old, NUMBER_MAX if new is None else new))
     target = bucket if new is None else bucket_at(bucket, new)
     found: list[Difference] = []
+    last_scanned = first
     for scanned, (place, span) in enumerate(spans_after(view, bucket.bucket_id, first, cursor)):
         if span.until > last:
             break
-        if len(found) >= limit or scanned >= SCAN_ROWS_MAX:
+        if len(found) >= limit:
             return DiffPage(found, cursor)
+        if scanned >= SCAN_ROWS_MAX and span.until > last_scanned:
+            return DiffPage(found, packed(last_scanned).ljust(CURSOR_BYTES, b"\xff"))
         cursor = place
+        last_scanned = span.until
         if span.since <= first and span.key.startswith(prefix):
             before = view.object_at(bucket.bucket_id, span.key, old)
             after = view.visible_object(target, span.key)
