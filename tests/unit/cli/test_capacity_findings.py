@@ -185,3 +185,14 @@ def test_doctor_says_why_nothing_is_encoded():
 @pytest.mark.parametrize(("scheme", "usable"), [((3, 2), 2700), ((2, 1), 3000), ((4, 2), 900)])
 def test_usable_space_follows_a_scheme_that_has_enough_members(scheme, usable):
     assert usable_bytes(status().members, reserve_bytes=0, scheme=Scheme(*scheme)) == usable
+
+
+def test_status_of_a_single_node_says_nothing_about_peers():
+    def shown(state):
+        return click.unstyle(lay_out(render(to_document(state)), 140))
+
+    cluster = status()
+    single = replace(cluster, members=cluster.members[:1])
+    for words in ("further node failure", "leader"):
+        assert words in shown(cluster)
+        assert words not in shown(single)
