@@ -148,7 +148,11 @@ def _block(
 ) -> list[_Statement]:
     document = json.loads(access_policy(cast(Access, access), buckets, prefixes))
     statements = document["Statement"]
-    return [each for each in statements if has_history or each["Sid"] != RESTORE_IN_PREFIX_SID]
+    return [
+        statement
+        for statement in statements
+        if has_history or statement["Sid"] != RESTORE_IN_PREFIX_SID
+    ]
 
 
 @cache

@@ -30,7 +30,9 @@ async def run_actions(call: Call, body: ops.Actions) -> Response:
     response = await identities.run(
         body.account, steps, call.caller, client=call.client, notices=call.notices
     )
-    for requested in body.actions if response.status == 200 else ():
+    if response.status != 200:
+        return response
+    for requested in body.actions:
         if isinstance(policy := requested.arguments.get("PolicyDocument"), str):
             call.notices.extend(ineffective_denies(policy, PolicyKind.IDENTITY))
     return response
