@@ -20,7 +20,6 @@ from math import inf
 from typing import Final
 from urllib.parse import quote
 
-from sos.base.crypto.cipher import ChaCha20Poly1305, InvalidTag
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
@@ -84,14 +83,11 @@ class RequestSignature:
         }
 
     def seal(self, body: bytes) -> bytes:
-        return ChaCha20Poly1305(self.response_key).encrypt(_CIPHER_NONCE, body, None)
+        return _encrypt(self.response_key, body)
 
     def unseal(self, sealed: bytes) -> bytes | None:
         """Decrypt a response. Returns None if it was sealed for another secret or request."""
-        try:
-            return ChaCha20Poly1305(self.response_key).decrypt(_CIPHER_NONCE, sealed, None)
-        except InvalidTag:
-            return None
+        return _decrypt(self.response_key, sealed)
 
 
 def signer_headers(access_key: str, session_token: str) -> dict[str, str]:
@@ -103,21 +99,36 @@ def signer_headers(access_key: str, session_token: str) -> dict[str, str]:
 def seal_secret(secret: str, text: str, *, salt: bytes) -> str:
     """Encrypt ``text`` for a request body. ``salt`` is RANDOM_BYTES new random bytes."""
     assert len(salt) == RANDOM_BYTES
-    return (salt + _field_cipher(secret, salt).encrypt(_CIPHER_NONCE, text.encode(), None)).hex()
+    return (salt + _encrypt(_field_key(secret, salt), text.encode())).hex()
 
 
 def unseal_secret(secret: str, sealed: str) -> str | None:
     """Decrypt the result of ``seal_secret``. Returns None unless it was sealed with ``secret``."""
     try:
         data = bytes.fromhex(sealed)
-        cipher = _field_cipher(secret, data[:RANDOM_BYTES])
-        return cipher.decrypt(_CIPHER_NONCE, data[RANDOM_BYTES:], None).decode()
-    except (ValueError, InvalidTag):
+        text = _decrypt(_field_key(secret, data[:RANDOM_BYTES]), data[RANDOM_BYTES:])
+        return None if text is None else text.decode()
+    except ValueError:
         return None
 
 
-def _field_cipher(secret: str, salt: bytes) -> ChaCha20Poly1305:
-    return ChaCha20Poly1305(hmac.digest(secret.encode(), b"sos-admin-2 field\n" + salt, "sha256"))
+def _field_key(secret: str, salt: bytes) -> bytes:
+    return hmac.digest(secret.encode(), b"sos-admin-2 field\n" + salt, "sha256")
+
+
+def _encrypt(key: bytes, plaintext: bytes) -> bytes:
+    from sos.base.crypto import cipher  # A command that signs nothing does without cryptography.
+
+    return cipher.ChaCha20Poly1305(key).encrypt(_CIPHER_NONCE, plaintext, None)
+
+
+def _decrypt(key: bytes, sealed: bytes) -> bytes | None:
+    from sos.base.crypto import cipher
+
+    try:
+        return cipher.ChaCha20Poly1305(key).decrypt(_CIPHER_NONCE, sealed, None)
+    except cipher.InvalidTag:
+        return None
 
 
 class Challenges:

@@ -25,9 +25,9 @@ from sos.cli.target.profile import ProfileKey, may_use_aws_variables, own_profil
 from sos.config import root_keys_file
 from sos.config.addresses_file import read_addresses
 from sos.config.cluster_key import plain_key
-from sos.config.parsers import parse_root_secret
 from sos.config.root_keys_file import RootPair
 from sos.config.secret_files import read_cluster_key, secret_variable
+from sos.config.secret_text import parse_root_secret
 from sos.net.address import Address
 
 Function = TypeVar("Function", bound=Callable[..., Any])

@@ -8,14 +8,14 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, cast
+from typing import Final
 
 import click
 
 from sos.base.text.durations import YEAR_S, parse_duration_s
 from sos.base.text.text_input import trim
 from sos.base.text.times import parse_iso_time
-from sos.config.parsers import SIZE
+from sos.base.text.units import parse_size
 
 _LIMIT_MAX: Final = (1 << 63) - 1
 _AGE: Final = re.compile(r"[0-9.]+\s*(?!W[0-9])(?i:[smhdwy])")  # 2027W01 is a week's date.
@@ -39,7 +39,7 @@ class _Quantity(click.ParamType[int]):
 
 
 def _parse_size(text: str) -> int:
-    return 0 if text == "0" else cast("int", SIZE.parse(text))
+    return 0 if text == "0" else parse_size(text)
 
 
 def parse_count(text: str) -> int:

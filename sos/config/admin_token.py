@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sos.base.text.text_input import decode_text
-from sos.config.parsers import parse_token
+from sos.config.secret_text import parse_token
 from sos.host.filesystem.user_files import read_file
 
 

@@ -11,12 +11,8 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Final
 
-from sos.base.crypto.key_wrapping import (
-    MASTER_KEY_SETTING,
-    MasterKey,
-    MasterKeyUnavailable,
-    WrappedKey,
-)
+from sos.base.crypto.key_wrapping import MasterKey, MasterKeyUnavailable, WrappedKey
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.text.text_input import BYTE_ORDER_MARK, decode_text, split_list
 from sos.config.key_command import (
     KeyCommand,

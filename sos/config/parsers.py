@@ -13,8 +13,10 @@ from typing import Final
 
 from sos.base.limits import JOURNAL_KEPT_BYTES_MAX, JOURNAL_SEGMENT_BYTES, MIB
 from sos.base.names.bucket_names import check_bucket_name, split_bucket_path
-from sos.base.text.text_input import BYTE_ORDER_MARK, split_list, trim
+from sos.base.text.text_input import split_list
+from sos.base.text.units import parse_size
 from sos.base.values import value
+from sos.config.secret_text import parse_root_secret, parse_token
 from sos.net.address import (
     Address,
     parse_address,
@@ -31,11 +33,7 @@ _DOMAIN: Final = re.compile(r"[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*")
 _PUBLIC_URL: Final = re.compile(
     rf"https?://({_DOMAIN.pattern}|\[(?P<ipv6>[0-9a-f:.]+)\])(:(?P<port>[0-9]{{1,5}}))?"
 )
-_TOKEN: Final = re.compile(r"[!-~]{16,1024}")
-_SIZE: Final = re.compile(
-    r"(?P<number>[0-9]{1,30}(\.[0-9]{1,30})?)\s*((?P<prefix>[kmgt])(?P<binary>i)?)?(?P<byte>b)?",
-    re.IGNORECASE,
-)
+
 _CERTIFICATE_NAME: Final = re.compile(
     r"(?=.{1,253}\Z)(?![\d.]+\Z)(\*\.)?[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII
 )
@@ -238,27 +236,8 @@ def _parse_network(text: str) -> str:
     return str(interface.network)
 
 
-def _parse_size(text: str) -> int:
-    if not (match := _SIZE.fullmatch(text)):
-        raise ValueError("expected a number of bytes, or a size such as 512MB or 1GiB")
-    number = match["number"]
-    prefix = (match["prefix"] or "").upper()
-    if prefix and not match["binary"] and not match["byte"]:
-        # Docker and systemd read 1G as 2**30, Kubernetes as 10**9.
-        raise ValueError(f"the unit is ambiguous: write {number}{prefix}iB or {number}{prefix}B")
-    if "." in number.removesuffix(".0") and not prefix:  # TOML reads 1e9 as a float.
-        raise ValueError("expected a whole number of bytes, without separators")
-    power = "KMGT".index(prefix) + 1 if prefix else 0
-    whole, _, decimals = number.partition(".")
-    unit: int = (1024 if match["binary"] else 1000) ** power
-    size: int = int(whole + decimals) * unit // 10 ** len(decimals)
-    if size == 0:
-        raise ValueError("expected a number of bytes above zero")
-    return size
-
-
 def _parse_rate(text: str) -> int:
-    return _parse_size(text.removesuffix("/s"))
+    return parse_size(text.removesuffix("/s"))
 
 
 def _parse_resync_rate(text: str) -> int:
@@ -269,7 +248,7 @@ def _parse_resync_rate(text: str) -> int:
 
 
 def _parse_journal_size(text: str) -> int:
-    if not JOURNAL_SEGMENT_BYTES <= (size := _parse_size(text)) <= JOURNAL_KEPT_BYTES_MAX:
+    if not JOURNAL_SEGMENT_BYTES <= (size := parse_size(text)) <= JOURNAL_KEPT_BYTES_MAX:
         raise ValueError("expected a size from 64MiB to 8GiB")
     return size
 
@@ -281,29 +260,11 @@ def _parse_seconds(text: str) -> float:
     return seconds
 
 
-def parse_token(text: str) -> str:
-    """Return the token, or "" if ``text`` is blank. Raises: ValueError, without the text."""
-    token = trim(text)
-    if token and not _TOKEN.fullmatch(token):
-        raise ValueError(
-            "expected 16 to 1024 ASCII characters without spaces (try: openssl rand -hex 32)"
-        )
-    return token
-
-
-def parse_root_secret(text: str) -> str:
-    """Strip tabs, line ends and byte order marks. The secret is not validated here.
-
-    Spaces stay, because an existing cluster may have a secret that starts or ends with one.
-    """
-    return text.strip("\t\r\n" + BYTE_ORDER_MARK)
-
-
 TEXT: Final = Format("TEXT", str)
 COMMAND: Final = Format("COMMAND", str)
 BOOLEAN: Final = Format("true|false", _parse_bool)
 SECONDS: Final = Format("SECONDS", _parse_seconds)
-SIZE: Final = Format("SIZE", _parse_size, is_size=True)
+SIZE: Final = Format("SIZE", parse_size, is_size=True)
 RATE: Final = Format("SIZE", _parse_rate, is_size=True)
 RESYNC_RATE: Final = Format("SIZE", _parse_resync_rate, is_size=True)
 JOURNAL_SIZE: Final = Format("SIZE", _parse_journal_size, is_size=True)

@@ -53,7 +53,8 @@ class Comparer:
         end = min(filter(None, (theirs.cursor, ours.cursor)), default=None)
         keys = sorted({facts.key for facts in (*theirs.objects, *ours.objects)})
         covered = [key for key in keys if end is None or key <= end]
-        return replace(await self._compare(covered, [(theirs, ours)]), cursor=end)
+        found = await self._compare(covered, [(theirs, ours)])
+        return Comparison(equal=found.equal, mismatches=found.mismatches, cursor=end)
 
     async def keys(self, keys: list[str]) -> Comparison:
         return await self._compare(keys, await _run_all(self._inventories(key=key) for key in keys))

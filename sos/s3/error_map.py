@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final, assert_never
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, MasterKeyUnavailable
+from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import (
     ExcessiveClockSkew,
     FeatureNotEnabled,
@@ -24,6 +24,7 @@ from sos.base.errors import (
 )
 from sos.base.features import StorageClassNotEnabled
 from sos.base.limits import MULTIPART_BYTES_MAX
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
 from sos.base.values import value
 from sos.catalog.schema.results import Rejection

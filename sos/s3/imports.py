@@ -6,7 +6,6 @@ import re
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.limits import (
     HEADER_BYTES_MAX,
     KEY_BYTES_MAX,
@@ -17,6 +16,7 @@ from sos.base.limits import (
     XML_CONFIG_BYTES_MAX,
 )
 from sos.base.names.bucket_names import check_bucket_name
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.object_lock import pack_retention

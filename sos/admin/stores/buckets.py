@@ -25,9 +25,9 @@ from sos.admin.stores.bucket_settings import describe_settings
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
 from sos.admin.stores.keys import AccessKeys, account_name
 from sos.admin.stores.object_acls import QUICK_ROWS, THOROUGH_ROWS, search_object_acls
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.names.bucket_names import check_bucket_name
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.encryption_default import (
     bucket_encryption,

@@ -17,7 +17,6 @@ from sos.base.errors import Unavailable
 from sos.base.values import value
 
 MASTER_KEY_BYTES: Final = 32
-MASTER_KEY_SETTING: Final = "--master-key-file, --master-key-command or SOS_MASTER_KEY"
 _KEY_ID_BYTES: Final = 8
 _SIV_KEY_BYTES: Final = 64
 

@@ -11,6 +11,7 @@ from typing import Final
 
 from sos.base.values import value
 
+MASTER_KEY_SETTING: Final = "--master-key-file, --master-key-command or SOS_MASTER_KEY"
 # MinIO's form is arn:aws:kms:NAME, and AWS's is arn:PARTITION:kms:REGION:ACCOUNT:key/NAME.
 _SHORT_ARN: Final = "arn:aws:kms:"
 _ARN: Final = re.compile(rf"arn:[\w-]+:kms:[\w-]*:[\w-]*:key/|{_SHORT_ARN}")

@@ -13,7 +13,7 @@ from sos.admin.client import AdminUnreachable
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.encryption import ROTATE_MASTER_KEY
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.cli.credentials import data_option
 from sos.cli.live_display import LiveLine
 from sos.cli.operations.status import fetch

@@ -48,7 +48,7 @@ from sos.cli.target.sources import (
 )
 from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.admin_token import read_token
-from sos.config.parsers import parse_token
+from sos.config.secret_text import parse_token
 from sos.host.imports import preload
 from sos.net.address import ADMIN_DEFAULT, parse_address, split_scheme
 from sos.tools.transfer.s3_profiles import (

@@ -9,8 +9,8 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.features import LEVEL_SNAPSHOTS
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.snapshot_names import history_note
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes, format_count

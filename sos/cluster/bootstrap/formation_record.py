@@ -8,8 +8,9 @@ import hmac
 from collections.abc import Mapping
 from dataclasses import replace
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, KeyWrapper, MasterKeyUnavailable
+from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
 from sos.base.errors import StartRefused
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.timing.clock import IdSource
 from sos.base.values import value
 from sos.catalog.schema.model import AccessKeyId, FormationRecord, Member, NodeId

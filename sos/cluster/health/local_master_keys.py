@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.views import ViewSource

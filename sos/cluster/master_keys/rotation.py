@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.commands import AdoptMasterKey

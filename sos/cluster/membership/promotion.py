@@ -21,8 +21,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import Final
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
 from sos.base.features import LEVEL, LEVEL_BASE, LEVEL_TRANSACTIONS
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.reporting.snapshot_progress import SnapshotProgress

@@ -10,9 +10,10 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Final
 
 from sos.base.crypto.cipher import derive
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING, WrappedKey
+from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.errors import FeatureNotEnabled
 from sos.base.features import LEVEL_QUOTAS
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.values import value
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.catalog.schema.security.encryption import SALT_BYTES

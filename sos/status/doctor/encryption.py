@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from sos.base.crypto.key_wrapping import MASTER_KEY_SETTING
+from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.status.doctor.findings import Finding, Severity
 from sos.status.doctor.runbooks import Runbook
 from sos.status.status_types import ClusterStatus, MasterKeyStatus

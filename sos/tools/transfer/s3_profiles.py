@@ -5,7 +5,6 @@ Source: AWS SDKs and Tools Reference Guide, "Shared config and credentials files
 
 from __future__ import annotations
 
-import configparser
 import os
 from collections.abc import Mapping
 from contextlib import suppress
@@ -147,6 +146,8 @@ def _read_sections(path: str, environ: Mapping[str, str]) -> dict[str, dict[str,
         path = os.path.join(home, path.removeprefix("~/"))
     if not os.path.exists(path):
         return {}
+    import configparser  # Most commands read no profile.
+
     parser = configparser.RawConfigParser(strict=False)
     # The parser's own messages quote the line, which may hold a secret.
     try:

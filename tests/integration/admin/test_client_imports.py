@@ -64,7 +64,7 @@ def run(request, node, tmp_path):
         }
     variables |= {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "PYTHONPATH": str(REPOSITORY)}
 
-    def run(line, *allowed, given=""):
+    def run(line, *allowed, given="", is_signed=True):
         words = line.format(name=request.param).split()
         command = [sys.executable, "-c", RUN_COMMAND, tmp_path / "modules", *words]
         done = subprocess.run(
@@ -74,6 +74,7 @@ def run(request, node, tmp_path):
         loaded = set((tmp_path / "modules").read_text().split())
         assert "sos.net.http_connection" in loaded
         assert not loaded & (SERVER | {XML, PROGRESS, S3_CLIENT}) - set(allowed), line
+        assert is_signed or "cryptography" not in loaded, line
         return done.stdout + done.stderr
 
     return run
@@ -93,7 +94,7 @@ def test_commands_on_buckets_load_no_server(run):
     run("bucket create {name}", S3_CLIENT)
     run("snapshot create {name} first", S3_CLIENT)
 
-    assert "first" in run("snapshot list {name}", S3_CLIENT)
+    assert "first" in run("snapshot list {name}", S3_CLIENT, is_signed=False)
     assert "private" in run("bucket list", S3_CLIENT)
     assert "versioning" in run("bucket show {name}", S3_CLIENT)
     assert "after 9d" in run("bucket expiry set {name} --objects 9d --yes", S3_CLIENT, XML)
@@ -112,7 +113,7 @@ def test_commands_on_identities_load_no_server(run):
 
 
 def test_commands_on_the_cluster_load_no_server(run):
-    assert "objects" in run("status")
+    assert "objects" in run("status", is_signed=False)
     assert json.loads(run("mirror list --json", S3_CLIENT)) is not None
     assert "n1" in run("member list", PROGRESS)
     run("doctor", PROGRESS)
