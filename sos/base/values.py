@@ -28,6 +28,7 @@ def value(*, kw_only: bool = True) -> Callable[[type[_Class]], type[_Class]]:
         methods.__eq__ = _is_equal
         methods.__hash__ = _hash
         methods.__repr__ = _text
+        methods.__doc__ = cls.__doc__ or cls.__name__  # ``dataclass`` would format a signature.
         made: Any = make(cls)
         # Instances without fields are all equal.
         names = [f.name for f in fields(made)] or ["__class__"]

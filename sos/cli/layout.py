@@ -13,9 +13,9 @@ from itertools import zip_longest
 from typing import Final, NamedTuple
 
 import click
-from rich.cells import cell_len, chop_cells, set_cell_size
 
 from sos.admin.client import for_terminal
+from sos.cli.cells import cell_width, chop, pad
 
 _PIPE_WIDTH: Final = 140  # The width of output that does not go to a terminal.
 _USUAL_WIDTH: Final = 80
@@ -56,7 +56,7 @@ class Table:
 
     def lines(self, width: int) -> Iterator[str]:
         columns = zip_longest(self.columns, *(cells for cells, _ in self._rows), fillvalue="")
-        widths = [max(map(cell_len, column)) for column in columns]
+        widths = [max(map(cell_width, column)) for column in columns]
         room = max(width - len(_GAP) * (len(widths) - 1), 2 * len(widths))
         for _ in range(sum(widths) - room):
             widths[widths.index(max(widths))] -= 1
@@ -97,17 +97,17 @@ def print_parts(*parts: Part) -> None:
 
 def _row_lines(cells: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
     for pieces in zip_longest(*map(_fold, cells, widths), fillvalue=""):
-        yield _GAP.join(map(set_cell_size, pieces, widths)).rstrip()
+        yield _GAP.join(map(pad, pieces, widths)).rstrip()
 
 
 def _fold(cell: str, width: int) -> list[str]:
     """Split a cell at its spaces, and also within a word that is wider than ``width``."""
-    if cell_len(cell) <= width:
+    if cell_width(cell) <= width:
         return [cell]
     lines: list[str] = []
     for word in cell.split():
-        if lines and cell_len(joined := f"{lines[-1]} {word}") <= width:
+        if lines and cell_width(joined := f"{lines[-1]} {word}") <= width:
             lines[-1] = joined
         else:
-            lines += chop_cells(word, width)
+            lines += chop(word, width)
     return lines

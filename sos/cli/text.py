@@ -6,10 +6,9 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from rich.cells import cell_len, set_cell_size
-
 from sos.admin.client import for_terminal
 from sos.base.text.text_input import decode_text, trim
+from sos.cli.cells import cell_width, pad
 from sos.cli.options import UserPath, fail, warn
 from sos.host.filesystem.user_files import read_file, read_stream
 
@@ -41,5 +40,5 @@ def columns(rows: Iterable[Sequence[str]]) -> list[str]:
     A rich table would take a millisecond per row, and truncate ids to the terminal's width.
     """
     lines = [[*map(for_terminal, row)] for row in rows]
-    widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
-    return ["  ".join([*map(set_cell_size, cells, widths), last]) for *cells, last in lines]
+    widths = [max(map(cell_width, column)) for column in zip(*lines, strict=True)]
+    return ["  ".join([*map(pad, cells, widths), last]) for *cells, last in lines]
