@@ -38,7 +38,9 @@ OTHER_VARIABLES = {
     "HTTP_PROXY HTTPS_PROXY NO_PROXY": "The proxy for other S3 stores. Lower-case names win.",
     "SSL_CERT_FILE": "Replaces the system's file of certificate authorities.",
     "TMPDIR": "The place of temporary files, as in a backup.",
-    "NO_COLOR TERM": "Any `NO_COLOR`, or `TERM=dumb`, turns off colors in the log.",
+    "NO_COLOR TERM": "Any `NO_COLOR`, or `TERM=dumb`, turns off colors in the log and in "
+    "`sos status`.",
+    "FORCE_COLOR COLUMNS": "`sos status` uses colors also in a pipe, and this width on a terminal.",
     "NOTIFY_SOCKET": "Set by systemd. The node reports there that it is ready.",
     "JOURNAL_STREAM": "Set by systemd. Log lines that go to the journal get their priority.",
     "PYTHONIOENCODING": "Overrides the encoding of the output on Windows.",
