@@ -23,6 +23,7 @@ TODAY = int(time.time()) // DAY * DAY
 # The node was down in these days before today, except for the lone one. In others it was idle.
 DOWN_DAYS, LONE_DAY, IDLE_DAYS = range(100, 141), 120, range(200, 221)
 FAILING_DAY = 60
+INCOMPLETE_DAYS = range(300, 311)  # A second member ran then, whose records are gone.
 
 
 def past_step(start_s, length_s, space):
@@ -36,7 +37,8 @@ def past_step(start_s, length_s, space):
     latencies[2], latencies[5] = requests - requests // 10, requests // 10
     traffic = Traffic(requests, errors, requests * MIB // 10, requests * MIB // 5, tuple(latencies))
     freed = (TODAY - start_s) * (space.usable_bytes // 150) // DAY
-    return Step(length_s * 1000, traffic, space._replace(usable_bytes=space.usable_bytes + freed))
+    space = space._replace(usable_bytes=space.usable_bytes + freed)
+    return Step(length_s * 1000, traffic, space, length_s if age_days in INCOMPLETE_DAYS else 0)
 
 
 @pytest.fixture(scope="module")
@@ -130,6 +132,22 @@ def test_idle_time_is_zero_and_downtime_is_a_gap(page):
         slack = 4  # A line's box includes its stroke.
         assert before["x"] + before["width"] <= gaps[0]["x"] + slack
         assert after["x"] >= gaps[1]["x"] + gaps[1]["width"] - slack
+
+
+def test_times_that_lack_the_records_of_a_node_are_marked(page):
+    open_overview(page, "year")
+    warning = page.get_by_text("Some records are missing.")
+    expect(warning).to_be_visible()
+    for title in CHARTS:
+        is_affected = title != "Free space"
+        expect(chart(page, title).locator(".incomplete")).to_have_count(int(is_affected))
+        assert ("(incomplete)" in card(page, title).inner_text()) == is_affected
+        assert read_day(page, title, 305).endswith("(incomplete)") == is_affected
+    assert read_day(page, "Requests", 299).endswith("Errors 0/s")
+
+    range_button(page, "Month").click()
+    expect(warning).to_be_hidden()
+    expect(card(page, "Requests")).not_to_contain_text("incomplete")
 
 
 def test_mouse_and_finger_show_values(page, open_console):

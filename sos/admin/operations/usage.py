@@ -50,6 +50,7 @@ class UsageReport(Struct, frozen=True, kw_only=True):
     usable_bytes: list[int | None]
     raw_bytes: list[int | None]
     raw_used_bytes: list[int | None]
+    is_incomplete: list[bool]  # Whether a member ran whose traffic the step may lack.
     totals: UsageTotals
     missing: list[MissingMember]
 

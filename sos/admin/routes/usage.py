@@ -17,6 +17,8 @@ async def show_usage(call: Call, body: ops.UsageQuery) -> ops.UsageReport | Resp
     An `hour` and a `day` have steps of a minute, a `month` of an hour, and a `year` of a day in
     UTC. The last step is unfinished. A value is null if no member has a record of its step, and
     the latency is also null without requests. The traffic of the `missing` members is left out.
+    A step `is_incomplete` if a member ran in it whose records are not available, for example
+    because it was removed. The traffic of that step, and the `totals`, may then be too low.
 
     The root key and every key of `sos key` may call this too. A user needs `admin:ServerInfo` or
     any administrator's action, as for the console's overview.

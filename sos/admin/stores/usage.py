@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from functools import reduce
 from typing import Final, NamedTuple
 
 from sos.admin.operations.usage import (
@@ -28,6 +30,9 @@ _STEPS: Final[dict[UsageRange, tuple[int, int]]] = {
     "month": (HOUR_S, 30 * 24),
     "year": (DAY_S, 365),
 }
+# Members notice a peer's stop up to 3 s late, and each records at its own moment of a second.
+_UNNOTICED_STOP_MS: Final = 3000
+_UNRECORDED_MS_PER_MEMBER: Final = 1000
 
 
 class Period(NamedTuple):
@@ -83,11 +88,12 @@ def merge_steps(
     period: Period, encoded: Iterable[bytes], missing: list[MissingMember]
 ) -> UsageReport:
     """Build the report from the encoded steps of each member that has answered. Pure."""
-    merged: dict[int, Step] = {}
+    by_start: defaultdict[int, list[Step]] = defaultdict(list)
     for payloads in encoded:
         for start_s, step in decode_steps(payloads):
-            merged[start_s] = _combined(merged[start_s], step) if start_s in merged else step
-    steps = [merged.get(start_s) for start_s in period.starts_s]
+            by_start[start_s].append(step)
+    records = [by_start[start_s] for start_s in period.starts_s]
+    steps = [reduce(_combined, of_step) if of_step else None for of_step in records]
     spaces = [step and step.space for step in steps]
     total = sum((step.traffic for step in steps if step), NO_TRAFFIC)
 
@@ -114,6 +120,7 @@ def merge_steps(
         usable_bytes=[space.usable_bytes if space else None for space in spaces],
         raw_bytes=[space.raw_bytes if space else None for space in spaces],
         raw_used_bytes=[space.raw_used_bytes if space else None for space in spaces],
+        is_incomplete=[_is_incomplete(of_step) for of_step in records],
         totals=UsageTotals(
             requests=total.requests,
             errors=total.errors,
@@ -134,6 +141,13 @@ def _combined(first: Step, second: Step) -> Step:
     """
     longer, shorter = (second, first) if second.covered_ms > first.covered_ms else (first, second)
     return Step(longer.covered_ms, first.traffic + second.traffic, longer.space or shorter.space)
+
+
+def _is_incomplete(records: Sequence[Step]) -> bool:
+    """Return whether a member saw more running time in a step than all records of it cover."""
+    seen_ms = max((step.covered_ms + step.peers_s * 1000 for step in records), default=0)
+    covered_ms = sum(step.covered_ms for step in records)
+    return seen_ms - covered_ms > _UNNOTICED_STOP_MS + len(records) * _UNRECORDED_MS_PER_MEMBER
 
 
 def _rate(count: int, covered_ms: int) -> float:

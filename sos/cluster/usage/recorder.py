@@ -25,6 +25,7 @@ from sos.cluster.usage.records import UsageRecords
 from sos.cluster.usage.steps import Space, Step
 
 RECORD_S: Final = 1.0
+_LATE_S: Final = 2  # A minute's first record may cover this much of the previous minute.
 _SPACE_S: Final = 5.0
 _SAVE_S: Final = 10.0
 _SAMPLE_WAIT_S: Final = 2.0  # Later figures are left to the next save.
@@ -40,6 +41,7 @@ class Sources:
 
     take_traffic: Callable[[], Traffic]  # Of this node, since the last call.
     space: Callable[[], Space | None]
+    running_peers: Callable[[], int]  # How many other members are known to be running.
     applied_index: Callable[[], int]
     is_disk_full: Callable[[], bool]
     # Each receives the time, and writes its own figures into the records. They run in the
@@ -117,7 +119,10 @@ class UsageRecorder:
         monotonic_ms = round(self._clock.monotonic() * 1000)
         traffic = self._sources.take_traffic()
         now_s = self._records.now_s()
-        self._records.add(now_s, Step(monotonic_ms - self._recorded_at_ms, traffic, self._space))
+        # After a pause of the process, only the part within the current minute counts.
+        since_ms = max(self._recorded_at_ms, monotonic_ms - (now_s % MINUTE_S + _LATE_S) * 1000)
+        peers_s = self._sources.running_peers() * (monotonic_ms // 1000 - since_ms // 1000)
+        self._records.add(now_s, Step(monotonic_ms - since_ms, traffic, self._space, peers_s))
         self._recorded_at_ms = monotonic_ms
         self._has_unsaved_requests |= traffic.requests > 0
         return now_s

@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from sos.base.reporting.traffic import LATENCY_BUCKET_COUNT, NO_TRAFFIC, Traffic
+from sos.cluster.usage.layout import MINUTE_S
 from sos.cluster.usage.sections import Section
 
-# The serial number, the start, the covered time, requests, errors, received and sent bytes, the
-# three figures of ``Space``, and the latency histogram.
-_PAYLOAD: Final = struct.Struct(f">IqIIIQQqqq{LATENCY_BUCKET_COUNT}I")
-_HEAD: Final = struct.Struct(">Iq")
+# The serial number, the start in minutes, the running time of the peers and of the node, requests,
+# errors, received and sent bytes, the three figures of ``Space``, and the latency histogram.
+_PAYLOAD: Final = struct.Struct(f">IiIIIIQQqqq{LATENCY_BUCKET_COUNT}I")
+_HEAD: Final = struct.Struct(">Ii")
 _COUNT_MAX: Final = (1 << 32) - 1
 _UNKNOWN: Final = -1
 STEP_BYTES: Final = _PAYLOAD.size
@@ -32,17 +33,25 @@ class Step(NamedTuple):
     covered_ms: int  # How long the node was running.
     traffic: Traffic = NO_TRAFFIC
     space: Space | None = None  # The last known figures.
+    # How long the node saw other members running, summed over them. This shows which records
+    # should exist, even after such a member has lost its file or has been removed.
+    peers_s: int = 0
 
     def followed_by(self, later: Step) -> Step:
-        traffic = self.traffic + later.traffic
-        return Step(self.covered_ms + later.covered_ms, traffic, later.space or self.space)
+        return Step(
+            self.covered_ms + later.covered_ms,
+            self.traffic + later.traffic,
+            later.space or self.space,
+            self.peers_s + later.peers_s,
+        )
 
 
 def _encode(serial: int, start_s: int, step: Step) -> bytes:
     traffic = step.traffic
     return _PAYLOAD.pack(
         serial,
-        start_s,
+        start_s // MINUTE_S,
+        min(step.peers_s, _COUNT_MAX),
         min(step.covered_ms, _COUNT_MAX),
         min(traffic.requests, _COUNT_MAX),
         min(traffic.errors, _COUNT_MAX),
@@ -56,10 +65,16 @@ def _encode(serial: int, start_s: int, step: Step) -> bytes:
 def decode_steps(payloads: bytes) -> Iterator[tuple[int, Step]]:
     """Yield the start and the step of each payload. The length is a multiple of ``STEP_BYTES``."""
     for fields in _PAYLOAD.iter_unpack(payloads):
-        _, start_s, covered_ms, requests, errors, received_bytes, sent_bytes = fields[:7]
-        traffic = Traffic(requests, errors, received_bytes, sent_bytes, fields[10:])
-        space = None if fields[7] == _UNKNOWN else Space(*fields[7:10])
-        yield start_s, Step(covered_ms, traffic, space)
+        _, minute, peers_s, covered_ms, requests, errors, received_bytes, sent_bytes = fields[:8]
+        traffic = Traffic(requests, errors, received_bytes, sent_bytes, fields[11:])
+        space = None if fields[8] == _UNKNOWN else Space(*fields[8:11])
+        yield minute * MINUTE_S, Step(covered_ms, traffic, space, peers_s)
+
+
+def _decode_head(payload: bytes) -> tuple[int, int]:
+    """Return the serial number and the start."""
+    serial, minute = _HEAD.unpack_from(payload)
+    return serial, minute * MINUTE_S
 
 
 class Series:
@@ -73,7 +88,7 @@ class Series:
         assert section.payload_bytes == STEP_BYTES
         self._step_s = step_s
         self._section = section
-        heads = sorted((*_HEAD.unpack_from(payload), slot) for slot, payload in section.items())
+        heads = sorted((*_decode_head(payload), slot) for slot, payload in section.items())
         self._slots = {start_s: slot for _, start_s, slot in heads}
         self._next_serial: int = heads[-1][0] + 1 if heads else 0
 
@@ -82,7 +97,7 @@ class Series:
         start_s = time_s - time_s % self._step_s
         slot = self._slots.get(start_s)
         if slot is not None and (payload := self._section.get(slot)):
-            serial, _ = _HEAD.unpack_from(payload)
+            serial, _ = _decode_head(payload)
             [(_, earlier)] = decode_steps(payload)
             step = earlier.followed_by(step)
         else:
@@ -93,7 +108,7 @@ class Series:
 
     def _vacate(self, slot: int) -> int:
         if (payload := self._section.get(slot)) is not None:
-            _, start_s = _HEAD.unpack_from(payload)
+            _, start_s = _decode_head(payload)
             if self._slots.get(start_s) == slot:
                 del self._slots[start_s]
         return slot

@@ -6,6 +6,7 @@ from functools import partial
 
 from sos.base.names.node_id import name_of
 from sos.base.timing.clock import Clock
+from sos.catalog.schema.model import NodeId
 from sos.cluster.health.disk_latency import MeasuredDisk
 from sos.cluster.local_member import Consensus, LocalMember
 from sos.cluster.reporting.status import capacity_summary, leader_rows
@@ -20,13 +21,19 @@ from sos.service.catalog_access.dating_clock import DatingClock
 
 
 def build_usage_records(consensus: Consensus, clock: Clock) -> UsageRecords:
-    """Build records that are dated like writes, or by the majority if this node's clock is off."""
+    """Build records that are dated by the majority's clocks, so that all members' steps match.
+
+    If those clocks are unknown, or are behind the trusted time, records are dated like writes.
+    """
     dating_clock = DatingClock(clock, lambda: consensus.trusted_clock.offset_ms)
     clocks = consensus.cluster_clock
 
     def now_s() -> int:
-        majority_ms = clocks.majority_time_ms() if clocks.is_own_clock_off else None
-        return (majority_ms or dating_clock.wall_ms()) // 1000
+        dated_ms = dating_clock.wall_ms()
+        is_behind = dated_ms > clock.wall_ms()
+        if is_behind and not clocks.is_own_clock_off:
+            return dated_ms // 1000
+        return (clocks.majority_time_ms() or dated_ms) // 1000
 
     return UsageRecords(now_s)
 
@@ -42,6 +49,7 @@ def build_usage_recorder(
     sources = Sources(
         take_traffic=member.link.take_traffic,
         space=partial(_store_space, member),
+        running_peers=partial(_running_peers, member),
         applied_index=lambda: member.raft.applied_index,
         is_disk_full=lambda: member.storage.disk.is_full,
         samplers=[buckets.sample],
@@ -54,6 +62,12 @@ def build_usage_recorder(
         clock=clock,
         may_disk_sleep=config.node.let_disks_sleep,
     )
+
+
+def _running_peers(member: LocalMember) -> int:
+    """Count the peers that are connected and still report, which a paused one does not."""
+    peers = member.raft.members.nodes.intersection(member.connected())
+    return sum(member.peers.report(NodeId(peer)) is not None for peer in peers)
 
 
 def _store_space(member: LocalMember) -> Space | None:

@@ -12,7 +12,7 @@ from sos.cluster.usage.steps import Space, Step
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
-from tests.support.cluster.operator import s3_client
+from tests.support.cluster.operator import s3_client, succeed
 from tests.support.cluster.usage import console_of, past_records, usage
 from tests.support.console_client import ConsoleClient
 
@@ -61,6 +61,48 @@ def test_report_covers_all_members_and_names_one_that_is_down(tmp_path):
         assert report["missing"] == [{"name": "n3", "reason": "unreachable"}]
         cluster.start_node(last)
         assert wait_for_uploads(console, 7)["missing"] == []
+
+
+def incomplete_report(console, usage_range):
+    report = usage(console, usage_range)
+    return report if any(report["is_incomplete"]) and not report["missing"] else None
+
+
+@pytest.mark.parametrize("loss", ["deleted file", "removed member"])
+def test_report_marks_the_steps_for_which_a_member_has_no_records(tmp_path, loss):
+    with Cluster(tmp_path, count=3) as cluster:
+        cluster.start()
+        first, _, last = cluster.nodes
+        console = ConsoleClient(first).sign_in()
+        s3_client(first).create_bucket(Bucket="photos")
+        upload(s3_client(last), 2)
+        began_s = wait_for_uploads(console, 2)["now_s"]
+        until(lambda: usage(console)["now_s"] > began_s + 10, "ten recorded seconds", WAIT_S)
+        assert not any(usage(console, "year")["is_incomplete"])
+
+        if loss == "deleted file":
+            assert cluster.stop_node(last) == 0
+            (last.data / FILE_NAME).unlink()
+            cluster.start_node(last)
+        else:
+            succeed(first, "member", "remove", last.name)
+        report = until(lambda: incomplete_report(console, "year"), "a marked day", WAIT_S)
+        assert report["totals"]["received_bytes"] == 0
+        assert not any(report["is_incomplete"][:-2])
+
+
+def test_member_whose_clock_is_minutes_ahead_is_counted_at_once(tmp_path):
+    (clock_file := tmp_path / "clock").write_text("600")
+    with Cluster(tmp_path, count=3) as cluster:
+        first, _, last = cluster.nodes
+        last.environment["SOS_TEST_CLOCK_FILE"] = str(clock_file)
+        cluster.start()
+        s3_client(first).create_bucket(Bucket="photos")
+        upload(s3_client(last), 2)
+        for node in (first, last):
+            report = wait_for_uploads(ConsoleClient(node).sign_in(), 2)
+            assert report["now_s"] == pytest.approx(time.time(), abs=60)
+            assert not any(report["is_incomplete"])
 
 
 @pytest.mark.parametrize("flags", [["--single-process", "true"], ["--gateways", "2"]], ids=str)

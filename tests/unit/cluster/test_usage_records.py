@@ -82,6 +82,7 @@ class Node:
         sources = Sources(
             take_traffic=self._take_traffic,
             space=lambda: SPACE,
+            running_peers=lambda: 0,
             applied_index=lambda: self.applied_index,
             is_disk_full=lambda: False,
             samplers=samplers,
@@ -165,6 +166,17 @@ def test_kill_keeps_the_activity_and_leaves_later_idle_time_unknown(tmp_path):
         assert node.rates(5)[:2] == [0, 0]
         assert node.rates(2) == [None, None]
         assert report(node.records).totals.requests == 60
+
+    run(story, tmp_path)
+
+
+def test_pause_is_a_gap_and_does_not_lower_the_next_rate(tmp_path):
+    async def story(node):
+        await node.start()
+        await node.run(1, requests=60)
+        node.clock.advance(3 * 60)
+        await node.run(1, requests=60)
+        assert node.rates(5) == [1, None, None, None, pytest.approx(1, rel=0.05)]
 
     run(story, tmp_path)
 
@@ -365,16 +377,37 @@ def test_report_adds_traffic_but_not_space_and_merges_latency():
         assert merged.start_s + (len(merged.p50_ms) - 1) * merged.step_s == START_S
 
 
+# The seconds for which each member with a record ran, and for which it saw its peers run.
+COVERAGE = {
+    "all records": ([(60, 120)] * 3, False),
+    "a member was down": ([(60, 60)] * 2, False),
+    "a member was added": ([(60, 80), (60, 80), (20, 40)], False),
+    "members record at different moments": ([(1, 2), (2, 4), (0, 0)], False),
+    "a member was cut off": ([(60, 60), (60, 60), (60, 0)], False),
+    "a record is lost": ([(60, 120)] * 2, True),
+    "a record lacks its beginning": ([(60, 120), (60, 120), (20, 40)], True),
+    "only one record is left": ([(60, 120)], True),
+}
+
+
+@pytest.mark.parametrize(("seconds", "is_incomplete"), COVERAGE.values(), ids=COVERAGE)
+def test_step_is_incomplete_if_members_ran_for_longer_than_their_records(seconds, is_incomplete):
+    members = [
+        records_with((START_S, Step(own_s * 1000, peers_s=peers_s))) for own_s, peers_s in seconds
+    ]
+    assert report(*members).is_incomplete == [False] * 59 + [is_incomplete]
+
+
 def test_step_keeps_its_released_bytes(tmp_path):
     seen = Traffic(1, 2, 3, 4, tuple(range(15)))
-    records = records_with((START_S + MINUTE_S + 1, Step(5, seen, SPACE)))
+    records = records_with((START_S + MINUTE_S + 1, Step(5, seen, SPACE, peers_s=6)))
     file = UsageFile(SystemDisk(), str(tmp_path), cluster_id=bytes(16), node_name="n1")
     file.write(records.take_changes())
     content = Path(file.path).read_bytes()
     assert content[:20].hex() == "534f53555341474500000001cdbb895e7e08a02e"
     assert content[HEADER_BYTES : HEADER_BYTES + 128].hex() == (
-        "000000000000000066ff303c0000000500000001000000020000000000000003"
+        "0000000001b77401000000060000000500000001000000020000000000000003"
         "00000000000000040000000000000046000000000000012c000000000000005a"
         "0000000000000001000000020000000300000004000000050000000600000007"
-        "00000008000000090000000a0000000b0000000c0000000d0000000e6299b139"
+        "00000008000000090000000a0000000b0000000c0000000d0000000e6d613e71"
     )

@@ -7,6 +7,7 @@ import { stepLabel } from "./axes.js";
 import { plot } from "./plot.js";
 import { COUNT } from "./scales.js";
 
+const INCOMPLETE = " (incomplete)";
 const SNAP_PX = 3;
 const READOUT_OFFSET_PX = 10;
 
@@ -57,7 +58,8 @@ export class Chart {
   /** @param {import("./plot.js").Series & {summary?: string}} series */
   update(series) {
     this.series = series;
-    if (series.summary) this.summarize(series.summary);
+    const remark = series.isIncomplete?.includes(true) ? INCOMPLETE : "";
+    if (series.summary) this.summarize(series.summary + remark);
     refill(this.legend, series.lines.length > 1 && series.lines.map((line) => key(line)));
     this.draw();
   }
@@ -120,17 +122,18 @@ export class Chart {
   /** @param {number | null} index */
   select(index) {
     if (!this.drawing) return;
-    const { startS, stepS, scale, lines } = this.series;
+    const { startS, stepS, scale, lines, isIncomplete } = this.series;
     const { x, y, top, bottom } = this.drawing;
     const at = index ?? this.lastIndex();
     const time = stepLabel(startS + at * stepS, stepS);
+    const remark = isIncomplete?.[at] ? INCOMPLETE : "";
     const known = lines.filter(({ values }) => values[at] !== null);
     const valueText = ({ values, zeroText = "" }) =>
       (values[at] === 0 && zeroText) || scale.format(values[at]);
     const spoken = known.map((line) => `${line.label} ${valueText(line)}`).join(", ");
     this.frame.ariaValueMax = this.lastIndex();
     this.frame.ariaValueNow = at;
-    this.frame.ariaValueText = `${time}: ${spoken || "No records"}`;
+    this.frame.ariaValueText = `${time}: ${spoken || "No records"}${remark}`;
 
     this.selectedS = index === null ? null : startS + index * stepS;
     this.readout.hidden = index === null;
@@ -143,7 +146,8 @@ export class Chart {
     const rule = svg("path", { class: "cursor", d: `M${x(at)} ${top}V${bottom}` });
     fill(this.cursor, rule, known.map(dot));
     const rows = known.map((line) => key(line, h("b", {}, valueText(line))));
-    fill(this.readout, h("div", {}, time), rows.length > 0 ? rows : h("b", {}, "No records"));
+    const heading = h("div", {}, time + remark);
+    fill(this.readout, heading, rows.length > 0 ? rows : h("b", {}, "No records"));
     const before = x(at) - READOUT_OFFSET_PX - this.readout.offsetWidth;
     const spare = this.frame.clientWidth - this.readout.offsetWidth;
     const after = Math.min(x(at) + READOUT_OFFSET_PX, spare);

@@ -25,7 +25,14 @@ const TICK_LABEL_PX = 52;
  * @property {boolean} [hidesZero] Whether the line is drawn only where it leaves zero.
  */
 
-/** @typedef {{startS: number, stepS: number, scale: Scale, lines: Line[]}} Series */
+/**
+ * @typedef {object} Series
+ * @property {number} startS
+ * @property {number} stepS
+ * @property {Scale} scale
+ * @property {Line[]} lines
+ * @property {boolean[]} [isIncomplete] For each step, whether its values lack a node's share.
+ */
 
 /**
  * Returns the picture, and the functions that place a step's index and a value in it.
@@ -33,7 +40,7 @@ const TICK_LABEL_PX = 52;
  * @param {Series} series At least two steps.
  * @param {{width: number, height: number}} size
  */
-export function plot({ startS, stepS, scale, lines }, { width, height }) {
+export function plot({ startS, stepS, scale, lines, isIncomplete = [] }, { width, height }) {
   const [left, right] = [MARGIN.left, width - MARGIN.right];
   const [top, bottom] = [MARGIN.top, height - MARGIN.bottom];
   const times = lines[0].values.map((_, index) => axisTime(startS + index * stepS, stepS));
@@ -63,6 +70,13 @@ export function plot({ startS, stepS, scale, lines }, { width, height }) {
     ];
   }
 
+  function incomplete([first, last]) {
+    const half = Math.max((x(1) - x(0)) / 2, MARK_PX_MIN / 2);
+    const [from, to] = [Math.max(x(first) - half, left), Math.min(x(last) + half, right)];
+    const box = { x: from, y: top, width: to - from, height: bottom - top };
+    return svg("rect", { class: "incomplete warning", ...box });
+  }
+
   function stroke({ values, tone }, [first, last], isFilled) {
     const run = values.slice(first, last + 1);
     const path = `M${run.map((value, offset) => `${x(first + offset)} ${y(value)}`).join("L")}`;
@@ -81,6 +95,7 @@ export function plot({ startS, stepS, scale, lines }, { width, height }) {
     "svg",
     { width, height, "aria-hidden": "true" },
     runs(lines[0].values, (value) => value === null).map(gap),
+    runs(isIncomplete, Boolean).map(incomplete),
     levels.map(level),
     timeTicks(firstS, lastS, right - left).map(tick),
     strokes,
@@ -105,8 +120,9 @@ function round(pixels) {
 
 /**
  * Returns the first and the last index of each run of values that match.
- * @param {(number | null)[]} values
- * @param {(value: number | null) => boolean} matches
+ * @template Value
+ * @param {Value[]} values
+ * @param {(value: Value) => boolean} matches
  */
 function runs(values, matches) {
   /** @type {[number, number][]} */

@@ -16,9 +16,11 @@ export function storeCharts(signal) {
   function update(usage) {
     const steps = { startS: usage.start_s, stepS: usage.step_s };
     space.update({ ...steps, ...spaceSeries(usage) });
-    traffic.update({ ...steps, ...trafficSeries(usage) });
-    requests.update({ ...steps, ...requestSeries(usage) });
-    latency.update({ ...steps, ...latencySeries(usage) });
+    // Each node records the whole store's free space, but only its own requests.
+    const summed = { ...steps, isIncomplete: usage.is_incomplete };
+    traffic.update({ ...summed, ...trafficSeries(usage) });
+    requests.update({ ...summed, ...requestSeries(usage) });
+    latency.update({ ...summed, ...latencySeries(usage) });
   }
 
   /** @param {any} status */

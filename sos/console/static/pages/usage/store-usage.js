@@ -12,7 +12,7 @@ import { storeCharts } from "./store-charts.js";
 const INTERVALS_MS = { hour: 5000, day: 30000, month: 60000, year: 60000 };
 const RANKING_INTERVAL_MS = 30000;
 const YOUNG_STEPS_MIN = 6;
-const SHADING = "Shaded times have no records, for example because the store was down.";
+const SHADING = "Gray times have no records, for example because the store was down.";
 const REASONS = {
   unreachable: "is unreachable",
   no_answer: "did not answer",
@@ -52,7 +52,7 @@ export function usagePanel(chosen, signal) {
       else if (range === "hour") charts.update(sinceFirstRecord(usage));
       else if (isYoungerThanAnHour(usage)) show("hour", true);
       else charts.update(usage);
-      refill(missing, missingNotice(usage.missing));
+      refill(missing, missingNotice(usage.missing) ?? incompleteNotice(usage.is_incomplete));
     };
     const options = { signal: current.signal, retry: () => show(range, isDefault) };
     chartPart.follow(`usage?range=${range}`, INTERVALS_MS[range], showUsage, options);
@@ -95,6 +95,15 @@ function missingNotice(nodes) {
   const whose = nodes.length === 1 ? "its" : "their";
   const effect = `Traffic, requests and latency lack ${whose} share in the whole range.`;
   return notice("warning", h("b", {}, `${causes}. `), effect);
+}
+
+/** @param {boolean[]} isIncomplete */
+function incompleteNotice(isIncomplete) {
+  if (!isIncomplete.includes(true)) return null;
+  const effect =
+    "In the yellow times, the figures lack the share of a node that was later removed, " +
+    "was killed, or lost its records.";
+  return notice("info", h("b", {}, "Some records are missing. "), effect);
 }
 
 /**
