@@ -3,6 +3,7 @@
 The store is full when ``usable_bytes`` reaches 0, so reserves, replicas, erasure coding and the
 fullest member count as they do in ``sos.status.capacity``. A wrong date is worse than none, so
 there is a forecast only if the daily peaks of use have risen along a line for whole weeks.
+A cleanup that has recurred, such as a monthly purge, is expected to recur again.
 """
 
 from __future__ import annotations
@@ -29,6 +30,11 @@ _FIT_MIN: Final = 0.9  # R squared. One step on a flat line reaches 0.76 at most
 _UNUSUAL_FACTOR: Final = 3  # An unusual day changes this many times as much as the median day.
 _EVENT_DAYS_MAX: Final = 4  # An import or a cleanup touches this many days at most.
 _CLEANUP_KNOWN_DAYS: Final = 16  # By then, the peaks show a weekly cleanup twice.
+_TREND_DAYS: Final = _PERIODS_DAYS[-1] + _LOOKBACK_DAYS + 1
+_CYCLE_DAYS: Final = range(5, 36)  # Cleanups that are this far apart are a routine.
+_LATE_DAYS_MAX: Final = 4  # Months differ in length. A routine that is later than this has ended.
+_KEPT_SHARE_MIN: Final = 0.2  # A routine that keeps less of the growth frees all of it, roughly.
+HISTORY_DAYS: Final = 2 * _CYCLE_DAYS.stop + _LATE_DAYS_MAX  # Older records are not needed.
 # ZFS and btrfs report a size that varies a little, although the disks stay the same.
 _RESIZE_SHARE_MIN: Final = 0.002
 
@@ -46,20 +52,54 @@ class _Day(NamedTuple):
     hours: int  # The number of records. Without any, the figures are interpolated.
 
 
+class _Routine(NamedTuple):
+    """What the last two cleanups say about the next one."""
+
+    cycle_days: int
+    age_days: int  # Of the last cleanup.
+    peak: float  # The use before the last cleanup.
+    kept_bytes_per_day: float  # The growth that the last cleanup left.
+
+    @property
+    def due_days(self) -> int:
+        return max(self.cycle_days - self.age_days, 0)
+
+
 def forecast_full(
     hours: Iterable[tuple[int, int, int]], *, usable_bytes: int | None, now_s: int
 ) -> Forecast | None:
     """Return the forecast, or None if the figures support none or the store is already full.
 
     ``hours`` has the time, the usable bytes and the raw bytes of each recorded hour, oldest first.
+    Before the last five weeks, one hour of each day is enough.
     """
-    days = _days(hours, now_s)
-    if not usable_bytes or (trend := _trend(days)) is None:
+    days = _days(hours, now_s)[-HISTORY_DAYS:]
+    if not usable_bytes or len(days) <= _WEEK_DAYS:
+        return None
+    routine = _routine(days)
+    trend = _trend(days[-_TREND_DAYS:])
+    if trend is None and routine is not None:
+        trend = _trend(_weekly_lows(days)[-_TREND_DAYS:])
+    if trend is None:
         return None
     period_days, growth_bytes = trend
     # A nightly backup fills the store at its peak, and not at the present time of day.
     swing_bytes = median(day.peak - day.last for day in days[-_WEEK_DAYS:])
     days_left = max(usable_bytes - swing_bytes, 0) / growth_bytes
+    if routine is not None and days_left > routine.due_days:
+        kept_bytes = min(routine.kept_bytes_per_day, growth_bytes)
+        rise_bytes = max(  # Until the next cleanup.
+            routine.peak + kept_bytes * routine.cycle_days - days[-1].last,
+            swing_bytes + growth_bytes * routine.due_days,
+        )
+        if rise_bytes >= usable_bytes:
+            days_left = routine.due_days
+        elif kept_bytes < _KEPT_SHARE_MIN * growth_bytes:
+            return None
+        else:
+            days_left = routine.due_days + (usable_bytes - rise_bytes) / kept_bytes
+            growth_bytes = kept_bytes
+            period_days = routine.cycle_days + routine.age_days
     is_soon = days_left < _SOON_DAYS
     # The trend ignores a burst. A distant date would be false while that burst fills the store.
     is_overtaken = (days[-1].last - days[-2].last) * _ALERT_DAYS > usable_bytes and not is_soon
@@ -116,6 +156,41 @@ def _days(hours: Iterable[tuple[int, int, int]], now_s: int) -> list[_Day]:
         gap = (known[older].peak + rise * step for step in range(1, older - newer))
         days += [*(_Day(peak, peak, 0) for peak in gap), known[newer]]
     return days
+
+
+def _routine(days: Sequence[_Day]) -> _Routine | None:
+    """Return the routine of the last two large cleanups, unless the next one is overdue."""
+    peaks = [max(old.last, new.peak) for old, new in pairwise(days)]
+    lasts = [day.last for day in days[1:]]
+    freed = [peak - last for peak, last in zip(peaks, lasts, strict=True)]
+    # The ordinary amounts include a nightly cleanup, which is no routine in this sense.
+    ordinary = max(
+        median(freed[-_PERIODS_DAYS[-1] :]), median(abs(new - old) for old, new in pairwise(lasts))
+    )
+    threshold = max(_UNUSUAL_FACTOR * ordinary, max(freed) / _UNUSUAL_FACTOR)
+    cleanups: list[range] = []
+    for day in (day for day, freed_bytes in enumerate(freed) if freed_bytes > threshold):
+        is_continued = bool(cleanups) and day - cleanups[-1].start < _EVENT_DAYS_MAX
+        cleanups.append(range(cleanups.pop().start if is_continued else day, day + 1))
+    if len(cleanups) < 2:
+        return None
+    older, newer = cleanups[-2:]
+    cycle_days = newer.start - older.start
+    age_days = len(freed) - 1 - newer.start
+    if cycle_days not in _CYCLE_DAYS or age_days > cycle_days + _LATE_DAYS_MAX:
+        return None
+    # The use after a cleanup does not depend on the length of the month, as the peak does.
+    kept_bytes = (lasts[newer[-1]] - lasts[older[-1]]) / cycle_days
+    return _Routine(cycle_days, age_days, peaks[newer.start], kept_bytes)
+
+
+def _weekly_lows(days: Sequence[_Day]) -> list[_Day]:
+    """Replace each day's use by the lowest of the week before, which hides a weekly backup."""
+    lows = []
+    for end, day in enumerate(days, start=1):
+        low = min(earlier.last for earlier in days[max(end - _WEEK_DAYS, 0) : end])
+        lows.append(_Day(low, low, day.hours))
+    return lows
 
 
 def _trend(days: Sequence[_Day]) -> tuple[int, float] | None:

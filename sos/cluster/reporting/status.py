@@ -35,7 +35,7 @@ from sos.status.capacity_types import FailureTolerance, ReplicationStatus
 from sos.status.clock_types import ClockStatus
 from sos.status.drive_types import DriveStatus
 from sos.status.drives import with_drives
-from sos.status.forecast import forecast_full
+from sos.status.forecast import HISTORY_DAYS, forecast_full
 from sos.status.shared_disks import shared_disk_warnings
 from sos.status.spares import only_working
 from sos.status.status_types import (
@@ -144,7 +144,7 @@ def formed_status(
         used_bytes=counters.size_bytes,
         usable_bytes=capacity.usable_bytes,
         forecast=forecast_full(
-            member.usage.space_by_hour(),
+            member.usage.space_history(days=HISTORY_DAYS),
             usable_bytes=capacity.usable_bytes,
             now_s=member.usage.now_s(),
         ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from sos.cluster.usage.layout import EXTENTS, HOUR_S, SERIES
+from sos.cluster.usage.layout import DAY_S, EXTENTS, HOUR_S, SERIES
 from sos.cluster.usage.sections import Section
 from sos.cluster.usage.steps import Series, Step, decode_steps
 
@@ -59,13 +59,21 @@ class UsageRecords:
             return None
         return self._series[step_s].encoded(first_s, last_s)
 
-    def space_by_hour(self) -> list[SpacePoint]:
-        """Return the hours of the last 36 days in which the space was known, oldest first."""
+    def space_history(self, *, days: int) -> list[SpacePoint]:
+        """Return the hours of the last ``days`` in which the space was known, oldest first.
+
+        Before the oldest step of an hour, each day's step stands for the last hour of that day.
+        """
         now_s = self.now_s()
-        first_s = now_s - SERIES[HOUR_S].slot_count * HOUR_S
+        first_s = now_s - days * DAY_S
+        hours = self._space_points(HOUR_S, first_s, now_s)
+        end_s = hours[0].time_s if hours else now_s
+        return self._space_points(DAY_S, first_s, end_s - DAY_S) + hours
+
+    def _space_points(self, step_s: int, first_s: int, last_s: int) -> list[SpacePoint]:
         return [
-            SpacePoint(start_s, step.space.usable_bytes, step.space.raw_bytes)
-            for start_s, step in decode_steps(self._series[HOUR_S].encoded(first_s, now_s))
+            SpacePoint(start_s + step_s - HOUR_S, step.space.usable_bytes, step.space.raw_bytes)
+            for start_s, step in decode_steps(self._series[step_s].encoded(first_s, last_s))
             if step.space is not None
         ]
 

@@ -13,8 +13,11 @@ HOUR_S = 3600
 DAY_S = 24 * HOUR_S
 
 
-def restart_with_growth(cluster, *, days, days_left):
-    """Give the only node ``days`` of records in which its real free space was used up steadily."""
+def restart_with_growth(cluster, *, days, days_left, used_hours=lambda age: -age):
+    """Give the only node ``days`` of records in which its real free space was used up.
+
+    ``used_hours`` returns the use of ``age`` hours ago, in hours of growth above the present use.
+    """
     (node,) = cluster.nodes
     status = cluster.wait(
         lambda: (found := node.status())["raw_bytes"] and found, "the space is known"
@@ -26,7 +29,7 @@ def restart_with_growth(cluster, *, days, days_left):
     now_s = int(time.time())
     with past_records(node.data) as records:
         for age in range(days * 24, -1, -1):
-            usable_bytes = status["usable_bytes"] + age * hourly_bytes
+            usable_bytes = status["usable_bytes"] - round(used_hours(age) * hourly_bytes)
             space = Space(usable_bytes, status["raw_bytes"], status["raw_used_bytes"])
             records.add(now_s - age * HOUR_S, Step(covered_ms=HOUR_S * 1000, space=space))
     cluster.start()
@@ -59,6 +62,19 @@ def test_status_gives_a_distant_date_without_a_note(cluster):
     assert " usable, full in about " in first_line
     assert first_line.endswith(" months")
     assert notes_of(node) == []
+
+
+def test_monthly_purge_is_found_in_days_older_than_the_hours(cluster):
+    def used_hours(age):
+        """Use grows steadily. Half of it was purged 20, 50 and 80 days ago."""
+        return (-age + (-age + 20 * 24) % (30 * 24) - 20 * 24) / 2
+
+    node = restart_with_growth(cluster, days=90, days_left=150, used_hours=used_hours)
+
+    forecast = node.status()["forecast"]
+    hourly_bytes = node.status()["usable_bytes"] / (150 * 24)
+    assert forecast["growth_bytes_per_day"] == pytest.approx(12 * hourly_bytes, rel=0.3)
+    assert forecast["observed_days"] == pytest.approx(50, abs=2)
 
 
 def test_doctor_notes_a_near_date_and_still_passes(cluster):

@@ -136,6 +136,48 @@ def test_store_is_full_at_the_peak_of_its_nightly_backup(hour):
     assert days_left(hours) == pytest.approx(20, abs=1)
 
 
+def since_purge(day):
+    """The days since the first of the month. The months have 31, 28, 31 and 30 days."""
+    return day - max(first for first in (0, 31, 59, 90, 120) if first <= day)
+
+
+def moments(first_day, end_day):
+    return [hour / 24 for hour in range(first_day * 24, end_day * 24, 29)]
+
+
+@pytest.mark.parametrize(
+    ("used", "first_day"),
+    [(lambda day: 10 * since_purge(day), 60), (lambda day: 10 * (day % 14), 29)],
+    ids=["monthly", "fortnightly"],
+)
+def test_refill_after_a_purge_that_has_recurred_is_not_growth(used, first_day):
+    assert [day for day in moments(first_day, 125) if forecast(records(day, used))] == []
+
+
+def test_only_what_a_monthly_purge_leaves_is_growth():
+    found = forecast(records(80, lambda day: 5 * day + 5 * since_purge(day)))
+    assert found.growth_bytes_per_day == pytest.approx(5 * GB, rel=0.05)
+    assert found.full_in_s / DAY_S == pytest.approx(290, rel=0.05)
+
+
+def test_store_that_fills_before_its_next_purge_gets_that_date():
+    hours = records(80, lambda day: 10 * since_purge(day), free=30)
+    assert days_left(hours) == pytest.approx(3)
+
+
+def test_purge_that_has_stopped_no_longer_counts():
+    assert days_left(records(97, lambda day: 10 * (day % 30 if day < 60 else day - 60))) == 150
+
+
+def test_store_is_full_at_the_peak_of_its_weekly_backup():
+    def weekly(day):
+        return 1000 * (5 <= day % 7 < 5.3)
+
+    for day in moments(15, 60):
+        hours = records(day, lambda day: steady(day) + weekly(day), free=1250 - weekly(day))
+        assert days_left(hours) == pytest.approx(25, abs=4), day
+
+
 @pytest.mark.parametrize("size", [4000, -1000], ids=["added", "removed"])
 @pytest.mark.parametrize("days", [(6.5,), (1.5, 4.5, 6.5)])
 def test_disks_change_the_room_but_not_the_growth(size, days):

@@ -221,7 +221,7 @@ def test_new_steps_replace_the_oldest_also_after_a_restart(tmp_path):
                 node.clock_error_s = -hour * HOUR_S
                 await node.restart()
         node.clock_error_s = 0
-        free = [point.usable_bytes for point in node.records.space_by_hour()]
+        free = [point.usable_bytes for point in node.records.space_history(days=36)]
         assert free == list(range(864, 0, -1))
         assert node.path.stat().st_size == FILE_BYTES
 
