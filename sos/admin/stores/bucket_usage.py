@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from typing import Final
 
 from sos.admin.bucket_ranking import Candidates, NotListable
@@ -14,12 +15,22 @@ from sos.admin.stores.usage import Period, unasked_reason
 from sos.catalog.schema.model import BucketRecord, NodeId
 from sos.catalog.schema.results import BucketUsage
 from sos.cluster.local_member import LocalMember
-from sos.cluster.usage.bucket_days import DAYS_SHOWN, BucketLog, DayRecord, Reading
+from sos.cluster.usage.bucket_days import (
+    DAYS_SHOWN,
+    EMPTY,
+    BucketLog,
+    Counters,
+    DayRecord,
+    Reading,
+    Sizes,
+)
 from sos.cluster.usage.bucket_sampler import scan_buckets
 from sos.cluster.usage.layout import DAY_S, MINUTE_S
 
 # Samples are a minute apart, so a record that is this near to midnight stands for midnight.
 _MIDNIGHT_TOLERANCE_S: Final = 2 * MINUTE_S
+# A bucket that a record left out counts from zero if that is wrong by 1% of its size at most.
+_OUTGROWN_FACTOR: Final = 100
 
 BucketFilter = Callable[[BucketRecord], Awaitable[bool]]
 
@@ -36,7 +47,7 @@ async def ranking_candidates(
     starts_s = Period(usage_range, now_s).starts_s
     since_s = _midnight_s(now_s - len(starts_s) * starts_s.step)
     buckets = [
-        bucket
+        _without_future_date(bucket, now_s)
         for bucket in await scan_buckets(member.store)
         if (bucket.size_bytes or bucket.object_count) and await includes(bucket)
     ]
@@ -50,7 +61,7 @@ def ranked(bucket: BucketRecord, since_s: int, earlier: DayRecord | None) -> Ran
     """Compare a bucket with the record nearest to ``since_s``. A newer bucket counts from zero."""
     if bucket.created_ms >= since_s * 1000:
         start = Reading(since_s, 0, 0)
-    elif earlier is None or (counters := earlier.sizes.find(bucket.bucket_id)) is None:
+    elif earlier is None or (counters := _earlier_counters(bucket, earlier.sizes)) is None:
         return RankedBucket(bucket.name, bucket.size_bytes, bucket.object_count)
     elif _stands_for(earlier, since_s):
         start = Reading(since_s, *counters)
@@ -64,6 +75,19 @@ def ranked(bucket: BucketRecord, since_s: int, earlier: DayRecord | None) -> Ran
         growth_objects=bucket.object_count - start.object_count,
         growth_since_ms=start.time_s * 1000,
     )
+
+
+def _earlier_counters(bucket: BucketRecord, sizes: Sizes) -> Counters | None:
+    counters = sizes.find(bucket.bucket_id)
+    if counters is None and bucket.size_bytes >= _OUTGROWN_FACTOR * sizes.smallest_bytes:
+        return EMPTY
+    return counters
+
+
+def _without_future_date(bucket: BucketRecord, now_s: int) -> BucketRecord:
+    """Treat a bucket that a fast clock dated after today as old, so that its records count."""
+    is_future = bucket.created_ms // 1000 >= _midnight_s(now_s) + DAY_S
+    return replace(bucket, created_ms=0) if is_future else bucket
 
 
 async def _nearest_record(member: LocalMember, time_s: int, *, before_s: int) -> DayRecord | None:
@@ -84,8 +108,9 @@ async def bucket_days(
         usage = view.usage(bucket)
     if not await includes(bucket):
         raise NotListable(name)
-    today = member.usage.now_s() // DAY_S
-    created_s = bucket.created_ms // 1000
+    now_s = member.usage.now_s()
+    today = now_s // DAY_S
+    created_s = _without_future_date(bucket, now_s).created_ms // 1000
     days = range(max(today + 1 - DAYS_SHOWN, created_s // DAY_S), today)
     readings = BucketLog(member.usage.buckets).readings(bucket.bucket_id, days)
     if sum(map(_ends_its_day, _last_of_each_day(readings).values())) < len(days):

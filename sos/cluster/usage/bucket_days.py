@@ -12,6 +12,8 @@ import struct
 import zlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from functools import cached_property
 from typing import Final, NamedTuple
 
 from sos.cluster.usage.layout import DAY_S
@@ -50,7 +52,8 @@ class Period(NamedTuple):
         return abs(self.nearest(time_s) - time_s)
 
 
-class Sizes(NamedTuple):
+@dataclass(frozen=True)
+class Sizes:
     """The counters of all buckets at one time."""
 
     entries: bytes  # packed, and sorted by the bucket's id
@@ -79,6 +82,11 @@ class Sizes(NamedTuple):
             if found_id == bucket_id:
                 return Counters(size_bytes, object_count)
         return EMPTY if self.is_complete else None
+
+    @cached_property
+    def smallest_bytes(self) -> int:
+        """Return the size of the smallest bucket. No bucket that was left out is larger."""
+        return min((size_bytes for _, size_bytes, _ in _ENTRY.iter_unpack(self.entries)), default=0)
 
     def _entry(self, position: int) -> tuple[int, ...]:
         return _ENTRY.unpack_from(self.entries, position * _ENTRY.size)

@@ -58,6 +58,7 @@ class BucketSampler:
     async def sample_at_stop(self, now_s: int) -> None:
         """Record the last changes without a barrier, if this node was current until recently."""
         if now_s in self._continues_during:
+            self._skips_scans_during = range(0)  # No later sample would make up for this one.
             await self._record(now_s)
 
     async def _record(self, now_s: int) -> None:

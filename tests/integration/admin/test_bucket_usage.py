@@ -107,6 +107,17 @@ def test_days_and_growth_across_restarts_and_a_recreated_bucket(tmp_path):
         assert ranking(root, "hour")["largest"][0]["growth_bytes"] is None
 
 
+def test_bucket_that_a_fast_clock_dated_has_its_days_and_does_not_grow(tmp_path):
+    with Cluster(tmp_path, count=1, environment=set_day(tmp_path, 400)) as cluster:
+        start_and_await_save(cluster)
+        root = ConsoleClient(cluster.nodes[0]).sign_in()
+        fill(root, "logs", 100)
+        restart_on_day(cluster, 0)
+        restart_on_day(cluster, 1)
+        assert growth(root.sign_in(), "hour") == []
+        assert usage(root, "logs").json["bytes"] == [100, 100]
+
+
 def test_node_that_lost_its_file_shows_what_its_peers_know(tmp_path):
     with Cluster(tmp_path, count=3, environment=set_day(tmp_path, 0)) as cluster:
         cluster.start()
@@ -248,6 +259,8 @@ def test_deny_in_a_bucket_policy_hides_that_bucket_from_users_and_administrators
         for client in (ConsoleClient(root.node).sign_in(**key), as_user(root, allow("s3:*"))):
             assert ranked_names(client) == LARGE[1:11]
             assert usage(client, LARGE[0]).status == 403
+        assert send(root, key, "GET", "/buckets/usage", {"name": LARGE[0]}).status == 403
+        assert send(root, key, "GET", "/buckets/usage", {"name": "small"}).body["bytes"] == [10]
         largest = send(root, key, "GET", "/buckets/ranking").body["largest"]
         assert [row["name"] for row in largest] == LARGE[1:11]
     finally:

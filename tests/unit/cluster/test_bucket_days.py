@@ -108,6 +108,15 @@ def test_stop_records_the_last_write_only_on_a_current_node(node):
     assert node.days(1, 1) == [20]
 
 
+def test_stop_records_the_last_write_also_while_scans_are_rate_limited(node):
+    others = [bucket(number, 1) for number in range(2, 2 * BUCKETS_MAX + 1)]
+    node.write(bucket(1, 10), *others)
+    node.run(NOON_S)
+    node.write(bucket(1, 20), *others)
+    asyncio.run(node.sampler.sample_at_stop(NOON_S + 1))
+    assert node.days(1, 1) == [20]
+
+
 @pytest.mark.parametrize("jump_days", [-DAY, -400, 2, 384, 10_000])
 def test_clock_jump_keeps_the_records_and_recording_goes_on(node, jump_days):
     for day in range(3):
@@ -133,6 +142,13 @@ def test_past_the_limit_the_smallest_buckets_are_unknown_and_not_zero(node):
     record = node.log.nearest(NOON_S, before_s=NOON_S + 1)
     assert ranked(bucket(1, 9), NOON_S, record).growth_bytes is None
     assert ranked(bucket(2, 9), NOON_S, record).growth_bytes == 7
+
+
+def test_past_the_limit_a_bucket_that_outgrew_the_smallest_by_far_counts_from_zero(node):
+    node.log.add(NOON_S, sizes({number: 50 + number for number in range(1, BUCKETS_MAX + 2)}))
+    record = node.log.nearest(NOON_S, before_s=NOON_S + 1)
+    assert ranked(bucket(1, 900_000), NOON_S, record).growth_bytes == 900_000
+    assert ranked(bucket(1, 5000), NOON_S, record).growth_bytes is None
 
 
 def test_empty_buckets_do_not_count_toward_the_limit(node):
