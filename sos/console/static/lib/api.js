@@ -91,7 +91,7 @@ export async function api(method, route, { body, signal } = {}) {
  * Says that a request has raised the feature level.
  * @param {string | null | undefined} rise Both levels and a release, such as "16 20 0.7.0".
  */
-function announceRise(rise) {
+export function announceRise(rise) {
   if (!rise) return;
   const [before, after, release] = rise.split(" ");
   const loss = `The cluster can no longer return to SOS ${release} or an older release.`;
