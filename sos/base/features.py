@@ -60,7 +60,8 @@ LIMITS_BELOW: Final = {
     "snapshots and misdate history for `--at`. A rollback is refused if it would restore lost "
     "data, instead of skipping it. `sos bucket show` cannot name the groups whose people are still "
     "signed in after an unmapping. A mirror does not record its last contact, "
-    "and its promotion keeps leading slashes if an identity has a Deny with one.",
+    "and its promotion keeps leading slashes if an identity has a Deny with one. A grant to write "
+    "under a prefix does not include its history.",
     LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
     "failover carried. A website records no releases, and a key no creator.",
     LEVEL_LARGE_STORES: "A backup also holds the space of objects that are written while it runs.",

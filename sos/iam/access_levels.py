@@ -6,15 +6,19 @@ No level can delete a version or a snapshot, or change a setting other than a we
 from __future__ import annotations
 
 import json
-from typing import Annotated, Final, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 from msgspec import Meta
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.bucket_names import is_bucket_name
 from sos.iam.errors import InvalidInput
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.patterns import escape_pattern
 from sos.shared.iam_shapes import Text
+
+if TYPE_CHECKING:
+    from sos.catalog.store.views import View
 
 Access = Literal["read", "write", "deploy"]
 Names = Annotated[tuple[Annotated[Text, Meta(min_length=1)], ...], Meta(max_length=100)]
@@ -35,8 +39,19 @@ _READ_PRESENT: Final = ("GetObject", "GetObjectAttributes", "GetObjectTagging")
 _DEPLOY: Final = ("s3:GetBucketWebsite", "sos:CreateSnapshot", "sos:DeployWebsite")
 
 
-def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
-    """Return the policy document. An empty tuple means no limit. Raises: InvalidInput."""
+def grants_history_in_prefix(view: View) -> bool:
+    """Whether a new grant to write under a prefix includes the history of that prefix.
+
+    Below level 21, a node of 0.8.0 may have to edit the grant, and could not recognize it.
+    """
+    return view.level() >= LEVEL_TRUSTED_TIME
+
+
+def access_policy(access: Access, buckets: Names, prefixes: Names, *, has_history: bool) -> str:
+    """Return the policy document. An empty tuple means no limit. Raises: InvalidInput.
+
+    ``has_history`` matters only for the level write with prefixes.
+    """
     for name in buckets:
         if not is_bucket_name(name):
             raise InvalidInput(message=f"No bucket can have the name {name!r}.")
@@ -66,7 +81,7 @@ def access_policy(access: Access, buckets: Names, prefixes: Names) -> str:
     statements = [_allow("Buckets", on_buckets, arns), listing, objects]
     if access == "write" and not prefixes:
         statements.append({"Sid": "Restore", "Effect": "Allow", "Action": _PAST, "Resource": arns})
-    if access == "write" and prefixes:
+    if access == "write" and prefixes and has_history:
         statements.append(listing | {"Sid": RESTORE_IN_PREFIX_SID, "Action": _PAST[:1]})
     if access == "deploy":
         statements.append({"Sid": "Deploy", "Effect": "Allow", "Action": _DEPLOY, "Resource": arns})

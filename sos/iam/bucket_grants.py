@@ -5,7 +5,7 @@ The policy is the only record of the grants. It consists of blocks, each with th
 as generated only if writing its blocks again gives the same statements.
 
 A grant to write under a prefix is *without history* if its block lacks the statement that lets it
-restore, as in older releases. It stays so until that same grant is given again.
+restore, as below feature level 21. It stays so until that same grant is given again.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def write_grants(grants: Iterable[BucketGrant], without_history: Collection[Buck
     """Return the policy document. Buckets with the same level and prefixes share a block."""
     prefixes_by_place = defaultdict(list)
     for grant in sorted(grants):
-        level = (grant.access, grant not in without_history)
+        level = (grant.access, not (_writes_in_prefix(grant) and grant in without_history))
         prefixes_by_place[level, grant.bucket, bool(grant.prefix)].append(grant.prefix)
     blocks = defaultdict(list)
     for (level, bucket, _), prefixes in prefixes_by_place.items():
@@ -101,8 +101,12 @@ def grants_without_history(record: IdentityRecord) -> set[BucketGrant]:
         for block in _stored_blocks(record) or ()
         if all(statement["Sid"] != RESTORE_IN_PREFIX_SID for statement in block)
         for grant in _read_block(block)
-        if grant.access == "write" and grant.prefix
+        if _writes_in_prefix(grant)
     }
+
+
+def _writes_in_prefix(grant: BucketGrant) -> bool:
+    return grant.access == "write" and bool(grant.prefix)
 
 
 def _stored_blocks(record: IdentityRecord) -> list[list[_Statement]] | None:
@@ -146,13 +150,8 @@ def _read_block(statements: list[_Statement]) -> set[BucketGrant]:
 def _block(
     access: str, buckets: Names, prefixes: Names, *, has_history: bool = True
 ) -> list[_Statement]:
-    document = json.loads(access_policy(cast(Access, access), buckets, prefixes))
-    statements = document["Statement"]
-    return [
-        statement
-        for statement in statements
-        if has_history or statement["Sid"] != RESTORE_IN_PREFIX_SID
-    ]
+    document = access_policy(cast(Access, access), buckets, prefixes, has_history=has_history)
+    return list(json.loads(document)["Statement"])
 
 
 @cache

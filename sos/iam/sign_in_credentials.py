@@ -69,7 +69,7 @@ def issue_credentials(
     assert session is not None
     if any(of_stored_keys.values()):
         raise InvalidInput(message="You cannot choose the id or secret of temporary credentials.")
-    if policy := narrowing_policy(policy_document, access, buckets, prefixes):
+    if policy := narrowing_policy(scope, policy_document, access, buckets, prefixes):
         with policy_errors():
             parse_policy(scope.checked_policy(policy), PolicyKind.SESSION)
         if (level := policy_level(policy)) > scope.view.level():  # Older nodes would misread it.

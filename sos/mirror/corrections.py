@@ -14,13 +14,7 @@ from typing import Final, NamedTuple
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.iam.access_levels import Access
-from sos.iam.bucket_grants import (
-    POLICY_NAME,
-    covers,
-    grants_without_history,
-    stored_grants,
-    write_grants,
-)
+from sos.iam.bucket_grants import POLICY_NAME, covers, stored_grants, write_grants
 from sos.mirror.rule_comparison import RuleComparison
 from sos.s3.access.holders import IdentityHolder
 from sos.s3.access.policy.model import Effect
@@ -171,7 +165,5 @@ def _without(unique_ids: tuple[str, ...], removed: str) -> tuple[str, ...]:
 
 def _with_grants(record: IdentityRecord, grants: set[BucketGrant]) -> IdentityRecord:
     others = tuple(inline for inline in record.inline_policies if inline[0].lower() != POLICY_NAME)
-    written = (
-        ((POLICY_NAME, write_grants(grants, grants_without_history(record))),) if grants else ()
-    )
+    written = ((POLICY_NAME, write_grants(grants, without_history=())),) if grants else ()
     return replace(record, inline_policies=others + written)

@@ -22,7 +22,7 @@ from sos.catalog.schema.security.identities import (
     ProviderRecord,
 )
 from sos.catalog.store.views import View
-from sos.iam.access_levels import access_policy
+from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
 from sos.iam.declaration import Step
 from sos.iam.directory import RecordChange
 from sos.s3.access.effects import Right, rights_in, rights_of_limits
@@ -68,7 +68,9 @@ class StatedGrant(NamedTuple):
     account: AccountId
     kind: IdentityKind
     name: str
-    document: str
+    access: Access
+    buckets: Names
+    prefixes: Names
 
 
 def stated_grants(account: AccountId, steps: Iterable[Step]) -> list[StatedGrant]:
@@ -77,14 +79,16 @@ def stated_grants(account: AccountId, steps: Iterable[Step]) -> list[StatedGrant
     for step in steps:
         given = structs.asdict(step.arguments)
         if step.action.kind and given.get("access") and step.action.name.endswith("Access"):
-            document = access_policy(given["access"], given["buckets"], given["prefixes"])
-            found.append(StatedGrant(account, step.action.kind, given["name"], document))
+            arguments = (given[name] for name in ("name", "access", "buckets", "prefixes"))
+            found.append(StatedGrant(account, step.action.kind, *arguments))
     return found
 
 
 def restated_grant(view: View, grant: StatedGrant) -> Iterator[AccessChange]:
     if record := IdentityReader(view).identity_named(grant.account, grant.kind, grant.name):
-        policy = parse_policy(grant.document, PolicyKind.IDENTITY)
+        has_history = grants_history_in_prefix(view)
+        text = access_policy(grant.access, grant.buckets, grant.prefixes, has_history=has_history)
+        policy = parse_policy(text, PolicyKind.IDENTITY)
         yield _difference(_subject(view, record), [], [("", policy)])
 
 

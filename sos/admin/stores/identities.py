@@ -115,8 +115,8 @@ class Identities:
         """
         if sum(not step.action.is_write for step in steps) > 1:
             raise ValueError("only one action of a request may be a read")
-        if any(step.action.name == "CreateOpenIDConnectProvider" for step in steps):
-            await OperatorCatalog(self._member).await_first_level()  # Its defaults depend on it.
+        if any(map(_depends_on_level, steps)):
+            await OperatorCatalog(self._member).await_first_level()
         operator = Operator(await self._keys.find_account(account), caller.log_fields, caller.title)
         changes: list[RecordChange] = []
         try:
@@ -236,3 +236,9 @@ class Identities:
             )
 
         return await self.read(decide)
+
+
+def _depends_on_level(step: Step) -> bool:
+    """Whether ``step`` stores an issuer's defaults, or the rights of a grant on a prefix."""
+    is_issuer = step.action.name == "CreateOpenIDConnectProvider"
+    return is_issuer or bool(getattr(step.arguments, "prefixes", ()))

@@ -6,7 +6,7 @@ Each reads and writes the policy in one change, so concurrent changes cannot und
 from __future__ import annotations
 
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
-from sos.iam.access_levels import Access, Names, access_policy
+from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
 from sos.iam.actions.attachments import delete_inline_policy, put_inline_policy
 from sos.iam.bucket_grants import (
     POLICY_NAME,
@@ -36,7 +36,8 @@ def put_access(
     prefixes: Names = (),
 ) -> AccessChange:
     """Give a {} one level of access to buckets, in place of its inline policy `bucket-access`."""
-    document = access_policy(access, buckets, prefixes)
+    has_history = grants_history_in_prefix(scope.view)
+    document = access_policy(access, buckets, prefixes, has_history=has_history)
     record = scope.identity(kind, name)
     put_inline_policy(scope, kind, name=name, policy_name=POLICY_NAME, policy_document=document)
     before = stored_grants(record)
@@ -61,15 +62,21 @@ def add_access(
 ) -> AccessChange:
     """Add grants to the inline policy `bucket-access` of a {}. This never lowers a level."""
     _require_buckets(buckets)
-    scope.checked_policy(access_policy(access, buckets, prefixes))
+    has_history = grants_history_in_prefix(scope.view)
+    scope.checked_policy(access_policy(access, buckets, prefixes, has_history=has_history))
     record = scope.identity(kind, name)
     before = _editable_grants(record)
     given = grants_for(access, buckets, prefixes)
     after = highest_levels(before | given)
     without_history = grants_without_history(record)
-    added = (after - before) | (given & without_history)
+    added = after - before
+    if has_history:
+        added |= given & without_history
+        without_history -= given
+    else:
+        without_history |= added
     if added or after != before:
-        _store(scope, record, after, without_history - given)
+        _store(scope, record, after, without_history)
     return AccessChange(grants=sorted(after), added=sorted(added), removed=[])
 
 

@@ -13,7 +13,7 @@ from sos.base.text.validation import text_form
 from sos.catalog.rules.access_keys import recorded_creator
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.catalog.schema.security.master_keys import with_plain_secret
-from sos.iam.access_levels import Access, Names, access_policy
+from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope
@@ -108,7 +108,7 @@ def issue_key(
     prefixes: Names = (),
 ) -> Single[AccessKey]:
     """Create a key, which a policy can narrow. Without a user, the key acts for the account."""
-    policy_document = narrowing_policy(policy_document, access, buckets, prefixes)
+    policy_document = narrowing_policy(scope, policy_document, access, buckets, prefixes)
     owner = _owner(scope, name)
     if access == "deploy" and owner:
         user = scope.identity(USER, name)
@@ -164,10 +164,13 @@ def edit_key(
     return single("AccessKey", shown_key(scope, key))
 
 
-def narrowing_policy(document: str, access: Access | None, buckets: Names, prefixes: Names) -> str:
+def narrowing_policy(
+    scope: Scope, document: str, access: Access | None, buckets: Names, prefixes: Names
+) -> str:
     """Return the policy that the arguments of IssueAccessKey describe, or ""."""
     if access and not document:
-        return access_policy(access, buckets, prefixes)
+        has_history = grants_history_in_prefix(scope.view)
+        return access_policy(access, buckets, prefixes, has_history=has_history)
     if access or buckets or prefixes:
         raise InvalidInput(message="Give either a policy, or Access with its buckets and prefixes.")
     return document

@@ -26,6 +26,7 @@ from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.protection.description import paths_in
 from sos.s3.routing.declaration import KeyScope
+from sos.s3.routing.operations import READ_SNAPSHOT
 from sos.service.mirror.messages import Layers, Rule
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ class RuleReader:
         self._of_account = self._mask(_ON_OBJECTS | _LISTINGS | _ON_BUCKET)
         self._granting = self._mask(frozenset(GRANTING_ACTIONS))
         self._creating_keys = self._mask(frozenset({CREATE_KEY}))
+        self._reading_past = self._mask(frozenset({READ_SNAPSHOT}))
         self._mask_by_limits: dict[tuple[bool, ...], int] = {}
 
     def principal(self, holder: Holder) -> Principal:
@@ -191,8 +193,12 @@ class RuleReader:
         covers_bucket = ("" in paths) != is_inverted
         if not covers_bucket:
             return
-        yield make_rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
         prefix = next(filter(_is_prefix_pattern, undecided), None)
+        if prefix and not is_deny and mask == self._reading_past:
+            # One command grants the history of a prefix or not, depending on the site's feature
+            # level. Reading from it also needs the right to read the key, which is compared.
+            return
+        yield make_rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
         others = [test for test in undecided if test is not prefix]
         listed = prefix.values if prefix else _ALL_KEYS
         yield make_rule(mask & self._listings, listed, False, is_deny, others)

@@ -7,6 +7,8 @@ from typing import get_args
 
 import pytest
 
+from sos.base.features import LEVEL
+from sos.catalog.schema.commands import RaiseLevel
 from sos.iam.access_levels import Access, access_policy
 from tests.unit.iam.directories import READ, step
 
@@ -14,7 +16,7 @@ from tests.unit.iam.directories import READ, step
 RELEASED = json.loads((Path(__file__).parents[1] / "golden" / "bucket_access.json").read_text())
 ANN = {"UserName": "ann"}
 POLICY = {**ANN, "PolicyName": "bucket-access"}
-WRITE = access_policy("write", ("abc",), ("in/",))
+WRITE = access_policy("write", ("abc",), ("in/",), has_history=True)
 
 
 @pytest.fixture(autouse=True)
@@ -42,6 +44,7 @@ def test_released_policy_is_the_same_after_adding_and_removing(iam, case):
 
 
 def test_older_grant_on_a_prefix_gets_its_history_only_when_it_is_given_again(iam):
+    iam.apply(RaiseLevel(level=LEVEL))
     older = json.loads(WRITE)
     assert older["Statement"].pop()["Action"] == ["sos:ReadSnapshot"]
     iam("PutUserPolicy", **POLICY, PolicyDocument=json.dumps(older))
