@@ -213,6 +213,19 @@ def parse_acl(headers: Mapping[str, str]) -> str:
     return _stored(grants)
 
 
+def acl_headers(acl: str) -> dict[str, str]:
+    """Return the headers that request the stored ``acl``. This is the inverse of ``parse_acl``."""
+    if acl in CANNED:
+        return {"x-amz-acl": acl}
+    headers = {}
+    for name, permission in _GRANT_HEADERS.items():
+        grantees = (grant.grantee for grant in grants_of(acl) if grant.permission is permission)
+        texts = [f'{"uri" if text in _GROUP_URIS else "id"}="{text}"' for text in grantees]
+        if texts:
+            headers[name] = ", ".join(texts)
+    return headers
+
+
 def check_name(acl: str) -> str:
     """Return ``acl`` if it is a supported canned ACL. Raises: NotImplemented, InvalidArgument."""
     if acl in CANNED:

@@ -335,7 +335,8 @@ class Evaluator:
                 return ()
             bucket = self.missing_bucket(permission.bucket)
         if bucket.name != permission.bucket:  # A condition on the source also covers its aliases.
-            self.override_context({COPY_SOURCE: f"{bucket.name}/{permission.key}"})
+            source = f"{bucket.name}/{permission.key}"
+            self.override_context({**self._overrides, COPY_SOURCE: source})
         if bucket.drops_leading_slash or (
             bucket.is_mirror and self.rules_of(view, bucket).drops_leading_slash
         ):

@@ -5,7 +5,8 @@ An If-Match or If-None-Match that such a write could carry counts as its header.
 condition needs the permissions of a HeadObject.
 
 An undo is the CopyObject of the earlier object from its version or from the history, or else a
-DeleteObject. A caller who may remove the delete marker of a deletion needs only that permission.
+DeleteObject. The copy has the earlier ACL if the caller may set it. A caller who may remove the
+delete marker of a deletion needs only that permission.
 
 The command carries the access epoch and the versions that were read. If apply finds either changed,
 the handler authorizes all parts again.
@@ -31,6 +32,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, SeenVersion, UndoKey, seen_version
+from sos.s3.access.acl import acl_headers
 from sos.s3.access.policy.context import SSE_KEY, context_of_encryption
 from sos.s3.auth.sigv4 import UNSIGNED
 from sos.s3.error_map import Subject, s3_error_for
@@ -174,8 +176,19 @@ class TransactionAuthorizer:
         if current is not None and not current.is_marker:
             condition = WriteCondition(if_match=current.etag)
         copy = replace(equivalent_copy(self._bucket, key, key, condition, self._acl), source=source)
-        token = self._write(view, copy, None, _context_of(condition) | _context_of_source(record))
+        context = _context_of(condition) | _context_of_source(record)
+        token = self._copy_with_acl(view, copy, record.acl, context)
         return replace(step, acl=token.acl, own_objects_only=token.own_objects_only)
+
+    def _copy_with_acl(
+        self, view: View, copy: ops.CopyObject, acl: str, context: dict[str, str | None]
+    ) -> FencingToken:
+        """Authorize ``copy`` with ``acl``, unless it has its own or the caller may not set that."""
+        if acl and not copy.acl:
+            requested = {f"s3:{name}": text for name, text in acl_headers(acl).items()}
+            with suppress(NotAllowed):
+                return self._write(view, replace(copy, acl=acl), None, context | requested)
+        return self._write(view, copy, None, context)
 
     def _delete_version(self, view: View, key: str, version_id: str) -> FencingToken:
         delete = ops.DeleteObject(

@@ -24,6 +24,7 @@ from sos.base.limits import (
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import CopySourceCondition
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, UndoKey
+from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.errors import (
     EntityTooLarge,
     InvalidRequest,
@@ -280,14 +281,22 @@ def render_results(
             "etag": etag and f'"{etag}"',
             "version_id": version_id,
         }
-        if name == "undo":  # It can store a version, add a delete marker or remove one.
+        if isinstance(step, UndoKey):  # It can store a version, add a delete marker or remove one.
             result = {"op": name, "key": step.key}
+            if _drops_acl(step):
+                result["acl_dropped"] = True
         elif name == "delete":
             result["delete_marker"] = version_id is not None
         elif name == "move" and version_id is not None:
             result["source_version_id"] = version_id
         results.append(result)
     return json.dumps({"results": results}, separators=(",", ":")).encode()
+
+
+def _drops_acl(undo: UndoKey) -> bool:
+    """Whether an authorized undo restores an object without the grants that it had."""
+    earlier_acl = undo.seen.acl if undo.seen else ""
+    return not undo.removes_marker and earlier_acl not in (*OWNER_ONLY_ACLS, undo.acl)
 
 
 def _name_of(step: Step) -> str:

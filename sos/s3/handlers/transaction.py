@@ -96,7 +96,7 @@ class TransactionHandlers:
             request = await self._parse(document)
             call = await self._identify(exchange, operation.bucket, request)
             request = await resolve_transaction(exchange.session, operation.bucket, request)
-            result = await self._commit(exchange, operation, request, call, len(document))
+            request, result = await self._commit(exchange, operation, request, call, len(document))
         if isinstance(result, TransactionRefused) and result.conditions:
             raise conditions_failed(request.conditions, result.conditions)
         if not isinstance(result, Transacted):
@@ -125,7 +125,7 @@ class TransactionHandlers:
         # A retry is the same call, although its source may now resolve to another reading.
         literal = request._replace(steps=(replace(move, source=operation.readings[0]),))
         call = await self._identify(exchange, operation.bucket, literal)
-        result = await self._commit(exchange, operation, request, call, 0)
+        _, result = await self._commit(exchange, operation, request, call, 0)
         if isinstance(result, TransactionRefused) and result.conditions:
             header, _ = operation.conditions[result.conditions[0]]
             raise PreconditionFailed(header)
@@ -158,8 +158,11 @@ class TransactionHandlers:
         request: TransactionRequest,
         call: Call | None,
         document_bytes: int,
-    ) -> Result:
-        """Authorize and propose the request until apply decides on it, or the deadline passes."""
+    ) -> tuple[TransactionRequest, Result]:
+        """Authorize and propose the request until apply decides on it, or the deadline passes.
+
+        Returns the request as it was authorized, and the result.
+        """
         service = self._transactions
         session = exchange.session
         access_key = exchange.access_key
@@ -168,7 +171,7 @@ class TransactionHandlers:
             try:
                 allowed = await self._authorize(exchange, operation, request)
             except S3Error as denial:
-                return await service.saved_result(session, access_key, call, denial)
+                return request, await service.saved_result(session, access_key, call, denial)
             commit = Commit(
                 access_key=access_key,
                 bucket=operation.bucket,
@@ -186,7 +189,7 @@ class TransactionHandlers:
                 ) from error
             if not isinstance(result, Rejection) or result not in _OUTDATED:
                 break
-        return result
+        return allowed, result
 
     async def _encryption(
         self, exchange: Exchange, operation: Transaction | RenameObject, request: TransactionRequest

@@ -7,6 +7,7 @@ import pytest
 from sos.catalog.rules.history.reads import SCAN_ROWS_MAX
 from sos.catalog.schema.snapshots.history_tables import key_digest
 from sos.iam.access_levels import access_policy
+from sos.s3.access.acl import ALL_USERS
 from tests.support.cluster.identity import allow
 from tests.support.s3 import snapshots
 from tests.support.s3.transactions import copy, delete, results, transact
@@ -40,7 +41,8 @@ def header(past, key, name):
 
 
 def folder_writer(past, ids):
-    return ids.user(*json.loads(access_policy("write", (past.name,), ("in/",)))["Statement"])
+    document = access_policy("write", (past.name,), ("in/",), has_history=True)
+    return ids.user(*json.loads(document)["Statement"])
 
 
 def test_only_a_write_that_asks_gets_the_id_of_its_change(past):
@@ -160,3 +162,51 @@ def test_the_diff_of_a_folder_has_no_digest_of_a_key_outside_it(past, ids):
     assert not any(key_digest(key.encode()).hex() in first["next"] for key in outside)
     second = past.json(f"{request}&after={first['next']}", client=writer)
     assert [change["key"] for change in second["changes"]] == ["in/last"]
+
+
+def allow_acls(past):
+    rule = "<Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule>"
+    controls = f"<OwnershipControls>{rule}</OwnershipControls>"
+    assert past.set("ownershipControls", controls.encode()) == 200
+    assert past.set("publicAccessBlock", method="DELETE") == 204
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("x-amz-acl", "public-read"), ("x-amz-grant-read", f'uri="{ALL_USERS}"')],
+)
+def test_undo_restores_an_acl_only_for_a_caller_who_may_set_it(past, ids, name, value):
+    keep_history(past)
+    allow_acls(past)
+    deny = allow(["s3:PutObject"]) | {"Effect": "Deny"}
+    deny["Condition"] = {"StringEquals": {f"s3:{name}": value}}
+
+    def undo_as(client):
+        assert past.put(past.owner, "in/k", {name: value}).status == 200
+        (result,) = results(transact(client, past.name, deleted(past, "in/k")))
+        return past.ask("GET /BUCKET/in/k", past.guest).status, result.get("acl_dropped")
+
+    assert undo_as(past.owner) == (200, None)
+    assert undo_as(ids.user(snapshots.EVERYTHING)) == (200, None)
+    assert undo_as(ids.user(snapshots.EVERYTHING, deny)) == (403, True)
+    assert undo_as(folder_writer(past, ids)) == (403, True)
+
+
+def test_undo_obeys_a_newer_public_access_block(past):
+    keep_history(past)
+    allow_acls(past)
+    past.put(past.owner, "k", {"x-amz-acl": "public-read"})
+    undo = deleted(past, "k")
+    block = "<BlockPublicAcls>true</BlockPublicAcls>"
+    document = f"<PublicAccessBlockConfiguration>{block}</PublicAccessBlockConfiguration>"
+    assert past.set("publicAccessBlock", document.encode()) == 200
+    assert results(transact(past.owner, past.name, undo))[0]["acl_dropped"]
+    assert past.ask("GET /BUCKET/k", past.guest).status == 403
+
+
+def test_undo_from_the_history_satisfies_a_policy_against_overwrites(past, ids):
+    keep_history(past)
+    deny = allow(["s3:PutObject"]) | {"Effect": "Deny"}
+    deny["Condition"] = {"Null": {"s3:if-none-match": "true"}}
+    user = ids.user(snapshots.EVERYTHING, deny)
+    assert transact(user, past.name, deleted(past, "kept")).status == 200

@@ -21,6 +21,7 @@ const OPERATIONS = [
 ];
 const CHANGED = "It has changed since, so it was left as it is.";
 const GONE = "Its earlier content has expired or was removed, so nothing was changed.";
+const NO_ACL = "It is back, but without its ACL, which you may not set or the bucket now refuses.";
 
 /** Fires "undone" when an undo has ended. */
 export const events = new EventTarget();
@@ -92,19 +93,25 @@ export class UndoLog {
   async undo(status, signal) {
     /** @type {Failure[]} The destinations that stayed, although their sources are back. */
     const kept = [];
-    const action = { verb: "Undo", past: "Restored", apply: (items) => revertAll(items, kept) };
+    /** @type {Failure[]} */
+    const withoutAcl = [];
+    const apply = (items) => revertAll(items, kept, withoutAcl);
+    const action = { verb: "Undo", past: "Restored", apply };
     const { total, done, failures, error } = await applyAll(action, this.items, status, signal);
     if (session.csrf_token !== this.login) return;
     events.dispatchEvent(new Event("undone"));
     const left = [...failures, ...kept];
-    if (done === total && left.length === 0) {
+    if (done === total && left.length === 0 && withoutAcl.length === 0) {
       toast(`Restored ${plural(done, "object")}.`);
       return;
     }
     const summary = `Restored ${formatCount(done)} of ${plural(total, "object")}.`;
     if (error || left.length > 0) {
       const title = error ? "Undo did not finish" : `Undo skipped ${plural(left.length, "object")}`;
-      showFailures(title, summary, left, error);
+      showFailures(title, summary, [...left, ...withoutAcl], error);
+    } else if (withoutAcl.length > 0) {
+      const title = `Undo could not restore the ACL of ${plural(withoutAcl.length, "object")}`;
+      showFailures(title, summary, withoutAcl, "");
     }
     // A stop, an outage or a full quota leaves items for which another attempt can succeed.
     this.items = this.items.filter(({ isSettled }) => !isSettled);
@@ -122,18 +129,21 @@ function toOperation({ key, change, replaced }) {
  * A move within a bucket is reverted atomically, so that the quota sees only the net change.
  * @param {Item[]} items
  * @param {Failure[]} kept
+ * @param {Failure[]} withoutAcl
  */
-async function* revertAll(items, kept) {
+async function* revertAll(items, kept, withoutAcl) {
   const isAtomic = (item) => item.second?.bucket === item.first.bucket;
   const operations = (item) => (isAtomic(item) ? [item.first, item.second] : [item.first]);
   const toTransaction = (batch) => ({ operations: batch.flatMap(operations).map(toOperation) });
   for (const bucket of new Set(items.map(({ first }) => first.bucket))) {
     const ofBucket = items.filter(({ first }) => first.bucket === bucket);
-    for await (const { batch, error } of transactAll(bucket, ofBucket, toTransaction)) {
-      const failures = error ? await revertRefused(batch[0], error, kept) : [];
+    for await (const { batch, receipt, error } of transactAll(bucket, ofBucket, toTransaction)) {
+      const failures = error ? await revertRefused(batch[0], error, kept, withoutAcl) : [];
       if (!error) {
         for (const item of batch) item.isSettled = true;
-        await revertDestinations(batch.filter((item) => item.second && !isAtomic(item)), kept);
+        withoutAcl.push(...droppedAcls(bucket, receipt));
+        const crossing = batch.filter((item) => item.second && !isAtomic(item));
+        await revertDestinations(crossing, kept, withoutAcl);
       }
       yield { count: batch.length, failures };
     }
@@ -141,12 +151,13 @@ async function* revertAll(items, kept) {
 }
 
 /** If only the destination of a move was refused, its source still comes back. */
-async function revertRefused(item, error, kept) {
+async function revertRefused(item, error, kept, withoutAcl) {
   const { first, second } = item;
   let refusal = error;
   if (error.details.Operation === "1") {
     try {
-      await transact(first.bucket, { operations: [toOperation(first)] });
+      const receipt = await transact(first.bucket, { operations: [toOperation(first)] });
+      withoutAcl.push(...droppedAcls(first.bucket, receipt));
       item.isSettled = true;
       kept.push(keptDestination(second, error));
       return [];
@@ -161,18 +172,25 @@ async function revertRefused(item, error, kept) {
 }
 
 /** Reverts the destinations of a move into another bucket. Their sources are back. */
-async function revertDestinations(items, kept) {
+async function revertDestinations(items, kept, withoutAcl) {
   const changes = items.map(({ second }) => second);
   const toTransaction = (batch) => ({ operations: batch.map(toOperation) });
   const pending = new Set(changes);
+  const bucket = changes[0]?.bucket;
   try {
-    for await (const { batch, error } of transactAll(changes[0]?.bucket, changes, toTransaction)) {
+    for await (const { batch, receipt, error } of transactAll(bucket, changes, toTransaction)) {
       if (error) kept.push(keptDestination(batch[0], error));
+      else withoutAcl.push(...droppedAcls(bucket, receipt));
       for (const change of batch) pending.delete(change);
     }
   } catch (error) {
     for (const change of pending) kept.push(keptDestination(change, error));
   }
+}
+
+function droppedAcls(bucket, { results }) {
+  const dropped = results.filter((result) => result.acl_dropped);
+  return dropped.map(({ key }) => ({ key: pathOf({ bucket, key }), message: NO_ACL }));
 }
 
 function keptDestination(change, error) {
