@@ -139,7 +139,7 @@ async function* revertAll(items, kept, withoutAcl) {
     const ofBucket = items.filter(({ first }) => first.bucket === bucket);
     for await (const { batch, receipt, error } of transactAll(bucket, ofBucket, toTransaction)) {
       const failures = error ? await revertRefused(batch[0], error, kept, withoutAcl) : [];
-      if (!error) {
+      if (receipt) {
         for (const item of batch) item.isSettled = true;
         withoutAcl.push(...droppedAcls(bucket, receipt));
         const crossing = batch.filter((item) => item.second && !isAtomic(item));
@@ -179,8 +179,8 @@ async function revertDestinations(items, kept, withoutAcl) {
   const bucket = changes[0]?.bucket;
   try {
     for await (const { batch, receipt, error } of transactAll(bucket, changes, toTransaction)) {
-      if (error) kept.push(keptDestination(batch[0], error));
-      else withoutAcl.push(...droppedAcls(bucket, receipt));
+      if (receipt) withoutAcl.push(...droppedAcls(bucket, receipt));
+      else kept.push(keptDestination(batch[0], error));
       for (const change of batch) pending.delete(change);
     }
   } catch (error) {
