@@ -74,7 +74,7 @@ export function plot({ startS, stepS, scale, lines, isIncomplete = [] }, { width
     const half = Math.max((x(1) - x(0)) / 2, MARK_PX_MIN / 2);
     const [from, to] = [Math.max(x(first) - half, left), Math.min(x(last) + half, right)];
     const box = { x: from, y: top, width: to - from, height: bottom - top };
-    return svg("rect", { class: "incomplete warning", ...box });
+    return svg("rect", { class: "incomplete", ...box });
   }
 
   function stroke({ values, tone }, [first, last], isFilled) {

@@ -101,7 +101,7 @@ function missingNotice(nodes) {
 function incompleteNotice(isIncomplete) {
   if (!isIncomplete.includes(true)) return null;
   const effect =
-    "In the yellow times, the figures lack the share of a node that was later removed, " +
+    "In the yellow times, the figures may lack the share of a node that was later removed, " +
     "was killed, or lost its records.";
   return notice("info", h("b", {}, "Some records are missing. "), effect);
 }
