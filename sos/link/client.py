@@ -305,7 +305,7 @@ class CoreLink:
 
     def send_traffic(self) -> None:
         """Send the new traffic, if there is any. It accumulates while the link is down."""
-        if self._transport is not None and (traffic := self._take_traffic()).requests:
+        if self._transport is not None and (traffic := self._take_traffic()) != NO_TRAFFIC:
             self.send(m.NewTraffic(traffic))
 
     def on_trace(self, answer: Callable[[Poll], Batch | None]) -> None:

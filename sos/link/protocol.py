@@ -216,7 +216,7 @@ class TraceBatch(Message, frozen=True, tag=15):
 
 
 class NewTraffic(Message, frozen=True, tag=16):
-    """The S3 requests that have ended since the last such message."""
+    """The gateway's S3 traffic since the last such message."""
 
     traffic: Traffic
 

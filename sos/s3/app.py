@@ -47,7 +47,7 @@ from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, is_for_control, may_name_bucket
 from sos.s3.routing.target import Target, parse_target
 from sos.s3.tracer import Tracer
-from sos.s3.traffic_counters import TrafficCounters
+from sos.s3.traffic_counters import TrafficCounters, Transfer
 from sos.s3.upload_health import UploadHealth
 from sos.service.encryption.key_requests import CustomerKeyError
 from sos.shared.dates import format_http_date
@@ -177,7 +177,9 @@ class S3App:
         context = REQUEST_ID.set(request_id)
         started = time.perf_counter()
         record = RequestRecord(connection, request_id)
-        body_start: int | None = None  # offset in the bytes written to the connection
+        traffic = self.traffic
+        transfer = Transfer(record, body, connection)
+        traffic.begin(transfer)
         if not body.complete:
             self._upload_health.began(record, body)
         try:
@@ -195,7 +197,7 @@ class S3App:
                 record.audit.note_response(response.headers)
             closes = connection.response_closes()
             head = self._render(response, request_id, closes=closes)
-            body_start = connection.written_bytes + len(head)
+            transfer.sent_from = connection.written_bytes + len(head)
             has_body = wire.method != "HEAD" and status not in _BODYLESS
             if response.stream is not None:
                 await self._send_stream(head, response, connection, has_body=has_body)
@@ -222,6 +224,7 @@ class S3App:
             connection.abort()
         finally:
             REQUEST_ID.reset(context)
+            traffic.end(transfer)
             self._upload_health.ended(record)
             if record.waiting_since_s is not None:
                 connection.stop_waiting()
@@ -230,11 +233,7 @@ class S3App:
             return
         ended = time.perf_counter()
         seconds = ended - started
-        sent_bytes = 0 if body_start is None else connection.written_bytes - body_start
-        traffic = self.traffic
         traffic.requests.add(1, record.operation, str(status))
-        traffic.received_bytes.add(body.received_bytes)
-        traffic.sent_bytes.add(sent_bytes)
         # Time spent waiting for events is not latency.
         waited_s = 0.0 if record.waiting_since_s is None else ended - record.waiting_since_s
         traffic.seconds.observe(seconds - waited_s, record.operation)
@@ -244,7 +243,7 @@ class S3App:
                 status=status,
                 seconds=seconds,
                 received_bytes=body.received_bytes,
-                sent_bytes=sent_bytes,
+                sent_bytes=transfer.sent_bytes,
             )
             if record.audit is not None:
                 for line in record.key_lines(fields):

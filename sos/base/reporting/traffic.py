@@ -29,7 +29,7 @@ LATENCY_BUCKET_COUNT: Final = len(SECONDS_BUCKETS) + 1  # The last bucket has no
 
 
 class Traffic(Struct, frozen=True, array_like=True):
-    """The requests that ended in some period. The sum over periods or nodes is exact."""
+    """The requests that ended, and the bytes that moved, in some period. Sums are exact."""
 
     requests: int = 0
     errors: int = 0  # Responses with a status of 500 or above.

@@ -1,8 +1,10 @@
 """The usage records of real stores, as the console and the admin API show them."""
 
+import http.client
 import os
 import signal
 import time
+from contextlib import closing
 
 import pytest
 
@@ -144,6 +146,35 @@ def test_restarted_gateway_neither_repeats_nor_hides_requests(tmp_path):
         until(lambda: node.log_path.read_text().count("gateway.ready") == 2, "a restart", WAIT_S)
         upload(s3_client(node), 2)
         assert wait_for_uploads(console, 5)["totals"]["requests"] == 6
+
+
+def test_bytes_of_a_long_transfer_count_while_it_runs_and_only_once(tmp_path):
+    half = bytes(32 << 20)  # More than the sockets can buffer.
+    with Cluster(tmp_path, count=1) as cluster:
+        cluster.start()
+        [node] = cluster.nodes
+        console = ConsoleClient(node).sign_in()
+        s3 = s3_client(node)
+        s3.create_bucket(Bucket="photos")
+        target = {"Bucket": "photos", "Key": "film"}
+
+        def total(name):
+            return usage(console)["totals"][name]
+
+        with closing(http.client.HTTPConnection(node.host, node.s3_port)) as connection:
+            url = s3.generate_presigned_url("put_object", target).removeprefix(node.endpoint)
+            connection.request("PUT", url, half, {"Content-Length": str(2 * len(half))})
+            until(lambda: total("received_bytes") == len(half), "half of the upload", WAIT_S)
+            connection.send(half)
+            assert connection.getresponse().status == 200
+
+        with closing(s3.get_object(**target)["Body"]) as download:
+            download.read(len(half))
+            until(lambda: total("sent_bytes") >= len(half), "half of the download", WAIT_S)
+            assert total("requests") == 2
+            download.read()
+        until(lambda: total("requests") == 3, "the end of the download", WAIT_S)
+        assert total("received_bytes") == total("sent_bytes") == 2 * len(half)
 
 
 def test_drives_multiply_neither_traffic_nor_space(tmp_path):
