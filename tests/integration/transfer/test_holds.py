@@ -170,6 +170,8 @@ def test_failed_backup_releases_its_hold_and_keeps_its_error(cluster):
 
 def test_pauses_are_independent_and_visible_without_harming_health(cluster):
     node, other, _ = cluster.nodes
+    # In a new cluster's first second, a follower lacks the leader's table and its peers' probes.
+    cluster.wait(lambda: run(node, "doctor").exit_code == 0, "doctor finds no problem")
     run_json(node, "lifecycle", "pause")
     assert run_json(other, "bucket", "info", BUCKET)["lifecycle_paused"] == "cluster"
     run_json(node, "lifecycle", "pause", BUCKET)

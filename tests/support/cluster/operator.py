@@ -29,7 +29,7 @@ def run(node, *words, stdin=None):
 
 def run_json(node, *words, stdin=None):
     done = run(node, *words, "--json", stdin=stdin)
-    assert done.exit_code == 0, (done.stderr, done.exception)
+    assert done.exit_code == 0, (done.stdout, done.stderr, done.exception)
     return json.loads(done.stdout)
 
 
