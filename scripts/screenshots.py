@@ -149,7 +149,7 @@ def _readme_pictures(browser: Browser, demo: Demo) -> None:
     with _signed_in(browser, demo, viewport={"width": 1280, "height": 720}) as page:
         _open(page, "objects")
         _save(page, images / "console-objects.png")
-    tall = {"width": 1280, "height": 1240}
+    tall = {"width": 1280, "height": 1540}
     with _signed_in(browser, demo, viewport=tall, color_scheme="dark") as page:
         say(f"serving {TRAFFIC_S} s of traffic for the charts")
         page.wait_for_timeout(TRAFFIC_S * 1000)

@@ -173,6 +173,13 @@ def test_repair_and_a_failed_disk_show_as_text(page):
     expect(page.locator("main img")).to_have_count(0)
 
 
+def test_demo_has_its_kill_buttons_and_its_health_on_the_first_screen(open_console, demo):
+    page, _, _ = watch_from_a_follower(open_console, demo)
+    for name in NAMES:
+        expect(page.get_by_role("button", name=f"Kill {name}")).to_be_in_viewport(ratio=1)
+    expect(figure(page, "Health")).to_be_in_viewport(ratio=1)
+
+
 def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
     page, _, leader = watch_from_a_follower(open_console, demo)
     page.get_by_role("button", name=f"Kill {leader}").press("Enter")

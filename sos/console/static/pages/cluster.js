@@ -19,9 +19,12 @@ const OVERVIEW_INTERVAL_MS = 1000;
 export function render(container, { range }, signal) {
   // A panel is {element, update}. Panels keep their buttons, so an update never takes the focus.
   const [verdict, summary] = [verdictCard(), summaryPanel()];
-  const storage = [driveCards(), nodeCards(), capacityCard(), scrubCard()];
+  const hardware = [driveCards(), nodeCards()];
   const heading = { element: partHeader("Storage"), update() {} };
-  const all = [verdict, summary, usagePanel(range, signal), heading, ...storage];
+  const usage = usagePanel(range, signal);
+  // The demo's Kill buttons stand next to the health that they change.
+  const middle = session.is_demo ? [...hardware, usage, heading] : [usage, heading, ...hardware];
+  const all = [verdict, summary, ...middle, capacityCard(), scrubCard()];
   const outage = h("div", { class: "slot" }, loadingState());
   const panels = h("div", { class: "stack", hidden: true }, all.map((panel) => panel.element));
   let members = [];
