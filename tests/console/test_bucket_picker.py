@@ -82,6 +82,28 @@ def test_keyboard_picks_among_1000_buckets_on_a_phone(open_console, node, s3):
     assert {name: write_outcome(node, keys, name) for name in expected} == expected
 
 
+def test_name_left_in_the_search_does_not_join_the_selection(page, node, s3):
+    for name in ("prod", "prod-logs"):
+        s3.create_bucket(Bucket=name)
+    dialog = start_user(page, "logger")
+    dialog.get_by_role("checkbox", name="prod-logs").check()
+    fill_in(dialog, "Buckets", "prod")
+    expect(chips(page)).to_have_text(["prod-logs"])
+    expect_refusal(dialog, "Tick prod, or clear the search.")
+    fill_in(dialog, "Buckets", "")
+    press(dialog, "Create")
+    keys = take_shown_pair(page)
+    assert write_outcome(node, keys, "prod-logs") == "ok"
+    assert write_outcome(node, keys, "prod") == "AccessDenied"
+
+
+def test_buckets_of_several_accounts_name_their_owners(page):
+    listed = [{"name": "ours", "account": "root"}, {"name": "theirs", "account": "acme"}]
+    page.route(BUCKET_LIST, lambda route: route.fulfill(json={"buckets": listed}))
+    start_user(page, "owned")
+    expect(matches(page)).to_have_text(["ours (account root)", "theirs (account acme)"])
+
+
 def test_administrator_who_may_not_list_buckets_types_a_name(open_console, node, bucket):
     pair = ConsoleClient(node).sign_in().new_user("personnel", allow("sos:AdminIdentities"))
     page = open_console(pair.values())

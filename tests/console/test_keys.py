@@ -37,10 +37,11 @@ def test_likely_mistakes_in_limits_get_a_warning(page, bucket):
     visit(page, "/keys")
     press(page, "Create key")
     page.get_by_label("Buckets", exact=True).fill(f"{bucket}\nphtos")
-    fill_in(page, "Prefixes", "a/*\nb/")
+    fill_in(page, "Prefixes", "a/*\nb/\nann")
     warnings = page.get_by_role("dialog").get_by_role("status").locator("p")
-    expect(warnings).to_contain_text(["phtos does not exist", "a/* is not a wildcard"])
-    expect(warnings).to_have_count(2)
+    expected = ["phtos does not exist", "a/* is not a wildcard", "ann also covers ann2/"]
+    expect(warnings).to_contain_text(expected)
+    expect(warnings).to_have_count(3)
 
 
 def test_controls_that_a_key_may_not_use_give_the_reason(open_console, admin, bucket):

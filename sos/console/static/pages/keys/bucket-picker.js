@@ -16,6 +16,8 @@ const CANNOT_LIST = "You may not list all buckets. Type the name of any other.";
 export class BucketPicker {
   /** @type {string[]} The names that the login can see. */
   listed = [];
+  /** @type {Map<string, string>} The account of each listed bucket, if the accounts differ. */
+  accounts = new Map();
   /** Whether a name that is not listed is known not to exist. */
   isListComplete = false;
   /** Says why the list is incomplete. */
@@ -54,6 +56,8 @@ export class BucketPicker {
     try {
       const { buckets, may_list: mayList = true } = await api("GET", "buckets");
       this.listed = sortedByName(buckets.map(({ name }) => name));
+      const accounts = new Map(buckets.map(({ name, account }) => [name, account]));
+      if (new Set(accounts.values()).size > 1) this.accounts = accounts;
       this.isListComplete = mayList;
       this.caveat = mayList ? "" : CANNOT_LIST;
     } catch (error) {
@@ -69,6 +73,9 @@ export class BucketPicker {
     if (unfinished) throw new Error(`Choose a bucket that matches ${unfinished}, or clear the search.`);
     const invalid = this.pendingNames().find((name) => !this.isValid(name));
     if (invalid) throw new Error(`No bucket can have the name ${invalid}.`);
+    // Beside a selection, a typed name may be a mere search, and must not widen the access.
+    const unticked = this.selected.size > 0 && this.pendingNames().find((name) => !this.selected.has(name));
+    if (unticked) throw new Error(`Tick ${unticked}, or clear the search.`);
     const names = [...new Set([...this.selected, ...this.pendingNames()])];
     if (names.length === 0) throw new Error("Choose at least one bucket.");
     return names;
@@ -85,7 +92,7 @@ export class BucketPicker {
     return this.search.value.split(/[\s,]+/).filter(Boolean);
   }
 
-  /** Returns the typed names that the user has not acted on. They count when the form is sent. */
+  /** Returns the typed names that the user has not acted on. They count if none is selected. */
   pendingNames() {
     return this.isTextUsed ? [] : this.typedNames();
   }
@@ -168,7 +175,9 @@ export class BucketPicker {
     const checked = this.selected.has(name);
     const box = h("input", { type: "checkbox", checked, tabindex: index === 0 ? 0 : -1, oninput });
     const isNew = this.isListComplete && !this.listed.includes(name);
-    return h("label", { class: "check" }, box, name, isNew && h("span", { class: "hint" }, " (does not exist yet)"));
+    const account = this.accounts.get(name);
+    const remark = isNew ? "does not exist yet" : account && `account ${account}`;
+    return h("label", { class: "check" }, box, name, remark && h("span", { class: "hint" }, ` (${remark})`));
   }
 
   drawChips() {

@@ -29,5 +29,7 @@ function prefixWarning(prefix) {
   if (prefix.includes("*")) {
     return `The * in ${visible(prefix)} is not a wildcard. A prefix covers all that starts with it.`;
   }
-  return prefix.startsWith("/") && `${visible(prefix)} starts with a slash, unlike most object keys.`;
+  const text = visible(prefix);
+  if (prefix.startsWith("/")) return `${text} starts with a slash, unlike most object keys.`;
+  return !prefix.endsWith("/") && `${text} also covers ${text}2/ and the like. Only ${text}/ is one folder.`;
 }
