@@ -5,7 +5,9 @@ import pytest
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
 from tests.support.cluster import reported_rights
 from tests.support.cluster.identity import credentials, policy
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import until
+from tests.support.cluster.operator import run_json
 from tests.support.cluster.reported_rights import GET, statement, who
 from tests.support.console_client import ConsoleClient
 
@@ -155,6 +157,16 @@ def test_keys_name_their_creator_after_the_creator_has_left(sos, as_user, connec
     assert [creators[pair["access_key"]] for pair in pairs] == [f"user {name}"] * 3
     assert (creators[first], creators[own]) == ("root", f"user {name}-b")
     assert f"0d   user {name} " in sos("key list")
+
+
+@pytest.mark.parametrize("command", ["key create", "user create ann"])
+def test_first_key_of_a_new_cluster_names_its_creator(tmp_path, command):
+    with Cluster(tmp_path, count=1) as cluster:
+        cluster.start()
+        [new] = cluster.nodes
+        key = run_json(new, *command.split())["access_key"]
+        creators = {row["access_key"]: row.get("creator") for row in run_json(new, "key", "list")}
+    assert creators[key] == "root"
 
 
 def test_deploy_level_is_listed(sos, name):
