@@ -115,7 +115,8 @@ class Identities:
         """
         if sum(not step.action.is_write for step in steps) > 1:
             raise ValueError("only one action of a request may be a read")
-        if any(map(_depends_on_level, steps)):
+        if any(step.action.is_write for step in steps):
+            # What is stored for a key, a grant or an issuer depends on the level.
             await OperatorCatalog(self._member).await_first_level()
         operator = Operator(await self._keys.find_account(account), caller.log_fields, caller.title)
         changes: list[RecordChange] = []
@@ -236,9 +237,3 @@ class Identities:
             )
 
         return await self.read(decide)
-
-
-def _depends_on_level(step: Step) -> bool:
-    """Whether ``step`` stores an issuer's defaults, or the rights of a grant on a prefix."""
-    is_issuer = step.action.name == "CreateOpenIDConnectProvider"
-    return is_issuer or bool(getattr(step.arguments, "prefixes", ()))
