@@ -7,6 +7,7 @@ name lookup can hang, so callers run them as a ``BackgroundCall`` and may abando
 from __future__ import annotations
 
 import errno
+import io
 import os
 import selectors
 import socket
@@ -42,6 +43,26 @@ class ResponseHead(NamedTuple):
     status: int
     headers: Mapping[str, str]  # with lower-case names, and the first value of each
     raw_headers: list[tuple[bytes, bytes]]
+
+
+class _WholeLines(io.BufferedReader):
+    def readline(self, size: int | None = -1, /) -> bytes:
+        """Return a line, or its first ``size`` bytes. Raises: IncompleteRead, if it has no end."""
+        line = super().readline(size)
+        if not line.endswith(b"\n") and len(line) != size:
+            raise client.IncompleteRead(line)
+        return line
+
+
+class _Response(client.HTTPResponse):
+    """Fails if the connection closes within the head.
+
+    The base class takes that for the end of the headers, and so for a response with an empty body.
+    """
+
+    def begin(self) -> None:
+        self.fp = _WholeLines(self.fp.detach())
+        super().begin()
 
 
 class HttpConnection:
@@ -89,6 +110,7 @@ class HttpConnection:
         http.default_port = client.HTTP_PORT if self._tls is None else client.HTTPS_PORT
         http.auto_open = 0  # It would connect without TLS.
         http.sock = self._socket
+        http.response_class = _Response
         fields = {name: text.encode(errors="surrogateescape") for name, text in headers.items()}
         with self._using_socket():
             # A server may refuse a request, and close the connection, before the body has arrived.
@@ -142,7 +164,7 @@ class HttpConnection:
         try:
             with self._reading:
                 yield
-        except (client.RemoteDisconnected, client.IncompleteRead) as error:
+        except client.IncompleteRead as error:
             raise OSError(None, "the connection closed without a complete response") from error
         except (client.HTTPException, ValueError) as error:  # Their texts quote the server.
             raise OSError(None, "the response is not valid HTTP") from error

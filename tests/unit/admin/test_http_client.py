@@ -50,6 +50,9 @@ def test_connection_is_reused_until_the_server_closes_it():
     ("reply", "cause"),
     [
         (b"", "closed without a complete response"),
+        (b"HTTP/1.1 200", "closed without a complete response"),
+        (b"HTTP/1.1 200 OK\r\n", "closed without a complete response"),
+        (b"HTTP/1.1 200 OK\r\nContent-Le", "closed without a complete response"),
         (OK[:-1], "closed without a complete response"),
         (CHUNKED[:-5], "closed without a complete response"),
         (b"SSH-2.0\x1b[2J\r\n", "^the response is not valid HTTP$"),
