@@ -108,8 +108,9 @@ def test_commands_on_identities_load_no_server(run):
 
     assert "user-" in run("user list")
     assert ROOT_ACCESS_KEY in run("key list")
-    created = run("policy create {name} -", given=document)
-    assert created.count("warning: The Deny in statement 1 can never match") == 1
+    for command in ("policy create {name}", "policy set {name}", "user set-policy user-{name} p"):
+        output = run(f"{command} -", given=document)
+        assert output.count("warning: The Deny in statement 1 can never match") == 1
 
 
 def test_commands_on_the_cluster_load_no_server(run):

@@ -8,7 +8,6 @@ import pytest
 
 from sos.admin.stores.findings import protection_findings
 from sos.base.names.kms_key import DEFAULT_KMS_KEY
-from sos.cli.identity.client import read_policy
 from sos.iam.actions import ACTIONS
 from sos.minio.admin import service  # noqa: F401 - it declares the routes
 from sos.minio.admin.routes import ROUTES
@@ -157,10 +156,8 @@ def test_deny_that_matches_some_of_its_actions_is_stored_and_reported(iam, state
 
 
 @pytest.mark.parametrize("action", ["PutPolicy", "PutMinioPolicy"])
-def test_working_deny_with_an_impossible_bucket_gets_a_warning(iam, action, tmp_path, capsys):
-    file = tmp_path / "policy.json"
-    file.write_text(policy(deny("s3:DeleteObject", [f"{S3}logs/*", f"{S3}Old_Bucket/*"])))
-    iam(action, PolicyName="p", PolicyDocument=read_policy(str(file)))
+def test_working_deny_with_an_impossible_bucket_is_stored_and_reported(iam, action):
+    document = policy(deny("s3:DeleteObject", [f"{S3}logs/*", f"{S3}Old_Bucket/*"]))
+    iam(action, PolicyName="p", PolicyDocument=document)
     (finding,) = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY, has_level=True))
-    for report in (finding.what, capsys.readouterr().err):
-        assert f"can never match '{S3}Old_Bucket/*'" in report
+    assert f"can never match '{S3}Old_Bucket/*'" in finding.what
