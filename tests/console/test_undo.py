@@ -309,6 +309,30 @@ def test_the_message_waits_for_the_user_and_ends_with_the_login(page, s3, bucket
     assert undo_button(page).count() == 0
 
 
+def test_snapshots_tab_leads_a_folder_writer_to_its_files(open_console, admin, s3, bucket, keep):
+    keep(bucket)
+    put(s3, bucket, "mine/gone")
+    s3.delete_object(Bucket=bucket, Key="mine/gone")
+    keys = user_with(admin, bucket, Access="write", Buckets=[bucket], Prefixes=["mine/"])
+    page = open_console(keys, viewport=PHONE, color_scheme="dark")
+    visit(page, f"/buckets/{bucket}/snapshots")
+    shows(page, "You may not list these snapshots")
+    expect(page.get_by_role("main")).not_to_contain_text("Access Denied")
+    expect(page.get_by_role("button", name="Fork bucket")).to_be_disabled()
+    assert not overflows_sideways(page)
+    click(page, "Show deleted objects", "link")
+    page.get_by_label("Prefix", exact=True).fill("mine/")
+    click(page, "Open prefix")
+    expect(names(page)).to_have_text(["gone"])
+
+
+def test_snapshots_tab_promises_a_reader_no_restore(open_console, admin, bucket):
+    page = open_console(user_with(admin, bucket, Access="read", Buckets=[bucket]))
+    visit(page, f"/buckets/{bucket}/snapshots")
+    shows(page, "Ask an administrator")
+    expect(page.get_by_role("link", name="Show deleted objects")).to_have_count(0)
+
+
 def test_a_user_limited_to_a_folder_undoes_and_restores(open_console, admin, s3, bucket, keep):
     keep(bucket)
     put(s3, bucket, "mine/a", "mine/b")

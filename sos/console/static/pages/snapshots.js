@@ -5,7 +5,7 @@
 
 import { fill, h, keepingFocus } from "../lib/dom.js";
 import { formatBytes, formatExactTime, formatPeriod, visible } from "../lib/format.js";
-import { permissions } from "../lib/permissions.js";
+import { disable, permissions } from "../lib/permissions.js";
 import { bucketHref } from "../lib/router.js";
 import { bucketHeader, button, emptyState, errorState, iconButton, notice } from "../lib/ui.js";
 import { creatorCell, creatorNames } from "../snapshots/creators.js";
@@ -18,8 +18,9 @@ import { stat } from "./shared/widgets.js";
 
 const OPERATIONS = [
   ...["CreateSnapshot", "DeleteSnapshot", "DiffSnapshots", "RollbackBucket", "ForkBucket"],
-  ...["PutBucketHistory", "PutSnapshotSchedule"],
+  ...["PutBucketHistory", "PutSnapshotSchedule", "ListPastObjects"],
 ];
+const DENIED = "You may not list these snapshots";
 
 export async function render(container, { bucket, task, key }, signal) {
   const [may, creators] = await Promise.all([
@@ -39,7 +40,13 @@ export async function render(container, { bucket, task, key }, signal) {
       const table = list(rows, key, control, creators);
       keepingFocus(content, () => fill(content, figures(state), scope, table));
     } catch (error) {
-      fill(content, errorState(error, refresh));
+      if (error.status !== 403) {
+        fill(content, errorState(error, refresh));
+        return;
+      }
+      // A right on some folders looks as if it might allow a fork, which needs the whole bucket.
+      if (!key && !may.reason("ForkBucket")) disable(fork, `${DENIED}, so you cannot fork them.`);
+      fill(content, deniedState(bucket, may));
     }
   }
 
@@ -49,11 +56,12 @@ export async function render(container, { bucket, task, key }, signal) {
     return may.guard(element, operation);
   }
 
+  const fork = button("Fork bucket");
   const create = button("Create snapshot", { icon: "plus", kind: "primary" });
   const actions = [
     control(button("History window"), "PutBucketHistory", windowDialog),
     control(button("Schedule"), "PutSnapshotSchedule", scheduleDialog),
-    control(button("Fork bucket"), "ForkBucket", () => forkDialog(bucket)),
+    control(fork, "ForkBucket", () => forkDialog(bucket)),
     control(create, "CreateSnapshot", createDialog),
   ];
   await refresh();
@@ -61,6 +69,16 @@ export async function render(container, { bucket, task, key }, signal) {
   for (const id of new Set([task, ...state.tasks.map(({ id }) => id)].filter(Boolean))) {
     followTask(tasks.appendChild(h("div", { role: "status" })), bucket, id, signal).then(refresh);
   }
+}
+
+function deniedState(bucket, may) {
+  const cause = "That needs the permission sos:ReadSnapshot for the whole bucket.";
+  if (may.reason("ListPastObjects")) {
+    return emptyState("lock", DENIED, `${cause} Ask an administrator to get a file back.`);
+  }
+  const instead = "To get a file back, open your folder with its deleted objects shown.";
+  const link = button("Show deleted objects", { href: bucketHref(bucket, "objects", { deleted: 1 }) });
+  return emptyState("lock", DENIED, `${cause} ${instead}`, link);
 }
 
 function figures({ retained_bytes: bytes, history, schedule }) {
