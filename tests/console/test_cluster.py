@@ -112,6 +112,30 @@ def test_resync_progress_and_findings_show_as_text(page):
     expect(page.locator("main img")).to_have_count(0)
 
 
+@pytest.mark.parametrize(
+    ("runbooks", "headline", "health"),
+    [
+        ([Runbook.CHECKS_PENDING], "Some checks have not finished yet.", "Checking"),
+        ([Runbook.CLOCK_JUMPED], "1 problem needs your attention.", "Needs attention"),
+        ([Runbook.CHECKS_PENDING, Runbook.CLOCK_JUMPED], "2 problems need", "Needs attention"),
+        ([], "Everything works.", "Healthy"),
+    ],
+)
+def test_health_agrees_with_the_findings(page, runbooks, headline, health):
+    def with_findings(route):
+        overview = route.fetch().json()
+        overview["status"]["health"] = "healthy"
+        route.fulfill(json=overview | {"findings": findings})
+
+    finding = {"severity": "at risk", "text": "a", "advice": "b"}
+    findings = [finding | {"runbook": runbook.location} for runbook in runbooks]
+    page.route("**/api/cluster", with_findings)
+    visit(page, "/overview")
+    expect(figure(page, "Health")).to_be_visible()
+    assert health in figure(page, "Health").inner_text()
+    expect(card(page, "Status")).to_contain_text(headline)
+
+
 def test_drives_replace_the_nodes(page):
     absent = {"state": "absent", "reason": "does not exist"}
     status = drive_status({"d2": absent, "d4": {"path": MARKUP}}, {"d2": DOWN, "d3": REBUILDING})

@@ -6,6 +6,7 @@ import { stat } from "../shared/widgets.js";
 import { forecastText } from "../usage/store-charts.js";
 import { hasSeveralNodes, isSingleNode } from "./layout.js";
 import { refill } from "./poll.js";
+import { problemsIn } from "./verdict.js";
 
 const HEALTH = {
   healthy: ["Healthy", "ok"],
@@ -19,9 +20,10 @@ export function summaryPanel() {
   const showHealth = ([word, tone], detail) =>
     refill(health, stat("Health", h("span", { class: `light ${tone}` }, word), detail));
 
-  function update({ status }) {
+  function update({ status, findings }) {
     const hasNodes = hasSeveralNodes(status);
-    showHealth(HEALTH[status.health], status.drives.length > 0 ? drivesOk(status) : nodesUp(status));
+    const detail = status.drives.length > 0 ? drivesOk(status) : nodesUp(status);
+    showHealth(healthOf(status, findings), detail);
     const format = (value, formatter) => (Number.isFinite(value) ? formatter(value) : "–");
     refill(
       figures,
@@ -39,6 +41,13 @@ export function summaryPanel() {
   const tiles = h("div", { class: "stats tiles" }, health, figures);
   const showUnknown = () => showHealth(["Unknown", ""], "No answer");
   return { element: tiles, update, showUnknown };
+}
+
+/** The status covers less than the findings do, so it alone cannot show that all is well. */
+function healthOf(status, findings) {
+  const { problems, isChecking } = problemsIn(findings);
+  if (status.health !== "healthy" || problems.length === 0) return HEALTH[status.health];
+  return isChecking ? ["Checking", "info"] : ["Needs attention", "warning"];
 }
 
 function room({ usable_bytes: bytes, forecast }) {

@@ -39,9 +39,16 @@ export function verdictCard() {
   return { element, update, showUnknown: () => show(["", "The cluster's state is unknown.", ""]) };
 }
 
+/** Returns the findings that need attention, and whether all of them are only unfinished checks. */
+export function problemsIn(findings) {
+  const problems = findings.filter(({ severity }) => severity !== "note");
+  const isPending = ({ runbook }) => runbook.endsWith("#checks-are-pending");
+  return { problems, isChecking: problems.length > 0 && problems.every(isPending) };
+}
+
 /** @returns {[string, string, string]} The tone, the headline, and what it means for clients. */
 function verdict(status, findings) {
-  const problems = findings.filter(({ severity }) => severity !== "note");
+  const { problems, isChecking } = problemsIn(findings);
   const hasDrives = status.drives.length > 0;
   const serves = `${hasDrives ? "The store" : "This node"} still serves requests.`;
   if (hasDrives && !status.ready) {
@@ -56,6 +63,9 @@ function verdict(status, findings) {
   }
   if (!status.ready) {
     return ["danger", "This node cannot serve requests now.", "Its clients wait or get errors."];
+  }
+  if (isChecking && status.health === "healthy") {
+    return ["info", "Some checks have not finished yet.", serves];
   }
   if (problems.length > 0) {
     const verb = problems.length === 1 ? "needs" : "need";
