@@ -35,6 +35,13 @@ TABLES = {
         b'a,b\n"x\r\ny;z","say ""hi"""\n5" disk,"so" what\n"",\n007,=1+1',
         [["a", "b"], ["x\ny;z", 'say "hi"'], ['5" disk', '"so" what'], ["", ""], ["007", "=1+1"]],
     ),
+    "spaced.csv": (
+        b'a, "b"\n1, "x, ""y""\nz"\n2, "open\n3, "so" what',
+        [["a", "b"], ["1", 'x, "y"\nz'], ["2", ' "open'], ["3", ' "so" what']],
+    ),
+    "column.csv": (b"price\n1,5\n-2\n1.200,25\n", [["price"], ["1,5"], ["-2"], ["1.200,25"]]),
+    "pairs.csv": (b"1,5\n2,25\n", [["1", "5"], ["2", "25"]]),
+    "titled.csv": (b"Title\nx,y\n1,5\n", [["Title", ""], ["x", "y"], ["1", "5"]]),
     "ragged.csv": (
         f"Title\na,b\n{MARKUP},2,3\n".encode(),
         [["Title", "", ""], ["a", "b", ""], [MARKUP, "2", "3"]],

@@ -5,16 +5,20 @@ export const SEPARATORS = { "\t": "Tab", ";": "Semicolon", "|": "Vertical bar", 
 const SAMPLE_ROWS = 50;
 /** Excel reads the separator from such a first line. */
 const DECLARATION = /^sep=([\t;|,])(?:\r\n?|\n)/i;
+const DECIMAL = /^[-+]?\d+(\.\d{3})*(,\d+)?$/;
 
 /**
  * Returns the first `rowsMax` rows. Quotes that do not enclose a whole cell stay part of its text.
+ * Spaces before the quotes that enclose a cell are dropped.
  * `hasMore` says that text follows these rows, and `endsInQuote` that the last cell is not closed.
  * `strayCount` counts the cells with a quote that does not enclose them.
  * @type {(text: string, separator: string, rowsMax: number) =>
  *   {rows: string[][], hasMore: boolean, endsInQuote: boolean, strayCount: number}}
  */
 export function parseCsv(text, separator, rowsMax) {
-  const cell = new RegExp(`("[^"]*(?:""[^"]*)*("|$))?([^${separator}\r\n]*)(\r\n|[^]|$)`, "y");
+  const open = '"[^"]*(?:""[^"]*)*';
+  const padding = `(?: +(?=${open}"(?:[${separator}\r\n]|$)))?`;
+  const cell = new RegExp(`${padding}(${open}("|$))?([^${separator}\r\n]*)(\r\n|[^]|$)`, "y");
   cell.lastIndex = text.match(DECLARATION)?.[0].length ?? 0;
   const rows = [];
   let endsInQuote = false;
@@ -41,6 +45,7 @@ export function parseCsv(text, separator, rowsMax) {
 export function guessSeparator(text, usual) {
   const declared = text.match(DECLARATION)?.[1];
   if (declared) return declared;
+  if (isDecimalColumn(text)) return usual === "," ? ";" : usual;
   let best = { separator: usual, score: -Infinity };
   for (const separator of Object.keys(SEPARATORS)) {
     const { rows, strayCount } = parseCsv(text, separator, SAMPLE_ROWS);
@@ -51,4 +56,18 @@ export function guessSeparator(text, usual) {
     if (score > best.score) best = { separator, score };
   }
   return best.separator;
+}
+
+/**
+ * Whether a heading without any separator stands above numbers with decimal commas. Without such a
+ * heading, "1,5" may as well be two cells.
+ * @type {(text: string) => boolean}
+ */
+function isDecimalColumn(text) {
+  const [heading = "", ...values] = text.split(/[\r\n]+/, SAMPLE_ROWS).filter(Boolean);
+  return (
+    !Object.keys(SEPARATORS).some((separator) => heading.includes(separator)) &&
+    values.some((value) => value.includes(",")) &&
+    values.every((value) => DECIMAL.test(value))
+  );
 }
