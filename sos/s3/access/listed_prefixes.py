@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from sos.s3.access.actions import LIST
 from sos.s3.access.policy.model import Policy
 from sos.s3.access.policy.patterns import WILDCARD
 
@@ -15,9 +14,9 @@ _OPERATORS: Final = frozenset({"StringLike", "StringNotLike", "StringEquals", "S
 
 
 def listed_prefixes(
-    policies: Iterable[Policy], bucket: str, context: Mapping[str, str]
+    policies: Iterable[Policy], bucket: str, context: Mapping[str, str], action: str
 ) -> set[str] | None:
-    """Return the prefixes that conditions on listings name, each without its final ``*``.
+    """Return the prefixes that conditions on ``action`` name, each without its final ``*``.
 
     Returns None if a condition also tells other prefixes apart, for example by a pattern.
     ``context`` has the values of variables.
@@ -25,7 +24,7 @@ def listed_prefixes(
     conditions = (
         condition
         for policy in policies
-        for statement in policy.covering(LIST)
+        for statement in policy.covering(action)
         if statement.may_concern(bucket)
         for condition in statement.conditions
         if condition.key == "s3:prefix"

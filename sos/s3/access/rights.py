@@ -14,8 +14,8 @@ from typing import Final
 from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
 from sos.s3.access.acl import OWN_OBJECT_ACTIONS
-from sos.s3.access.actions import GET
-from sos.s3.access.decisions import Grant, decide
+from sos.s3.access.actions import GET, LIST
+from sos.s3.access.decisions import Decision, Grant, decide
 from sos.s3.access.granting import CREATE_KEY, GRANTING_ACTIONS, own_paths
 from sos.s3.access.limited_keys import allows_key, is_limited
 from sos.s3.access.listed_prefixes import listed_prefixes
@@ -32,6 +32,7 @@ from sos.s3.access.prediction import (
 from sos.s3.access.principal import Principal
 from sos.s3.access.rules_index import IndexEntry, RulesIndex
 from sos.s3.routing.declaration import KeyScope
+from sos.s3.routing.operations import READ_SNAPSHOT
 
 # Lifecycle rules and suspended versioning discard versions, and a policy can grant anything.
 _CONFIGURE: Final = (
@@ -239,6 +240,10 @@ class RightsSummary:
                 yield
             if extents != {()}:
                 abilities[ability] = extents.pop() if len(extents) == 1 else None
+        if abilities.get("read snapshots", ()) is None:
+            abilities["read snapshots"] = self._snapshot_folders(bucket, rules)
+            if abilities["read snapshots"] == ():
+                del abilities["read snapshots"]
         if abilities.get("configure") == _WHOLE_BUCKET:  # It includes the website.
             abilities.pop("deploy", None)
         if "deploy" in abilities and (
@@ -374,15 +379,47 @@ class RightsSummary:
         if not is_listing:
             names = [Target(bucket, key=folder) for folder in folders]
             return names + [Target(bucket, prefix=folder + _OTHER_FOLDER) for folder in folders]
-        principal = self._principal
-        of_bucket = [rules.policy] if rules and rules.policy else []
-        policies = (*(principal.policies or ()), *principal.narrowing, *of_bucket)
-        listed = listed_prefixes(policies, bucket, principal.context)
-        if listed is None or len(listed) > _FOLDERS_MAX:
+        listed = self._listed_prefixes(LIST, bucket, rules)
+        if listed is None:
             return None
         prefixes = sorted(listed.union(folders))
         ends = ("", _OTHER_FOLDER)
         return [Target(bucket, prefix=prefix + end) for prefix in prefixes for end in ends]
+
+    def _listed_prefixes(
+        self, action: str, bucket: str, rules: BucketRules | None
+    ) -> set[str] | None:
+        """Return the prefixes that conditions on ``action`` name. None means too complex."""
+        principal = self._principal
+        of_bucket = [rules.policy] if rules and rules.policy else []
+        policies = (*(principal.policies or ()), *principal.narrowing, *of_bucket)
+        listed = listed_prefixes(policies, bucket, principal.context, action)
+        return None if listed is None or len(listed) > _FOLDERS_MAX else listed
+
+    def _snapshot_folders(self, bucket: str, rules: BucketRules | None) -> _Extent:
+        """Return the folders to which conditions on ``s3:prefix`` limit ``sos:ReadSnapshot``."""
+        folders = self._listed_prefixes(READ_SNAPSHOT, bucket, rules)
+        if not folders:
+            return None
+
+        def decision(prefix: str, *, is_best_case: bool) -> Decision:
+            question = (READ_SNAPSHOT, KeyScope.LISTING, Target(bucket, prefix=prefix))
+            return predict(
+                self._principal, rules, *question, self._context, is_best_case=is_best_case
+            )
+
+        # A Deny that applies without a prefix also prevents reading an object of a snapshot.
+        if decision("", is_best_case=False).is_explicit_deny:
+            return None
+        if decision(_OTHER_FOLDER, is_best_case=True).is_allowed:
+            return None
+        if rules is not None:
+            folders = set(filter(rules.can_hold, folders))
+        samples = (folder + end for folder in folders for end in ("", _OTHER_FOLDER))
+        if not all(decision(sample, is_best_case=False).is_allowed for sample in samples):
+            return None
+        outermost = (name for name in folders if not name.startswith(tuple(folders - {name})))
+        return tuple(sorted(outermost))
 
     def allows(
         self, operation: str, target: Target, rules: BucketRules | None, *, always: bool

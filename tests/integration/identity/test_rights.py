@@ -51,7 +51,7 @@ def test_prefix_limits_a_user_and_set_access_replaces_it(sos, node, s3, connect,
     app.list_objects_v2(Bucket=name, Prefix="in/")
     assert error_code(app.list_objects_v2, Bucket=name) == "AccessDenied"
     assert error_code(app.put_object, Bucket=name, Key="out/in/a") == "AccessDenied"
-    assert f"list, read, write, delete in {name}/in/*\n" in sos("user list")
+    assert f"list, read, write, delete, read snapshots in {name}/in/*\n" in sos("user list")
     [row] = ConsoleClient(node).sign_in(**pair).api("GET", "buckets").json["buckets"]
     assert row["prefixes"] == ["in/"]
     assert run(node, "user", "set-access", name, "--access", "read").exit_code

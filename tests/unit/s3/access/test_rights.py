@@ -120,6 +120,34 @@ def test_listing_is_reported_for_the_prefixes_of_its_conditions(statements, expe
     assert words(user(READ_A, *statements), rules()) == expected
 
 
+def past(prefix, effect=allow, operator="StringLike", **conditions):
+    conditions[operator] = {"s3:prefix": prefix}
+    return effect("sos:ReadSnapshot", S3 + "buk", Condition=conditions)
+
+
+ALL_PAST = allow("sos:ReadSnapshot", S3 + "buk")
+PARTLY = "read snapshots (partly); read in a/*"
+
+
+@pytest.mark.parametrize(
+    ("statements", "expected"),
+    [
+        ([past("a/*")], "read, read snapshots in a/*"),
+        ([past(["a/*", "a/b/*"])], "read, read snapshots in a/*"),
+        ([past(["a/*", "b/*"])], "read, read snapshots in a/*; read snapshots in b/*"),
+        ([past("a/*"), ALL_PAST], "read snapshots; read in a/*"),
+        ([past("a/*"), past("a/b/*", deny)], PARTLY),
+        ([past("a/*.txt")], PARTLY),
+        ([past("a/", operator="StringEquals")], PARTLY),
+        ([past("a/*", operator="StringNotLike")], PARTLY),
+        ([past("a/*", IpAddress={"aws:SourceIp": "10.0.0.0/8"})], PARTLY),
+        ([ALL_PAST, past("a/*", deny, "StringNotLike")], PARTLY),
+    ],
+)
+def test_snapshots_are_reported_for_the_prefixes_of_their_conditions(statements, expected):
+    assert words(user(READ_A, *statements), rules()) == expected
+
+
 def test_grants_without_a_common_key_give_no_right():
     writer = user(allow("s3:PutObject"), READ_A)
 
