@@ -18,6 +18,7 @@ from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.level_adoption import await_first_level
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import Command
@@ -56,6 +57,10 @@ class Catalog(Protocol):
         """Commit ``command``. Raises: Unavailable, OutcomeUnknown."""
         ...
 
+    def is_adopting_level(self) -> bool:
+        """Return whether this is a new cluster whose feature level is about to rise."""
+        ...
+
 
 class _Plan(NamedTuple):
     results: list[Struct | None]
@@ -92,6 +97,9 @@ class Directory:
         ``finish`` makes a change outside the identities from the last result, before the audit.
         The committed changes of records are appended to ``changes``.
         """
+        if any(step.action.is_write for step in steps):
+            # What is stored for a key, a grant or an issuer depends on the level.
+            await await_first_level(self._catalog.is_adopting_level)
         outcome = "unknown"  # This stays if the proposal times out or the request is cancelled.
         plan = _Plan([], None)
         targets: list[dict[str, str]] = [{} for _ in steps]

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Final
 
 from sos.base.errors import FeatureNotEnabled, NotFound, Unavailable
 from sos.base.timing.slowdown import Slowdown
@@ -15,9 +13,6 @@ from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
-
-_ADOPTION_POLL_S: Final = 0.05
-_ADOPTION_POLLS_MAX: Final = 100
 
 
 class OperatorCatalog:
@@ -44,13 +39,6 @@ class OperatorCatalog:
             if bucket is None:
                 raise _no_such_bucket(name)
             yield view, bucket
-
-    async def await_first_level(self) -> None:
-        """Give a cluster that has just been formed time to adopt its feature level."""
-        for _ in range(_ADOPTION_POLLS_MAX):
-            if not self._member.consensus.feature_gate.is_adopting():
-                return
-            await asyncio.sleep(_ADOPTION_POLL_S)
 
     async def propose(self, name: str, command: Command) -> Result:
         """Commit a command for bucket ``name``. Raises: NotFound, Unavailable, OutcomeUnknown."""

@@ -77,6 +77,9 @@ class Identities:
     async def propose(self, command: Command) -> Result:
         return await self._member.propose(command)
 
+    def is_adopting_level(self) -> bool:
+        return self._member.consensus.feature_gate.is_adopting()
+
     def step(self, name: str, plain: JsonObject, sealed: Mapping[str, str], key: str) -> Step:
         """Unseal the arguments of the action ``name`` with ``key``, and validate them."""
         action = ACTIONS.get(name)
@@ -115,9 +118,6 @@ class Identities:
         """
         if sum(not step.action.is_write for step in steps) > 1:
             raise ValueError("only one action of a request may be a read")
-        if any(step.action.is_write for step in steps):
-            # What is stored for a key, a grant or an issuer depends on the level.
-            await OperatorCatalog(self._member).await_first_level()
         operator = Operator(await self._keys.find_account(account), caller.log_fields, caller.title)
         changes: list[RecordChange] = []
         try:

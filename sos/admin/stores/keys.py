@@ -8,9 +8,9 @@ from typing import NamedTuple, TypedDict
 
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.keys import AccountRow
-from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.level_adoption import await_first_level
 from sos.base.values import value
 from sos.catalog.rules.access_keys import recorded_creator
 from sos.catalog.schema.commands import (
@@ -190,7 +190,7 @@ class AccessKeys:
         expires_ms: int,
         creator: str,
     ) -> None:
-        await OperatorCatalog(self._member).await_first_level()
+        await await_first_level(self._member.consensus.feature_gate.is_adopting)
         with self._member.store.view() as view:
             creator = recorded_creator(view, creator)
         what = "a key with --access write" if limits.objects_only else "this key"

@@ -62,6 +62,7 @@ class GatewayState:
             trusted_offset_ms=member.consensus.trusted_clock.offset_ms,
             other_domains=self._other_domains(),
             reported_level=member.peers.lowest_reported_level(members.nodes),
+            is_adopting_level=member.consensus.feature_gate.is_adopting(),
             tls=member.consensus.node_tls.local.credentials.state,
             policy=policy,
             is_provisioned=self._is_provisioned,

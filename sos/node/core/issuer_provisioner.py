@@ -11,6 +11,7 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import RateLimitedLog
 from sos.base.timing.clock import Clock, IdSource
+from sos.base.timing.level_adoption import await_first_level
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Rejection
@@ -41,7 +42,8 @@ class IssuerProvisioner:
     async def register(self, wanted: tuple[DeclaredIssuer, ...]) -> None:
         """Raises: Unavailable, OutcomeUnknown."""
         await self._change(partial(withdraw_others, wanted=wanted))
-        await OperatorCatalog(self._member).await_first_level()  # for the defaults of an issuer
+        # The defaults of an issuer depend on the level.
+        await await_first_level(self._member.consensus.feature_gate.is_adopting)
         for issuer in wanted:
             try:
                 await self._change(partial(declare, wanted=issuer))

@@ -10,6 +10,7 @@ from tests.support.cluster.objects import until
 from tests.support.cluster.operator import run_json
 from tests.support.cluster.reported_rights import GET, statement, who
 from tests.support.console_client import ConsoleClient
+from tests.support.s3.minio_admin import SECRET, root_of, status
 
 as_user = reported_rights.as_user
 node = reported_rights.node
@@ -167,6 +168,24 @@ def test_first_key_of_a_new_cluster_names_its_creator(tmp_path, command):
         key = run_json(new, *command.split())["access_key"]
         creators = {row["access_key"]: row.get("creator") for row in run_json(new, "key", "list")}
     assert creators[key] == "root"
+
+
+def test_first_key_from_the_s3_port_names_its_creator(tmp_path):
+    with Cluster(tmp_path, count=1, flags=["--s3-compat", "minio"]) as cluster:
+        cluster.start()
+        [new] = cluster.nodes
+        key = "first-key"
+        fields = {"accessKey": key, "secretKey": SECRET}
+        assert status(root_of(new), "PUT add-service-account", fields) == 200
+        creators = {row["access_key"]: row.get("creator") for row in run_json(new, "key", "list")}
+    assert creators[key] == "root"
+
+
+def test_writer_of_a_folder_is_listed_with_that_folder(sos, name):
+    sos(f"bucket create {name}")
+    sos(f"user create {name} --bucket {name} --access write --prefix ann/")
+    for listing in (f"user list --prefix {name}", f"user show {name}"):
+        assert f"  list, read, write, delete, read snapshots in {name}/ann/*\n" in sos(listing)
 
 
 def test_deploy_level_is_listed(sos, name):
