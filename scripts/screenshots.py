@@ -60,6 +60,7 @@ ROUTES = {
     "keys": "/keys",
     "connect": "/connect",
 }
+CARD_GAP_PX = 14
 TRAFFIC_S = 330  # The charts show only what the demo has really served, in steps of a minute.
 
 
@@ -154,6 +155,11 @@ def _readme_pictures(browser: Browser, demo: Demo) -> None:
         say(f"serving {TRAFFIC_S} s of traffic for the charts")
         page.wait_for_timeout(TRAFFIC_S * 1000)
         _open(page, "overview")
+        # The picture ends in the gap below the charts, so that it cuts through no card.
+        last_chart = page.get_by_role("region", name="Latency", exact=True).bounding_box()
+        assert last_chart is not None
+        height = math.ceil(last_chart["y"] + last_chart["height"]) + CARD_GAP_PX
+        page.set_viewport_size({"width": tall["width"], "height": height})
         _save(page, images / "console-cluster.png")
 
 
