@@ -10,7 +10,7 @@ import { limitWarnings } from "./warnings.js";
 /** The levels for which the node writes a policy. None can destroy history. */
 export const POLICY_LEVELS = {
   read: { label: "Read only", hint: "List and download objects." },
-  write: { label: "Read and write", hint: "Also upload, delete and restore. Cannot destroy history." },
+  write: { label: "Read and write", hint: "Also upload and delete. Cannot destroy history." },
   deploy: { label: "Deploy a website", hint: "Upload, take snapshots and switch a public site." },
 };
 /** The levels of `sos key limit`. */
