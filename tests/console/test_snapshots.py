@@ -187,7 +187,8 @@ def test_a_key_that_only_writes_objects_cannot_use_snapshots(open_console, admin
     key = admin("POST", "/keys", {"access": "write"})
     page = open_console((key["access_key"], key["secret_key"]))
     visit(page, f"/buckets/{spoiled}/snapshots")
-    shows(page, "You have no access")
+    shows(page, "You may not list these snapshots")
+    expect(page.get_by_role("main")).not_to_contain_text("sos:ReadSnapshot")
     for name in ("Create snapshot", "Fork bucket", "Schedule", "History window"):
         expect(page.get_by_role("button", name=name)).to_be_disabled()
     visit(page, "/buckets")

@@ -18,7 +18,7 @@ import { stat } from "./shared/widgets.js";
 
 const OPERATIONS = [
   ...["CreateSnapshot", "DeleteSnapshot", "DiffSnapshots", "RollbackBucket", "ForkBucket"],
-  ...["PutBucketHistory", "PutSnapshotSchedule", "ListPastObjects"],
+  ...["PutBucketHistory", "PutSnapshotSchedule", "ListSnapshots", "ListPastObjects"],
 ];
 const DENIED = "You may not list these snapshots";
 
@@ -72,9 +72,11 @@ export async function render(container, { bucket, task, key }, signal) {
 }
 
 function deniedState(bucket, may) {
-  const cause = "That needs the permission sos:ReadSnapshot for the whole bucket.";
+  const cause =
+    may.reason("ListSnapshots").replaceAll("`", "") ||
+    "That needs the permission sos:ReadSnapshot for the whole bucket.";
   if (may.reason("ListPastObjects")) {
-    return emptyState("lock", DENIED, `${cause} Ask an administrator to get a file back.`);
+    return emptyState("lock", DENIED, `${cause} Ask an administrator for a file from a snapshot.`);
   }
   const instead = "To get a file back, open your folder with its deleted objects shown.";
   const link = button("Show deleted objects", { href: bucketHref(bucket, "objects", { deleted: 1 }) });
