@@ -25,7 +25,6 @@ from sos.base.errors import SosError
 from sos.base.reporting.telemetry import log
 from sos.catalog.rules import multipart
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.buckets import lifecycle
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
 from sos.catalog.schema.feed.changes import SetFeed
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
@@ -38,6 +37,7 @@ from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.time import ticker
 from sos.node.gateway_wiring import leader_jobs
 from sos.service.services import Services
+from sos.shared import lifecycle_rule
 from sos.shared.events import KEEP_MAX_S
 from sos.workers import gc as collector
 from sos.workers import lifecycle as lifecycle_scan
@@ -303,7 +303,7 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
     if chosen.arrival:  # To set `erasure-after` would turn encoding on arrival off.
         changes.append((blob_ages, "placement_policy", with_short_age))
     if chosen.lifecycle:
-        changes += [(module, "DAY_MS", DAY_MS) for module in (lifecycle, lifecycle_scan)]
+        changes += [(module, "DAY_MS", DAY_MS) for module in (lifecycle_rule, lifecycle_scan)]
         changes += [
             (leader_jobs, "_GC_PERIODS_PER_SCAN", 0.2),
             (lifecycle_scan, "PAGE_ROWS_MAX", 3),
