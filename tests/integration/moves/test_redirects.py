@@ -1,7 +1,7 @@
 """An object's website redirect in a mirror's later rounds, and with a released target."""
 
 from sos.admin.client import request_json
-from sos.tools.movers.importer import run
+from sos.tools.transfer import member_levels
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.moves.callers import boto_client, key_of
 from tests.support.moves.moves import import_bucket
@@ -34,16 +34,16 @@ def test_import_into_a_released_store_reports_the_redirect(sites, tmp_path_facto
     """A store that has just started does not know its members' levels at first."""
 
     def status_without_levels_once(*arguments, **options):
-        monkeypatch.setattr(run, "request_json", request_json)
+        monkeypatch.setattr(member_levels, "request_json", request_json)
         status = request_json(*arguments, **options)
         return status | {"members": [row | {"level": None} for row in status["members"]]}
 
-    monkeypatch.setattr(run, "request_json", status_without_levels_once)
+    monkeypatch.setattr(member_levels, "request_json", status_without_levels_once)
     source = source_with_redirect(sites)
     target = sites.new_site()
     target.program = checkout(RELEASE_0_7_0, tmp_path_factory.mktemp("release"))
     target.start()
     (problem,) = import_bucket(source, target, "site")["problems"]
-    assert run.request_json is request_json, "the first status was not replaced"
+    assert member_levels.request_json is request_json, "the first status was not replaced"
     assert "redirect location was dropped" in problem["message"]
     assert boto_client(target).head_object(**PAGE)["ContentLength"] == 300_000
