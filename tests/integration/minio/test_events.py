@@ -143,11 +143,13 @@ def test_other_failures_are_retried(node, s3, name, receiver, dialect, status):
     assert listed(node, name)["skipped"] == 0
 
 
-def test_an_event_has_metadata_outside_ascii_as_text(s3, name, receiver, mc_event):
+@pytest.mark.parametrize("city", ["Köln", "=?UTF-8?B?S8O2bG4=?="], ids=["plain", "encoded"])
+def test_an_event_has_metadata_as_it_was_sent(name, receiver, mc_event, mc_variables, city):
     mc_event("add", "--event", "put")
-    s3.put_object(Bucket=name, Key="a", Metadata={"city": "=?UTF-8?B?S8O2bG4=?="})
+    command = [MC, "cp", "--attr", f"city={city}", __file__, f"sos/{name}/a"]
+    subprocess.run(command, env=mc_variables, capture_output=True, check=True)
     until(receiver.accepted_keys, "the event arrives", DEADLINE_S)
-    assert receiver.requests[-1].record["s3"]["object"]["userMetadata"]["X-Amz-Meta-City"] == "Köln"
+    assert receiver.requests[-1].record["s3"]["object"]["userMetadata"]["X-Amz-Meta-City"] == city
 
 
 def test_a_late_event_has_the_metadata_of_its_own_write(s3, name, receiver, mc_event):
