@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sos.cli.main import main
+from sos.cli.main import run_program
 
 if __name__ == "__main__":
-    main()
+    run_program()

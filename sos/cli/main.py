@@ -7,18 +7,19 @@ import os
 import sys
 
 
-def main() -> None:
-    """Run the command line. Ctrl-C exits with code 130."""
+def run_program() -> None:
+    """Run the command line as a whole process, which then exits with the command's code."""
     code: object = None
     atexit.register(lambda: _exit_without_teardown(code))  # The first handler runs last.
     try:
-        _run()
+        main()
     except SystemExit as end:
         code = end.code
         raise
 
 
-def _run() -> None:
+def main() -> None:
+    """Run the command line, and raise SystemExit with its code. Ctrl-C gives code 130."""
     try:
         _open_standard_streams()
         from sos.host.imports import preload

@@ -24,7 +24,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from sos.cli.main import main
+from sos.cli.main import run_program
 from sos.host.imports import preload
 from sos.host.platform import can_supervise
 
@@ -257,4 +257,4 @@ def _set_up_fork(arguments: list[str], variables: dict[str, str], outputs: list[
 
 if __name__ == "__main__":
     _set_up_fork(*_serve())
-    main()
+    run_program()

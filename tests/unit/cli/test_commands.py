@@ -85,7 +85,7 @@ def test_ctrl_c_during_imports_prints_no_traceback(module: str) -> None:
 _EXIT_BESIDE_A_THREAD = """
 import ctypes, threading, time
 import sos.cli.commands
-from sos.cli.main import main
+from sos.cli.main import run_program
 def run():
     libc = ctypes.CDLL(None)
     libc.__cxa_atexit(libc.abort, None, None)
@@ -93,7 +93,7 @@ def run():
     print("done")
     raise SystemExit(3)
 sos.cli.commands.run = run
-main()
+run_program()
 """
 
 
@@ -104,6 +104,24 @@ def test_running_thread_does_not_crash_the_exit() -> None:
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
     assert (done.returncode, done.stdout, done.stderr) == (3, "done\n", "")
+
+
+_CALLER_WITH_ITS_OWN_CODE = """
+import contextlib, sys
+from sos.cli.main import main
+with contextlib.suppress(SystemExit):
+    main()
+sys.exit(7)
+"""
+
+
+@pytest.mark.parametrize("argument", ["--version", "nonsense"])
+def test_program_that_runs_a_command_keeps_its_own_exit_code(argument: str) -> None:
+    """Otherwise a command in a test would decide whether pytest passes."""
+    command = [sys.executable, "-c", _CALLER_WITH_ITS_OWN_CODE, argument]
+    done = subprocess.run(command, capture_output=True, timeout=60, check=False)
+
+    assert done.returncode == 7
 
 
 @pytest.mark.parametrize(
