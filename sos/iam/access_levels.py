@@ -18,7 +18,7 @@ from sos.s3.access.policy.patterns import escape_pattern
 from sos.shared.iam_shapes import Text
 
 if TYPE_CHECKING:
-    from sos.catalog.store.views import View
+    from sos.catalog.store.row_reader import RowReader
 
 Access = Literal["read", "write", "deploy"]
 Names = Annotated[tuple[Annotated[Text, Meta(min_length=1)], ...], Meta(max_length=100)]
@@ -39,12 +39,12 @@ _READ_PRESENT: Final = ("GetObject", "GetObjectAttributes", "GetObjectTagging")
 _DEPLOY: Final = ("s3:GetBucketWebsite", "sos:CreateSnapshot", "sos:DeployWebsite")
 
 
-def grants_history_in_prefix(view: View) -> bool:
+def grants_history_in_prefix(rows: RowReader) -> bool:
     """Whether a new grant to write under a prefix includes the history of that prefix.
 
     Below level 21, a node of 0.8.0 may have to edit the grant, and could not recognize it.
     """
-    return view.level() >= LEVEL_TRUSTED_TIME
+    return rows.level() >= LEVEL_TRUSTED_TIME
 
 
 def access_policy(access: Access, buckets: Names, prefixes: Names, *, has_history: bool) -> str:

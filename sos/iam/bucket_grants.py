@@ -4,8 +4,10 @@ The policy is the only record of the grants. It consists of blocks, each with th
 ``access_policy``. From the second block on, the Sids end in the block's number. A document counts
 as generated only if writing its blocks again gives the same statements.
 
-A grant to write under a prefix is *without history* if its block lacks the statement that lets it
-restore, as below feature level 21. It stays so until that same grant is given again.
+A grant to write under a prefix is *without history* if no statement of its block lets it restore
+under that prefix, as below feature level 21. It stays so until that same grant is given again. It
+shares its block with the grants that have history, because a mirror compares a listing's condition
+as a whole.
 """
 
 from __future__ import annotations
@@ -61,21 +63,23 @@ def highest_levels(grants: set[BucketGrant]) -> set[BucketGrant]:
 
 def write_grants(grants: Iterable[BucketGrant], without_history: Collection[BucketGrant]) -> str:
     """Return the policy document. Buckets with the same level and prefixes share a block."""
-    prefixes_by_place = defaultdict(list)
+    grants_by_place = defaultdict(list)
     for grant in sorted(grants):
-        level = (grant.access, not (_writes_in_prefix(grant) and grant in without_history))
-        prefixes_by_place[level, grant.bucket, bool(grant.prefix)].append(grant.prefix)
+        grants_by_place[grant.access, grant.bucket, bool(grant.prefix)].append(grant)
     blocks = defaultdict(list)
-    for (level, bucket, _), prefixes in prefixes_by_place.items():
-        blocks[level, tuple(filter(None, prefixes)), bucket == ALL_BUCKETS].append(bucket)
+    for (access, bucket, _), held in grants_by_place.items():
+        prefixes = tuple(grant.prefix for grant in held if grant.prefix)
+        writers = filter(_writes_in_prefix, held)
+        with_history = tuple(grant.prefix for grant in writers if grant not in without_history)
+        blocks[access, prefixes, with_history, bucket == ALL_BUCKETS].append(bucket)
     statements = []
-    for number, ((level, limits, is_global), buckets) in enumerate(blocks.items(), start=1):
-        access, has_history = level
+    for number, (shared, buckets) in enumerate(blocks.items(), start=1):
+        access, prefixes, with_history, is_global = shared
         named_buckets = () if is_global else tuple(buckets)
         sid_suffix = str(number) if number > 1 else ""
         statements += [
             statement | {"Sid": f"{statement['Sid']}{sid_suffix}"}
-            for statement in _block(access, named_buckets, limits, has_history=has_history)
+            for statement in _block(access, named_buckets, prefixes, with_history)
         ]
     return json.dumps({"Version": _VERSION, "Statement": statements})
 
@@ -99,9 +103,8 @@ def grants_without_history(record: IdentityRecord) -> set[BucketGrant]:
     return {
         grant
         for block in _stored_blocks(record) or ()
-        if all(statement["Sid"] != RESTORE_IN_PREFIX_SID for statement in block)
         for grant in _read_block(block)
-        if _writes_in_prefix(grant)
+        if _writes_in_prefix(grant) and grant.prefix not in _prefixes_with_history(block)
     }
 
 
@@ -139,22 +142,41 @@ def _read_block(statements: list[_Statement]) -> set[BucketGrant]:
     of_first_bucket = object_arns[: len(object_arns) // len(bucket_arns)]
     patterns = (arn.partition("/")[2].removesuffix("*") for arn in of_first_bucket)
     prefixes = tuple(unescape_pattern(pattern) for pattern in patterns if pattern)
+    restorable = _prefixes_with_history(statements)
+    with_history = tuple(prefix for prefix in prefixes if prefix in restorable)
     for access in get_args(Access):
         with suppress(InvalidInput):
-            older = _block(access, buckets, prefixes, has_history=False)
-            if statements in (_block(access, buckets, prefixes), older):
+            if statements == _block(access, buckets, prefixes, with_history):
                 return grants_for(access, buckets, prefixes)
     return set()
 
 
-def _block(
-    access: str, buckets: Names, prefixes: Names, *, has_history: bool = True
-) -> list[_Statement]:
-    document = access_policy(cast(Access, access), buckets, prefixes, has_history=has_history)
-    return list(json.loads(document)["Statement"])
+def _prefixes_with_history(statements: list[_Statement]) -> set[str]:
+    match statements[-1]:
+        case {
+            "Sid": sid,
+            "Condition": {"StringLike": {"s3:prefix": [*patterns]}},
+        } if sid == RESTORE_IN_PREFIX_SID:
+            return {unescape_pattern(str(pattern).removesuffix("*")) for pattern in patterns}
+    return set()
+
+
+def _block(access: str, buckets: Names, prefixes: Names, with_history: Names) -> list[_Statement]:
+    """``with_history`` holds those of ``prefixes`` under which a writer can restore."""
+
+    def statements(limits: Names, *, has_history: bool) -> list[_Statement]:
+        document = access_policy(cast(Access, access), buckets, limits, has_history=has_history)
+        return list(json.loads(document)["Statement"])
+
+    restoring = [
+        statement
+        for statement in statements(with_history, has_history=True)
+        if statement["Sid"] == RESTORE_IN_PREFIX_SID
+    ]
+    return statements(prefixes, has_history=False) + restoring
 
 
 @cache
 def _actions(access: str) -> frozenset[str]:
-    statements = _block(access, ("any-bucket",), ())
+    statements = _block(access, ("any-bucket",), (), ())
     return frozenset(action for statement in statements for action in statement["Action"])

@@ -13,8 +13,14 @@ from typing import Final, NamedTuple
 
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityRecord
-from sos.iam.access_levels import Access
-from sos.iam.bucket_grants import POLICY_NAME, covers, stored_grants, write_grants
+from sos.iam.access_levels import Access, grants_history_in_prefix
+from sos.iam.bucket_grants import (
+    POLICY_NAME,
+    covers,
+    grants_without_history,
+    stored_grants,
+    write_grants,
+)
 from sos.mirror.rule_comparison import RuleComparison
 from sos.s3.access.holders import IdentityHolder
 from sos.s3.access.policy.model import Effect
@@ -61,6 +67,7 @@ class _Narrowing:
             record, inline_policies=(), attached_policies=(), groups=()
         )
         self._result = record
+        self._kept: set[BucketGrant] = set()  # The grants that no command removes.
         self._commands: list[str] = []
         self._is_local = True
 
@@ -104,22 +111,26 @@ class _Narrowing:
         """Remove the ``grants`` that allow too much, then add those that both sites allow."""
         bucket = self._comparison.bucket.name
         kind = self._record.kind.name.lower()
+        self._kept = set(grants)
         for name in (bucket, ALL_BUCKETS):
             named = {grant for grant in grants if grant.bucket == name}
-            if named and self._exceeds(_with_grants(self._without_policies, named), self._there):
+            if named and self._exceeds(
+                self._with_grants(self._without_policies, named), self._there
+            ):
                 grants -= named
+                self._kept -= named
                 self._is_local &= name == bucket
                 self._add_command([kind, "remove-access", "--bucket", name], self._record.name)
-        self._result = _with_grants(self._result, grants)
+        self._result = self._with_grants(self._result, grants)
         for grant in self._candidates():
-            alone = _with_grants(self._without_policies, {grant})
+            alone = self._with_grants(self._without_policies, {grant})
             if any(covers(held, grant) for held in grants):
                 continue
             if not self._exceeds(alone, self._layers(self._result)):
                 continue  # Another policy already allows it.
             if not (self._exceeds(alone, self._there) or self._exceeds(alone, self._here)):
                 grants.add(grant)
-                self._result = _with_grants(self._result, grants)
+                self._result = self._with_grants(self._result, grants)
                 flags = ["--bucket", bucket, "--access", grant.access]
                 flags += [f"--prefix={grant.prefix}"] if grant.prefix else []
                 self._add_command([kind, "add-access", *flags], self._record.name)
@@ -152,6 +163,19 @@ class _Narrowing:
         (rules,) = self._layers(part)
         return bool(self._comparison.only_here((rules + self._denies,), limit))
 
+    def _with_grants(self, record: IdentityRecord, grants: set[BucketGrant]) -> IdentityRecord:
+        """Return ``record`` as the commands would leave it with these grants."""
+        document = write_grants(grants, without_history=self._without_history(grants))
+        policies = record.inline_policies
+        others = tuple(inline for inline in policies if inline[0].lower() != POLICY_NAME)
+        written = ((POLICY_NAME, document),) if grants else ()
+        return replace(record, inline_policies=others + written)
+
+    def _without_history(self, grants: set[BucketGrant]) -> set[BucketGrant]:
+        """A kept grant stays as it is. For a new one, the feature level decides."""
+        added = set() if grants_history_in_prefix(self._comparison.rows) else grants - self._kept
+        return added | (grants_without_history(self._record) & self._kept)
+
     def _layers(self, record: IdentityRecord) -> Layers:
         return self._comparison.here(IdentityHolder(record))
 
@@ -161,9 +185,3 @@ class _Narrowing:
 
 def _without(unique_ids: tuple[str, ...], removed: str) -> tuple[str, ...]:
     return tuple(unique_id for unique_id in unique_ids if unique_id != removed)
-
-
-def _with_grants(record: IdentityRecord, grants: set[BucketGrant]) -> IdentityRecord:
-    others = tuple(inline for inline in record.inline_policies if inline[0].lower() != POLICY_NAME)
-    written = ((POLICY_NAME, write_grants(grants, without_history=())),) if grants else ()
-    return replace(record, inline_policies=others + written)

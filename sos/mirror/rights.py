@@ -12,7 +12,13 @@ from sos.catalog.schema.security.identities import IdentityRecord
 from sos.catalog.schema.security.identity_tables import holder_digest
 from sos.mirror.corrections import command, narrowing
 from sos.mirror.role_trust import trust_differences
-from sos.mirror.rule_comparison import RuleComparison, more_open, stricter, uncompared
+from sos.mirror.rule_comparison import (
+    READ_PREFIX_HISTORY,
+    RuleComparison,
+    more_open,
+    stricter,
+    uncompared,
+)
 from sos.mirror.sign_ons import sign_on_differences
 from sos.s3.access.acl import AUTHENTICATED_USERS, grants_of
 from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, holders_of
@@ -27,6 +33,10 @@ _OLDER_RELEASE: Final = (
     "The last round cannot tell which users and keys were revoked or narrowed at the source, "
     "because a site ran a release before 0.8.0. Upgrade it, or compare `sos user list` and "
     "`sos key list` at both sites."
+)
+_REPEAT_GRANT: Final = (
+    "A grant from before feature level 21 lacks that right. To add it, raise the level and repeat "
+    "`sos user add-access` {site}, or the same command of the group or role."
 )
 
 
@@ -57,10 +67,10 @@ def rights_differences(
         yield from namesakes.differences(identity)
     for key in keys:  # Keys come after users, because a user's correction can also cover its keys.
         yield from namesakes.differences(key)
-    if labels := ", ".join(namesakes.uncompared):
+    for abilities, labels in namesakes.uncompared.items():
         yield uncompared(
-            "The source ran a release before 0.9.0, so it is unknown whether these can also grant "
-            f"rights there: {labels}. Compare their policies at both sites."
+            "The source ran a release before 0.9.0, so it is unknown whether these can also "
+            f"{abilities} there: {', '.join(labels)}. Compare their policies at both sites."
         )
     yield from trust_differences(comparison, holders)
     yield from sign_on_differences(comparison, groups)
@@ -93,8 +103,8 @@ class _Namesakes:
     """Compares users, roles and keys with those of the same name at the source."""
 
     def __init__(self, comparison: RuleComparison) -> None:
-        # The labels of holders with actions that the source does not report.
-        self.uncompared: list[str] = []
+        # The labels of holders, by their abilities that the source does not report.
+        self.uncompared: dict[str, list[str]] = {}
         self._comparison = comparison
         self._searches = 0
         # The records after their corrections, by unique id.
@@ -113,8 +123,8 @@ class _Namesakes:
         here = comparison.here(holder)
         if original and not comparison.has_expired_there(digest):
             yield from self._changed(holder, here, comparison.there(holder, original.layers))
-            if comparison.has_uncompared_rights(here):
-                self.uncompared.append(holder.label)
+            if unreported := comparison.uncompared_abilities(here):
+                self.uncompared.setdefault(unreported, []).append(holder.label)
             if comparison.outlasts_original(holder) and comparison.abilities(here):
                 text = f"The {holder.label} stays valid here after it expires at the source."
                 yield more_open(f"{text} By then, run `{self._revocation_command(holder)}`.")
@@ -141,11 +151,17 @@ class _Namesakes:
         subject = f"The {holder.label}"
         if abilities := self._comparison.only_here(here, there):
             text = f"{subject} can {abilities} here where it cannot at the source."
-            yield more_open(f"{text} {self._narrowing_advice(holder, there)}")
+            if abilities == READ_PREFIX_HISTORY:
+                advice = _REPEAT_GRANT.format(site="at the source")
+                yield more_open(f"{text} {advice} Else narrow its rights {self._editing(holder)}.")
+            else:
+                yield more_open(f"{text} {self._narrowing_advice(holder, there)}")
         # ``sos.mirror.protection`` reports the holders without any access here, together with the
         # missing ones.
         if all(here) and (abilities := self._comparison.only_there(here, there)):
             text = f"{subject} can {abilities} at the source where it cannot here."
+            if abilities == READ_PREFIX_HISTORY:
+                text += f" {_REPEAT_GRANT.format(site='here')}"
             yield stricter(f"{text} Extend its rights {self._editing(holder)}.")
 
     def _narrowing_advice(self, holder: IdentityHolder | KeyHolder, there: Layers) -> str:

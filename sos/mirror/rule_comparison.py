@@ -7,6 +7,7 @@ separately.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from sos.catalog.schema.buckets.protection import BucketProtection
@@ -23,6 +24,8 @@ from sos.s3.access.rules_cache import rules_in
 from sos.s3.protection.excess_rights import excess_actions
 from sos.s3.protection.identity_rights import (
     COMPARED_ACTIONS,
+    NEWER_ACTIONS,
+    PREFIX_HISTORY,
     RuleReader,
     make_rule,
     slashless_layers,
@@ -33,13 +36,14 @@ from sos.s3.protection.mirrors import (
     protection_of,
     session_rights_of,
 )
-from sos.s3.routing.operations import MIRROR_BUCKET
+from sos.s3.routing.operations import MIRROR_BUCKET, READ_SNAPSHOT
 from sos.service.mirror.messages import Layers, Rule, SourceRights
 from sos.shared.differences import RIGHTS_NOTE, AspectDifference, Consequence
 
 NO_SESSIONS: Final = (
     "A site ran a release before 0.9.0, or the mirror's key may not list the source's issuers"
 )
+READ_PREFIX_HISTORY: Final = "read the history of a prefix"
 _VERBS: Final = {LIST: "list", GET: "read", PUT: "write", DELETE: "delete"}
 _ACTIONS_SHOWN_MAX: Final = 3
 # A key is created at each site separately, so its expiry times may differ slightly.
@@ -65,10 +69,10 @@ class RuleComparison:
         self.rights = rights
         self.own_key = f"key {sides.mirror.source.access_key}"  # The label of the mirror's key.
         self._state = state
-        # A source of 0.8.0 does not report the granting actions. Append them, so that the bits of
-        # the source's actions keep their positions.
-        unsent = (action for action in GRANTING_ACTIONS if action not in rights.actions)
+        # Appending these keeps the positions of the bits of the source's actions.
+        unsent = (action for action in NEWER_ACTIONS if action not in rights.actions)
         self._actions = (*rights.actions, *unsent)
+        self._sent = (1 << len(rights.actions)) - 1
         self.sessions = session_rights_of(state)
         self.originals = {holder.digest: holder for holder in rights.holders}
         # The digests of the holders that the source lists as revoked, or has listed in an earlier
@@ -102,7 +106,10 @@ class RuleComparison:
 
     def only_here(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``here`` allows, or ""."""
-        return self._excess_here(self._comparable(here), there)
+        mask = excess_actions(
+            self._comparable(here), there, has_slash_keys=not self._drops_slash_here
+        )
+        return self._verbs(mask and mask & self._sent)
 
     def only_there(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``there`` allows, or ""."""
@@ -111,21 +118,24 @@ class RuleComparison:
 
     def abilities(self, here: Layers) -> str:
         """Return verbs for what ``here`` allows beyond the rights of anonymous callers, or ""."""
-        return self._excess_here(here, self.public)
+        return self._verbs(self._beyond_public(here))
 
     def can_only_mirror(self, here: Layers) -> bool:
         """Whether ``MIRROR_BUCKET`` is all that ``here`` allows beyond anonymous rights."""
-        mask = excess_actions(here, self.public, has_slash_keys=not self._drops_slash_here)
+        mask = self._beyond_public(here)
         if mask is None:
             return False
         return self._actions_in(mask).intersection(COMPARED_ACTIONS) == {MIRROR_BUCKET}
 
-    def has_uncompared_rights(self, here: Layers) -> bool:
-        """Whether ``here`` allows an action that the source's release does not report."""
+    def uncompared_abilities(self, here: Layers) -> str:
+        """Return verbs for what ``here`` allows and the source's release does not report, or ""."""
         if self._comparable(here) == here:
-            return False
+            return ""
         mask = excess_actions(here, self.public)
-        return mask is None or mask >> len(self.rights.actions) > 0
+        if mask is None:
+            return self._verbs(None)
+        found = self._actions_in(mask)
+        return ", ".join(_newer_verbs(found - set(self.rights.actions), all_allowed=found))
 
     def has_expired_here(self, holder: Holder) -> bool:
         """Whether the holder had expired, by this site's clock, when the state was received."""
@@ -147,14 +157,13 @@ class RuleComparison:
         """Drop the rules whose actions are all unreported by the source."""
         if self._actions == self.rights.actions:
             return here
-        sent = (1 << len(self.rights.actions)) - 1
         return tuple(
-            tuple(rule for rule in layer if int.from_bytes(rule.actions, "little") & sent)
+            tuple(rule for rule in layer if int.from_bytes(rule.actions, "little") & self._sent)
             for layer in here
         )
 
-    def _excess_here(self, here: Layers, limit: Layers) -> str:
-        return self._verbs(excess_actions(here, limit, has_slash_keys=not self._drops_slash_here))
+    def _beyond_public(self, here: Layers) -> int | None:
+        return excess_actions(here, self.public, has_slash_keys=not self._drops_slash_here)
 
     def _actions_in(self, mask: int) -> set[str]:
         return {action for bit, action in enumerate(self._actions) if mask >> bit & 1}
@@ -166,12 +175,19 @@ class RuleComparison:
         verbs = [verb for action, verb in _VERBS.items() if action in found]
         if verbs:
             return ", ".join(verbs)
-        if not found.isdisjoint(GRANTING_ACTIONS):
-            verbs.append("grant rights")
-        if actions := sorted(found.intersection(COMPARED_ACTIONS).difference(GRANTING_ACTIONS)):
+        verbs = list(_newer_verbs(found, all_allowed=found))
+        if actions := sorted(found.intersection(COMPARED_ACTIONS).difference(NEWER_ACTIONS)):
             rest = " and more" if actions[_ACTIONS_SHOWN_MAX:] else ""
             verbs.append(f"use {', '.join(actions[:_ACTIONS_SHOWN_MAX])}{rest}")
         return ", ".join(verbs)
+
+
+def _newer_verbs(actions: set[str], *, all_allowed: set[str]) -> Iterator[str]:
+    if not actions.isdisjoint(GRANTING_ACTIONS):
+        yield "grant rights"
+    # The history of the whole bucket includes that of each prefix.
+    if PREFIX_HISTORY in actions and READ_SNAPSHOT not in all_allowed:
+        yield READ_PREFIX_HISTORY
 
 
 def _expires_ms(holder: Holder) -> int:

@@ -43,8 +43,13 @@ def _actions_with(*scopes: KeyScope) -> frozenset[str]:
 _ON_OBJECTS: Final = _actions_with(KeyScope.OBJECT, KeyScope.EACH_KEY) | {BYPASS}
 _LISTINGS: Final = frozenset({LIST, "s3:listbucketversions"})
 _ON_BUCKET: Final = _actions_with(KeyScope.BUCKET, KeyScope.LISTING) - _ON_OBJECTS - _LISTINGS
+# READ_SNAPSHOT for the keys of a rule. As an action of its own, it is ignored by a mirror of 0.8.0,
+# where no grant can have that right.
+PREFIX_HISTORY: Final = f"{READ_SNAPSHOT}/prefix"
+# The actions that a source of 0.8.0 does not report.
+NEWER_ACTIONS: Final = (*GRANTING_ACTIONS, PREFIX_HISTORY)
 COMPARED_ACTIONS: Final = tuple(
-    sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS, *GRANTING_ACTIONS})
+    sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS, *NEWER_ACTIONS})
 )
 _ALL_KEYS: Final = ("*",)
 # These condition keys differ between the members of a sign-on group.
@@ -65,7 +70,8 @@ class RuleReader:
         self._rows = rows
         self._drops_leading_slash = drops_leading_slash
         self._bucket = bucket
-        self._actions = actions
+        # What a policy must name to cover each bit.
+        self._actions = tuple(READ_SNAPSHOT if name == PREFIX_HISTORY else name for name in actions)
         self._account = principal_of(bucket.owner, rows.formation().owner_id)
         self._on_objects = self._mask(_ON_OBJECTS)
         self._listings = self._mask(_LISTINGS)
@@ -74,6 +80,7 @@ class RuleReader:
         self._granting = self._mask(frozenset(GRANTING_ACTIONS))
         self._creating_keys = self._mask(frozenset({CREATE_KEY}))
         self._reading_past = self._mask(frozenset({READ_SNAPSHOT}))
+        self._prefix_history = 1 << actions.index(PREFIX_HISTORY)
         self._mask_by_limits: dict[tuple[bool, ...], int] = {}
 
     def principal(self, holder: Holder) -> Principal:
@@ -194,12 +201,11 @@ class RuleReader:
         if not covers_bucket:
             return
         prefix = next(filter(_is_prefix_pattern, undecided), None)
+        others = [test for test in undecided if test is not prefix]
         if prefix and not is_deny and mask == self._reading_past:
-            # One command grants the history of a prefix or not, depending on the site's feature
-            # level. Reading from it also needs the right to read the key, which is compared.
+            yield make_rule(self._prefix_history, prefix.values, conditions=others)
             return
         yield make_rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
-        others = [test for test in undecided if test is not prefix]
         listed = prefix.values if prefix else _ALL_KEYS
         yield make_rule(mask & self._listings, listed, False, is_deny, others)
 
