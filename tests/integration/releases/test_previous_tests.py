@@ -29,6 +29,9 @@ EXCEPTIONS = {
     "compat/test_guide_examples.py": "It tests the manual, with other projects' programs.",
     "compat/test_other_stores.py": "It needs MinIO, and tests the commands against that.",
     "compat/test_recipes.py": "It tests the manual, with other projects' programs.",
+    "integration/admin/test_console_api.py::test_cluster_page_shows_status_traffic_and_findings": (
+        "The console's own requests are not pinned. Its charts now come from the usage records."
+    ),
     "integration/admin/test_image.py": "It builds that release's image.",
     "integration/admin/test_operator.py": "It runs that release's scripts.",
     "integration/disks/test_loop_syncs.py": "It finds that release's module names in call stacks.",
