@@ -46,10 +46,20 @@ def window(browser, node):
         assert visitor.problems == []
 
 
+def magenta_share(page):
+    try:
+        screenshot = page.screenshot()
+    except Error as error:
+        if "Unable to capture screenshot" in error.message:  # A new tab has no frame yet.
+            return 0
+        raise
+    return page.evaluate(MAGENTA_SHARE, list(screenshot))
+
+
 def expect_drawn_page(page):
     """Wait until the PDF's colour covers a tenth of the window."""
     deadline = time.monotonic() + TIMEOUT_MS / 1000
-    while page.evaluate(MAGENTA_SHARE, list(page.screenshot())) < 0.1:
+    while magenta_share(page) < 0.1:
         assert time.monotonic() < deadline, "the PDF was not drawn"
 
 
