@@ -43,6 +43,9 @@ EXCEPTIONS = {
             "test_unsupported_configuration_is_refused[default0-",
         )
     },
+    "integration/identity/test_rights.py::test_prefix_limits_a_user_and_set_access_replaces_it": (
+        "A grant to write under a prefix now includes its history, and `sos user list` says so."
+    ),
     "integration/mirror/test_protection.py::"
     "test_a_promotion_without_the_source_keeps_pause_quota_and_encryption": (
         "A promotion without the source now notes the age of the source's rights."
