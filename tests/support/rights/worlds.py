@@ -16,7 +16,8 @@ from tests.support.rights.steps import (
 
 # The objects of every bucket. The users' folders are for ``${aws:username}``.
 OBJECTS = (
-    *("top.txt", "a/x.txt", "a/y.log", "a/b/x.txt", "b/x.txt", "/a/x.txt", "ann/x", "bob/x"),
+    *("top.txt", "a/x.txt", "a/y.log", "a/b/x.txt", "b/x.txt", "/a/x.txt"),
+    *("ann/x", "bob/x", "cat/x", "dan/x"),  # for ${aws:username}
     "c/a/b/x",  # In `logs*/b/*`, the wildcard of the bucket also matches the start of a key.
 )
 # These objects have their own ACL or owner, if the bucket allows that.
