@@ -144,9 +144,12 @@ def test_other_failures_are_retried(node, s3, name, receiver, dialect, status):
 
 
 @pytest.mark.parametrize("city", ["Köln", "=?UTF-8?B?S8O2bG4=?="], ids=["plain", "encoded"])
-def test_an_event_has_metadata_as_it_was_sent(name, receiver, mc_event, mc_variables, city):
+def test_an_event_has_metadata_as_it_was_sent(
+    name, receiver, mc_event, mc_variables, city, tmp_path
+):
     mc_event("add", "--event", "put")
-    command = [MC, "cp", "--attr", f"city={city}", __file__, f"sos/{name}/a"]
+    (tmp_path / "a").write_text("text")
+    command = [MC, "cp", "--attr", f"city={city}", tmp_path / "a", f"sos/{name}/a"]
     subprocess.run(command, env=mc_variables, capture_output=True, check=True)
     until(receiver.accepted_keys, "the event arrives", DEADLINE_S)
     assert receiver.requests[-1].record["s3"]["object"]["userMetadata"]["X-Amz-Meta-City"] == city
