@@ -85,6 +85,7 @@ def _make_plan(start: Start, stack: ExitStack) -> Plan:
             except StartRefused as error:
                 say(f"cannot list what a new conversion would do: {error}", "warning")
         is_estimate |= may_be_running(request)  # MinIO may have started during the survey.
+    objections.add(start.later_objections)
     findings = survey.findings if survey else stack.enter_context(closing(Findings()))
     for warning in objections.ignored:
         findings.add(Finding(Fate.LOST, Subject.SETTING, "", warning))

@@ -67,6 +67,8 @@ class Start:
     route: Route | None  # None if the drives are unknown.
     config: Config
     objections: Objections
+    # What the node would object to after MinIO's volume has been read. Only a plan looks for it.
+    later_objections: Objections
     absent_files: tuple[str, ...]  # Warnings that may explain a refusal.
     load: Callable[[str], Config]  # The settings with another of the drives as the data directory.
     # Returns the request and the settings of a new conversion of the volume. Raises: StartRefused.
@@ -109,6 +111,7 @@ class _Reader:
         self._is_plan = released_ports is not None
         self._variables = Variables(os.environ, collects=True)
         self._objections = Objections()
+        self._later_objections = Objections()
         self._inspector = Inspector()
         self._findings: dict[str, layout.Finding] = {}  # Empty unless there are several drives.
         self._overlooked: OverlookedAuthority | None = None
@@ -151,6 +154,7 @@ class _Reader:
             route=route,
             config=config,
             objections=self._objections,
+            later_objections=self._later_objections,
             absent_files=tuple(used.absent_files),
             load=partial(self._load, flags),
             read_anew=partial(self._read_anew, request, flags, data, given_variables),
@@ -264,7 +268,8 @@ class _Reader:
             found = preflight.check_store()
             # The warnings about an unfinished store say nothing about the finished one.
             refusals = Objections(refusals=found.refusals, exit_code=found.exit_code)
-            objections.add(refusals if will_convert else found)
+            stage = objections if objections.refusals else self._later_objections
+            stage.add(refusals if will_convert else found)
 
 
 def _all_ports(request: Request, route: Route, port: int) -> bool:

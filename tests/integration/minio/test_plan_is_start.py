@@ -204,6 +204,15 @@ def test_a_plan_reports_writes_of_minio_after_the_conversion(tmp_path):
     assert (plan["action"], plan["converted"], len(plan["warnings"])) == ("review", True, 1)
 
 
+def test_a_plan_names_writes_of_minio_before_what_the_node_would_refuse(tmp_path):
+    start = PlannedStart(tmp_path)
+    volume(start)
+    start.compare(setting(MINIO_KMS_SECRET_KEY=f"key:{KMS_KEY}"))
+    write_as_minio(start.drives[0])
+    writes, key = start.compare()["obstacles"]
+    assert ("MinIO has written" in writes, "needs master key" in key) == (True, True)
+
+
 def test_a_plan_refuses_the_store_of_an_interrupted_conversion_as_a_drive(tmp_path):
     start = PlannedStart(tmp_path)
     interrupted_conversion(start)
