@@ -36,7 +36,7 @@ from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption import SALT_BYTES
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.s3.access.acl import OWNER_ONLY_ACLS, accounts_in, is_public
+from sos.s3.access.acl import accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.binding import bind_principals, find_account
 from sos.s3.access.policy.parser import parse_bucket_policy
@@ -58,6 +58,7 @@ from sos.service.ingest.messages import (
 )
 from sos.service.ingest.outcomes import DONE, UNCHANGED, outcome_of
 from sos.service.ingest.records import settings_of
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.origins import ORIGIN_BYTES
 
 if TYPE_CHECKING:

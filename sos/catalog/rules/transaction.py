@@ -54,6 +54,7 @@ from sos.catalog.schema.transaction import (
     seen_version,
     written_keys,
 )
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 
 
 @rule_for(Transact)
@@ -111,6 +112,11 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
         version=_new_version(bucket, position),
         copied_etags=tuple(copied_etags),
         request_digest=command.request_digest,
+        dropped_acls=tuple(
+            index
+            for index, operation in enumerate(command.operations)
+            if isinstance(operation, UndoKey) and _drops_acl(operation)
+        ),
     )
     return Decision(result, change.writes(planner.naming))
 
@@ -154,6 +160,12 @@ def _delete(change: BucketChange, key: str, modified_ms: int) -> int:
     before = change.added_objects
     change.delete(key, modified_ms)
     return max(change.added_objects - before, 0)
+
+
+def _drops_acl(undo: UndoKey) -> bool:
+    """Whether an undo restores an object without the grants that it had."""
+    earlier_acl = undo.seen.acl if undo.seen else ""
+    return not undo.removes_marker and earlier_acl not in (*OWNER_ONLY_ACLS, undo.acl)
 
 
 def _new_version(bucket: BucketRecord, position: Position) -> VersionNumber | None:

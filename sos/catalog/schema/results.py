@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -22,6 +23,7 @@ from sos.catalog.schema.model import (
     UploadRecord,
     VersionNumber,
 )
+from sos.shared.since import Since
 
 
 class Rejection(Enum):
@@ -190,6 +192,8 @@ class Transacted:
     version: VersionNumber | None = None
     copied_etags: tuple[str, ...] = ()  # One for each copy and move, in order.
     request_digest: bytes = b""
+    # The indexes of the undos that restored an object without the grants that it had.
+    dropped_acls: Annotated[tuple[int, ...], Since(LEVEL_TRUSTED_TIME)] = ()
 
 
 @value()

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.results import Rejection
-from sos.s3.access.acl import NO_OP_ACLS
 from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
 from sos.s3.access.decisions import Decision, decide
@@ -15,6 +14,7 @@ from sos.s3.access.limited_keys import check_limits
 from sos.s3.access.policy.context import context_of_request
 from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.routing import operations as ops
+from sos.shared.canned_acls import NO_OP_ACLS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -24,9 +24,9 @@ from sos.s3.errors import (
     MethodNotAllowed,
 )
 from sos.s3.protocol.xml import XmlNode, child_texts, local_name, parse_document, render_owner
+from sos.shared.canned_acls import NO_OP_ACLS, PRIVATE
 from sos.shared.xml_text import document, element
 
-PRIVATE: Final = "private"
 _SCHEMA_INSTANCE: Final = "http://www.w3.org/2001/XMLSchema-instance"
 _TYPE: Final = f"{{{_SCHEMA_INSTANCE}}}type"
 _GRANTS_MAX: Final = 100  # S3 User Guide, ACL overview
@@ -75,11 +75,6 @@ CANNED: Final[dict[str, tuple[AclGrant, ...]]] = {
     ),
 }
 _UNSUPPORTED_CANNED: Final = frozenset({"aws-exec-read"})
-# These ACLs change nothing if the bucket's owner owns every object, so a bucket accepts them even
-# with ACLs disabled.
-NO_OP_ACLS: Final = frozenset({"", PRIVATE, "bucket-owner-full-control"})
-# These ACLs grant nothing to anyone but the bucket's owner.
-OWNER_ONLY_ACLS: Final = NO_OP_ACLS | {"bucket-owner-read"}
 
 # A bucket's ACL allows these only on new keys, and on the objects of the grantee's account.
 OWN_OBJECT_ACTIONS: Final = frozenset({"s3:putobject", "s3:deleteobject"})

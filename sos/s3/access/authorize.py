@@ -24,7 +24,6 @@ from sos.base.names.snapshot_names import is_alias
 from sos.catalog.schema.commands import CopyObject
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, ObjectLock
 from sos.catalog.schema.results import Rejection
-from sos.s3.access.acl import NO_OP_ACLS
 from sos.s3.access.actions import Permission, entry_permissions
 from sos.s3.access.decisions import Grant
 from sos.s3.access.evaluation import (
@@ -46,6 +45,7 @@ from sos.s3.access.policy.context import (
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.routing import operations as ops
+from sos.shared.canned_acls import NO_OP_ACLS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

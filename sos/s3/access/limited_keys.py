@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, assert_never
 
 from sos.base.names.snapshot_names import is_alias
-from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope
 from sos.s3.routing.registry import declaration_of
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyRecord

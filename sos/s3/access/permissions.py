@@ -12,16 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
 from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
-from sos.s3.access.acl import (
-    ALL_USERS,
-    AUTHENTICATED_USERS,
-    BUCKET_OWNER,
-    NO_OP_ACLS,
-    OWNER_ONLY_ACLS,
-    PRIVATE,
-    acl_allows,
-    is_public,
-)
+from sos.s3.access.acl import ALL_USERS, AUTHENTICATED_USERS, BUCKET_OWNER, acl_allows, is_public
 from sos.s3.access.actions import LIST, POLICY_ACTIONS, Permission
 from sos.s3.access.bucket_settings import (
     Ownership,
@@ -33,6 +24,7 @@ from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision
 from sos.s3.access.policy.model import Effect, Policy, PolicyRequest, Statement
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, MethodNotAllowed
+from sos.shared.canned_acls import NO_OP_ACLS, OWNER_ONLY_ACLS, PRIVATE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.model import BucketSetting
-from sos.s3.access.acl import OWNER_ONLY_ACLS, is_public
+from sos.s3.access.acl import is_public
 from sos.s3.access.bucket_settings import OPEN_NEW_BUCKETS_HINT, REMOVED, Ownership, ownership_of
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes
 from sos.s3.errors import (
@@ -15,6 +15,7 @@ from sos.s3.errors import (
     InvalidLocationConstraint,
 )
 from sos.s3.protocol.xml import local_name, parse_document
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 
 if TYPE_CHECKING:
     from sos.s3.settings import S3Settings

@@ -24,7 +24,6 @@ from sos.base.limits import (
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import CopySourceCondition
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, UndoKey
-from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.errors import (
     EntityTooLarge,
     InvalidRequest,
@@ -266,14 +265,17 @@ def conditions_failed(conditions: Sequence[KeyCondition], failed: Sequence[int])
 
 
 def render_results(
-    steps: Sequence[Step], etags: Sequence[str | None], version_id: str | None
+    steps: Sequence[Step],
+    etags: Sequence[str | None],
+    version_id: str | None,
+    dropped_acls: Sequence[int],
 ) -> bytes:
     """Render the response. ``version_id`` is None if the bucket was never versioned.
 
     All versions and delete markers of one transaction have the same id.
     """
     results = []
-    for step, etag in zip(steps, etags, strict=True):
+    for index, (step, etag) in enumerate(zip(steps, etags, strict=True)):
         name = _name_of(step)
         result: dict[str, object] = {
             "op": name,
@@ -283,7 +285,7 @@ def render_results(
         }
         if isinstance(step, UndoKey):  # It can store a version, add a delete marker or remove one.
             result = {"op": name, "key": step.key}
-            if _drops_acl(step):
+            if index in dropped_acls:
                 result["acl_dropped"] = True
         elif name == "delete":
             result["delete_marker"] = version_id is not None
@@ -291,12 +293,6 @@ def render_results(
             result["source_version_id"] = version_id
         results.append(result)
     return json.dumps({"results": results}, separators=(",", ":")).encode()
-
-
-def _drops_acl(undo: UndoKey) -> bool:
-    """Whether an authorized undo restores an object without the grants that it had."""
-    earlier_acl = undo.seen.acl if undo.seen else ""
-    return not undo.removes_marker and earlier_acl not in (*OWNER_ONLY_ACLS, undo.acl)
 
 
 def _name_of(step: Step) -> str:

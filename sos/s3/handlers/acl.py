@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from sos.catalog.schema.model import BucketSetting, Stored
 from sos.catalog.schema.results import Done, Rejection
-from sos.s3.access.acl import OWNER_ONLY_ACLS, parse_acl_document, render_acl, simplified
+from sos.s3.access.acl import parse_acl_document, render_acl, simplified
 from sos.s3.access.limited_keys import check_object_acl
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.errors import NoSuchBucketPolicy
@@ -23,6 +23,7 @@ from sos.s3.routing.operations import (
     PutObjectAcl,
 )
 from sos.service.catalog_access.session import conflict_attempts
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:

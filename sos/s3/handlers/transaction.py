@@ -104,7 +104,8 @@ class TransactionHandlers:
         version_id = None if result.version is None else self._cluster.version_id(result.version)
         exchange.audit.settle_remaining_keys(DONE)
         exchange.audit.note_result(version_id=version_id)
-        body = render_results(request.steps, list(_etags(request.steps, result)), version_id)
+        etags = list(_etags(request.steps, result))
+        body = render_results(request.steps, etags, version_id, result.dropped_acls)
         return Response(headers=[*_JSON, *change_headers(exchange, result.commit_index)], body=body)
 
     @handles(RenameObject)

@@ -200,7 +200,8 @@ def test_undo_obeys_a_newer_public_access_block(past):
     block = "<BlockPublicAcls>true</BlockPublicAcls>"
     document = f"<PublicAccessBlockConfiguration>{block}</PublicAccessBlockConfiguration>"
     assert past.set("publicAccessBlock", document.encode()) == 200
-    assert results(transact(past.owner, past.name, undo))[0]["acl_dropped"]
+    for _ in range(2):  # A retry gets the same answer.
+        assert results(transact(past.owner, past.name, undo, token="once"))[0]["acl_dropped"]
     assert past.ask("GET /BUCKET/k", past.guest).status == 403
 
 

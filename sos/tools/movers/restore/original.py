@@ -13,13 +13,13 @@ from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
 from sos.mirror.protection import NEVER_MIRRORED, plan_promotion, plan_removal
-from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.protection.comparison import compare, lacking_restriction
 from sos.s3.protection.description import describe
 from sos.s3.protection.kms import policy_differences
 from sos.s3.protection.mirror_source import may_have_object_acls
 from sos.s3.protection.mirrors import MirrorProtection
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.differences import (
     AspectDifference,
     Consequence,

@@ -22,10 +22,10 @@ from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.security.encryption import body_size
 from sos.catalog.store.row_reader import RowReader
-from sos.s3.access.acl import OWNER_ONLY_ACLS
 from sos.s3.protection.comparison import lacking_restriction
 from sos.service.ingest.messages import WHOLE_BYTES_MAX, ListedVersion, NewVersion, Status
 from sos.service.ingest.records import version_of
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.origins import origin_of
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.body_reader import Unreadable, read_bodies, whole_body
