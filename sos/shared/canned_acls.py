@@ -1,4 +1,4 @@
-"""The canned ACLs that give other accounts no access."""
+"""The canned ACLs that give other accounts no access. Pure."""
 
 from typing import Final
 
