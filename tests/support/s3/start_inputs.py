@@ -24,6 +24,8 @@ _NONSENSE = "?, ?"
 # MinIO's variables override these, and the test's own ports must stay.
 _FIXED = {*translation._SOURCES, "SOS_DATA", "SOS_LOG_LEVEL", "SOS_LOG_FORMAT", "SOS_ADMIN_AUTH"}
 _FIXED |= {"SOS_CONSOLE_HTTP", "SOS_LISTEN", "SOS_GATEWAYS", "SOS_SINGLE_PROCESS"}
+# A start refuses any two of these without reading either.
+_MASTER_KEY_SOURCES = {"MINIO_KMS_SECRET_KEY", "SOS_MASTER_KEY_FILE", "SOS_MASTER_KEY_COMMAND"}
 # One name for each pattern of the variables that are refused, or ignored with advice.
 _PROTECTING = ("KMS_KES_API_KEY", "SSE_MASTER_KEY", "POLICY_PLUGIN_URL", "AUDIT_KAFKA_ENABLE")
 _PROTECTING += ("NOTIFY_WEBHOOK_CLIENT_KEY_X", "WORM")
@@ -168,6 +170,8 @@ class Pool:
                 taken = {
                     name for other in drawn for name in (other.subject, *dict(other.variables))
                 }
+                if taken & _MASTER_KEY_SOURCES:
+                    taken |= _MASTER_KEY_SOURCES
                 drawn.append(
                     self.random.choice(
                         [
