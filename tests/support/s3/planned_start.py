@@ -181,7 +181,7 @@ def _compare_refusals(plan, said, story):
         assert named == obstacles, story
     # The store of a conversion, or the node of a drive, adds that it has stopped.
     unplanned = {text for text in refusals if not any(obstacle in text for obstacle in obstacles)}
-    assert all("the store" in text for text in unplanned), story
+    assert all(re.search("the (new )?store", text) for text in unplanned), story
 
 
 def _lost_in_volume(plan):
