@@ -30,6 +30,7 @@ _WARNINGS = {
 # The plan contacts no issuer, and the machine decides whether a node can announce itself.
 _UNFORESEEABLE = re.compile(r"MINIO_IDENTITY_OPENID_\* of the client|.*/dev/shm")
 _NOT_CONVERTED = "the volume is not converted, and MinIO's files are unchanged"
+_RESUMING = "continuing to convert MinIO's volume"
 
 
 class PlannedStart:
@@ -174,6 +175,7 @@ def _compare_refusals(plan, said, story):
     """The start ends at the first stage that refuses it, and the plan goes on to the later ones."""
     obstacles = [*map(_undated, plan["obstacles"])]
     refusals = {text for text in said if text not in (*plan["warnings"], _NOT_CONVERTED)}
+    refusals = {text for text in refusals if not text.startswith(_RESUMING)}
     named = [obstacle for obstacle in obstacles if any(obstacle in text for text in refusals)]
     assert named, story
     assert named == obstacles[: len(named)], story
