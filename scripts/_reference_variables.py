@@ -42,7 +42,7 @@ OTHER_VARIABLES = {
     "`sos status`.",
     "FORCE_COLOR COLUMNS": "`sos status` uses colors also in a pipe, and this width on a terminal.",
     "NOTIFY_SOCKET": "Set by systemd. The node reports there that it is ready.",
-    "JOURNAL_STREAM": "Set by systemd. Log lines that go to the journal get their priority.",
+    "JOURNAL_STREAM": "Set by systemd. Log lines that go to systemd's journal get their priority.",
     "PYTHONIOENCODING": "Overrides the encoding of the output on Windows.",
     "MALLOC_ARENA_MAX": "Nodes and tools that copy data set it to 1 to save memory, unless you do.",
     " ".join(_CONFLICTING_VARIABLES): "The [pytest plugin](python-api.md#variables) unsets these.",
