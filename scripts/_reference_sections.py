@@ -20,11 +20,13 @@ from _reference_moves import MOVES, move_notes, move_rows
 from _reference_source import declared_exit_codes, declared_metrics
 from _reference_variables import OTHER_VARIABLES
 
+from sos import __version__
 from sos.admin.operations.codes import COMMON_CODES
 from sos.admin.operations.declaration import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.base.features import LIMITS_BELOW
+from sos.base.reporting.level_notice import RELEASE_LEVELS
 from sos.cli.commands import _TASKS, sos
 from sos.cli.minio import other_flags
 from sos.cli.node_options import NodeCommand
@@ -293,7 +295,13 @@ def _feature_levels() -> str:
 
 
 def _level_limits() -> str:
-    return _table(("Below", "Limit"), ((str(level), text) for level, text in LIMITS_BELOW.items()))
+    """List the limits by the release whose feature level lifts them, the newest release first."""
+    limits: defaultdict[str, list[str]] = defaultdict(list)
+    for level, text in LIMITS_BELOW.items():
+        supporting = (release for release, highest in RELEASE_LEVELS.items() if highest >= level)
+        limits[next(supporting, __version__)].append(text)
+    rows = ((release, " ".join(texts)) for release, texts in limits.items())
+    return _table(("Lifted by the level of", "Limit"), rows)
 
 
 def _moves() -> str:

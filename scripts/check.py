@@ -1,11 +1,13 @@
 """Runs the checks of SOS.
 
     python3 scripts/check.py               lint, types, docs, and fixed tests of every feature
-    python3 scripts/check.py --full        as CI does: also all unit and upgrade tests, a fault
-                                           test for each feature, and a twelfth of all other tests
+    python3 scripts/check.py --full        also all unit and upgrade tests, a fault test for each
+                                           feature, and a twelfth of all other tests
     python3 scripts/check.py --all         everything, with fresh seeds; run it again to resume
     python3 scripts/check.py --all sim     only this part of a check; --list names the parts
     python3 scripts/check.py tests/unit/raft tests/sim/test_nodes.py::NAME     only these tests
+
+`.ci/run` runs `--full` by default, and the GitHub workflow runs `--all`.
 
 The script needs Python 3.11+ and a package index. It creates `.venv-scripts` from
 `requirements-dev.lock`. As root on Debian it also installs the tools that inject faults, and

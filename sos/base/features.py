@@ -44,7 +44,7 @@ LEVEL_PROTECTION: Final = 15
 # Also an explicit `erasure-after 10m`, an issuer's options and mapped groups, and websites.
 LEVEL_ENCODED_BODIES: Final = 16
 LEVEL_LEADING_SLASH: Final = 17  # Buckets that drop the leading slash of keys.
-LEVEL_CHECKPOINTS: Final = 18  # On a slow disk, the catalog becomes durable at checkpoints.
+LEVEL_CHECKPOINTS: Final = 18  # On rotating or slower disks, the catalog syncs at checkpoints.
 LEVEL_LARGE_STORES: Final = 19  # Background work whose cost follows change, not the store's size.
 # Website releases and redirects, options of issuers, creators of keys, and a mirror's rights.
 LEVEL_TEAMS: Final = 20
@@ -57,13 +57,13 @@ LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not
 # `sos doctor` and the page on upgrades show these texts.
 LIMITS_BELOW: Final = {
     LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
-    "snapshots and misdate history for `--at`. A rollback is refused if it would restore lost "
-    "data, instead of skipping it. `sos bucket show` cannot name the groups whose people are still "
-    "signed in after an unmapping. A mirror does not record its last contact, "
-    "and its promotion keeps leading slashes if an identity has a Deny with one. A grant to write "
-    "under a prefix does not include its history.",
+    "snapshots and misdate history for `--at`. A rollback is refused if the snapshot's data is "
+    "partly lost. `sos bucket show` cannot name an unmapped group whose people are still signed "
+    "in. A mirror does not record its last contact with its source. After a promotion, a bucket "
+    "restore or an import, a bucket keeps leading slashes if an identity has a Deny with such a "
+    "slash, which lifts that Deny. A grant to write under a prefix does not include its history.",
     LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
-    "failover carried. A website records no releases, and a key no creator.",
+    "failover carried. A website does not record its releases. A key does not record its creator.",
     LEVEL_LARGE_STORES: "A backup also holds the space of objects that are written while it runs.",
     LEVEL_CHECKPOINTS: "Reads on rotating disks wait for writes.",
     LEVEL_ENCODED_BODIES: "Erasure coding writes each upload twice, and `erasure-after 10m` is not "

@@ -1,4 +1,4 @@
-"""The tests that do not rotate: those of the quick check, and those that CI runs for every commit.
+"""The tests that do not rotate: those of the quick check, and those that `--full` always runs.
 
 A name is a folder, a file or FILE::PATTERN below ``tests/``. White space separates names.
 """
