@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from sos.shared.differences import ProtectionDifference
 
 strict_option = click.option(
-    "--strict", is_flag=True, help="Exit with 1 if a bucket's protection differs from its original."
+    "--strict",
+    is_flag=True,
+    help="Exit with 1 if a bucket differs from its original in settings or access.",
 )
 namesakes_option = click.option(
     "--allow-namesakes",
@@ -30,10 +32,10 @@ def report_differences(
     """Print the differences unless the JSON output has them, and then fail under ``--strict``."""
     found = list(differences)
     if found and not as_json:
-        click.echo("Differences in protection:", err=True)
+        click.echo("Differences in settings and access:", err=True)
         for difference in found:
             consequence = difference.consequence.value.replace("_", " ")
             subject = f"{difference.bucket or 'all buckets'}, {difference.aspect} ({consequence})"
             click.echo(f"  {for_terminal(f'{subject}: {difference.message}')}", err=True)
     if found and strict:
-        fail("the protection differs, and --strict was given. Nothing was undone.")
+        fail("settings or access differ, and --strict was given. Nothing was undone.")

@@ -186,7 +186,7 @@ def test_new_bucket_keeps_history_unless_that_is_declined(page, admin, bucket):
     submit(page, {"Name": bucket}, button="Create", refusal="exists")
     submit(page, {"Name": "undoable"}, button="Create")
     click(page, "Create bucket")
-    submit(page, {"Name": "plain", "Protection": ["None"]}, button="Create")
+    submit(page, {"Name": "plain", "Data safety": ["None"]}, button="Create")
     assert keep_s("undoable") == 7 * 86400
     assert not keep_s("plain")
     assert not keep_s(bucket)
@@ -210,10 +210,12 @@ def test_protection_applies_only_to_a_new_bucket(page, admin, bucket):
     visit(page, "/buckets")
     for choice in ("versioning", "lock"):
         click(page, "Create bucket")
-        submit(page, {"Name": bucket, "Protection": [choice]}, button="Create", refusal="exists")
+        submit(page, {"Name": bucket, "Data safety": [choice]}, button="Create", refusal="exists")
         submit(page, {"Name": choice}, button="Create")
         assert protection(choice) == (True, choice == "lock")
     page.route("**/api/s3?*", lambda route: route.abort(), times=1)
     click(page, "Create bucket")
-    submit(page, {"Name": bucket, "Protection": ["versioning"]}, button="Create", refusal="is free")
+    submit(
+        page, {"Name": bucket, "Data safety": ["versioning"]}, button="Create", refusal="is free"
+    )
     assert protection(bucket) == (False, False)

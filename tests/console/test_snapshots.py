@@ -132,7 +132,7 @@ def test_snapshots_are_created_compared_forked_and_deleted(page, s3, spoiled):
     page.get_by_label("New bucket").fill(f"{spoiled}-fork")
     confirm(page, "Fork")
     shows(page, "is ready")
-    shows(page, "Differences in protection")
+    shows(page, "Differences in settings and access")
     assert contents(s3, f"{spoiled}-fork") == BEFORE
 
     visit(page, f"/buckets/{spoiled}/objects?object=top.txt")

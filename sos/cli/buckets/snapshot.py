@@ -58,7 +58,9 @@ def on_bucket(function: Callable[..., Output]) -> Callable[..., None]:
         text = json.dumps(document, indent=2) if as_json else "\n".join(map(for_terminal, lines))
         click.echo(text)
         if differences is None:
-            (fail if strict else warn)("the node's release cannot report differences in protection")
+            (fail if strict else warn)(
+                "the node's release cannot report differences in settings and access"
+            )
         found = map(ProtectionDifference.from_json, differences or ())
         report_differences(found, strict=strict, as_json=as_json)
         if failure:

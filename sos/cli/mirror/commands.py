@@ -178,7 +178,7 @@ def create(
     try:
         _add_differences(result["mirrors"], client.protection("add"))
     except AdminRefused as error:  # A Deny of the source can bind an administrator from now on.
-        fail(f"added the mirror, but cannot compare its protection: {error}")
+        fail(f"added the mirror, but cannot compare its settings and access: {error}")
     warn_of_skipped(result["mirrors"])
     _warn_of_root_key(client, result)
     for name in result["chained"]:

@@ -29,12 +29,12 @@ from sos.status.status_types import ClusterStatus, parse_status
 @admin_option
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON list.")
-@click.option("--strict", is_flag=True, help="Also fail for notes about the protection of data.")
+@click.option("--strict", is_flag=True, help="Also fail for notes about access and mirrors.")
 def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> None:
     """Say what is wrong, what to do, and how many more failures the data can survive.
 
-    The exit code is 1 if anything is broken or at risk. Policies, the protection of mirrors and
-    what holds the space of a nearly full store are checked only for an administrator.
+    The exit code is 1 if anything is broken or at risk. Three checks need an administrator's key:
+    policies, the access settings of mirrors, and what holds the space of a nearly full store.
     """
     if data and is_missing(data):  # Otherwise the verdict would be about another node.
         fail(f"--data {data!r} does not exist: check the path and mounts", 2)
@@ -90,7 +90,7 @@ def _protection_findings(admin: Address, data: str | None, *, is_expected: bool)
             return []
         rows = ask(admin, data, LIST_FINDINGS, NoArguments()).reply.findings
     except (CommandFailed, AdminRefused, AdminUnreachable) as error:
-        what = f"policies and the protection of mirrors were not checked: {error}"
+        what = f"policies and the access settings of mirrors were not checked: {error}"
         do = "run `sos doctor` with the root key, against a node of this release"
         return [strict_note(Runbook.PROTECTION_UNCHECKED, what, do)] if is_expected else []
     return [Finding.from_row(row) for row in rows]

@@ -61,7 +61,7 @@ def _notes(report: Report, options: Options) -> list[str]:
     if options.dry_run:
         notes.append(
             "This was a dry run. It finds archived objects, but not other unreadable ones or"
-            " documents that SOS refuses, and does not compare the protection."
+            " documents that SOS refuses, and does not compare settings and access."
         )
     return notes
 
@@ -123,7 +123,9 @@ def _conclusion(report: Report, options: Options) -> str:
         verb = "that would not be" if options.dry_run else "not"
         return f"Items {verb} carried over, as listed above: {report.problem_count:,}."
     if options.verify:
-        return "Only the protection differs." if report.differences else "No difference was found."
+        return (
+            "Only settings or access differ." if report.differences else "No difference was found."
+        )
     if not report.buckets and not report.identities:
         return "Nothing was imported, because the source lists no bucket for these keys."
     if any(counts.changed_during_run for counts in report.comparisons.values()):

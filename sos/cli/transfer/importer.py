@@ -95,7 +95,7 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     "--verify",
     is_flag=True,
     help="Only compare the source with SOS, and exit with 1 if an object differs. A difference in "
-    "protection is listed, and fails with --strict.",
+    "settings or access is listed, and fails with --strict.",
 )
 @click.option(
     "--deep", is_flag=True, help="In the comparison, also read and compare the bytes of both sides."

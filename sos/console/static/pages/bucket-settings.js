@@ -93,7 +93,7 @@ function cards(page, bucket) {
       [hasUsage(bucket) && quotaCard(bucket, page.describe)],
       [rules(LIFECYCLE), rules(TAGS)],
     ],
-    Protection: [
+    "Data safety": [
       ["history_keep_s" in bucket && historyCard(bucket)],
       [versioning?.element, lock, allows("GetBucketEncryption") && encryptionCard(page)],
     ],

@@ -121,7 +121,7 @@ function differences(found) {
   const items = found.map(({ consequence, message }) =>
     h("li", {}, `${visible(message)} (${consequence.replace("_", " ")})`),
   );
-  return items.length ? notice("warning", "Differences in protection:", h("ul", {}, items)) : null;
+  return items.length ? notice("warning", "Differences in settings and access:", h("ul", {}, items)) : null;
 }
 
 function taskState(task) {

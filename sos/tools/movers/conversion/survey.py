@@ -114,8 +114,8 @@ class Survey:
             self.findings.add(Finding(Fate.LOST, Subject.SETTING, "", message))
         for target, advice in self._settings.stored_protections().items():
             message = (
-                f"`mc admin` has configured a protection in {str(target)!r} that has no equivalent "
-                f"in SOS, so losing it weakens security: {advice}"
+                f"`mc admin` has configured a security setting in {str(target)!r} that has no "
+                f"equivalent in SOS, so losing it weakens security: {advice}"
             )
             self.findings.add_problem(Problem(Kind.SETTING, "", None, None, message))
 

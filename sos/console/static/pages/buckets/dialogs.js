@@ -61,7 +61,7 @@ export function createBucketDialog() {
     content: [
       field("Name", name, NAME_RULE),
       accountField,
-      field("Protection", protection, hint),
+      field("Data safety", protection, hint),
     ],
     submitLabel: "Create",
     async submit() {
