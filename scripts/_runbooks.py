@@ -49,7 +49,12 @@ def runbooks_json(page: Path) -> str:
 
 def _sections(page: Path, marks: str) -> dict[str, tuple[str, str]]:
     found = re.findall(rf"(?m)^{marks} (.+)\n((?:(?!##).*\n)*)", page.read_text(encoding="utf-8"))
-    return {title.lower().replace(" ", "-"): (title, body) for title, body in found}
+    sections = {}
+    for heading, body in found:
+        # An anchor is a released finding code, so a reworded heading names its old anchor.
+        title, _, anchor = heading.removesuffix('"></a>').partition(' <a id="')
+        sections[anchor or title.lower().replace(" ", "-")] = (title, body)
+    return sections
 
 
 def _paragraphs(body: str) -> Iterator[str]:

@@ -24,7 +24,9 @@ _REFERENCE = re.compile(
 
 
 def _anchor(heading):
-    """Return the anchor that MkDocs derives from a heading."""
+    """Return the anchor that a heading names, or else the one that MkDocs derives from it."""
+    if named := re.search(r'<a id="(.+)"></a>', heading):
+        return named[1]
     return re.sub(r"[\s-]+", "-", re.sub(r"[^\w\s-]", "", heading).strip().lower())
 
 
