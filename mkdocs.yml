@@ -80,6 +80,7 @@ nav:
       - reference/python-api.md
       - reference/moves.md
       - reference/limits.md
+      - reference/resources.md
       - reference/benchmarks.md
   - Develop:
       - internals/architecture.md

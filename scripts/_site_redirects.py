@@ -65,6 +65,17 @@ MOVED = {
     "operating/encryption.md": "operating/security.md",
     "operating/erasure-coding.md": "operating/sizing.md",
     "operating/other-stores.md": "operating/migration.md",
+    "operating/sizing.md#an-idle-store": "reference/resources.md#an-idle-store",
+    "operating/sizing.md#background-checks": "reference/resources.md#background-checks",
+    "operating/sizing.md#cpu": "reference/resources.md#cpu",
+    "operating/sizing.md#getting-space-back": "reference/resources.md#getting-space-back",
+    "operating/sizing.md#what-grows-under-a-steady-load": (
+        "reference/resources.md#what-grows-under-a-steady-load"
+    ),
+    "operating/sizing.md#what-is-encoded-and-when": (
+        "reference/resources.md#what-is-encoded-and-when"
+    ),
+    "operating/sizing.md#when-space-runs-out": "reference/resources.md#when-space-runs-out",
     "reference/consistency.md": "reference/limits.md",
     "reference/exit-codes.md": "operating/recovery.md",
     "reference/glossary.md": "index.md",

@@ -1,7 +1,7 @@
 """Calculates what may grow during ``soak.py``, from the product's constants and sampled counts.
 
 A series with a *bound* must stay within it in every sample. A series with an *allowance* has a part
-that grows by design, and must otherwise level off. See docs/operating/sizing.md.
+that grows by design, and must otherwise level off. See docs/reference/resources.md.
 """
 
 from __future__ import annotations
