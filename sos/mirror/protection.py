@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from sos.base.names.kms_key import KmsKey
-from sos.catalog.rules.leading_slash import identities_deny_slash, promotion_slash_obstacle
+from sos.catalog.rules.leading_slash import copy_slash_obstacle, identities_deny_slash
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
@@ -142,9 +142,7 @@ def _plan(
     wanted = result.documents
     policy = wanted.get(BucketSetting.POLICY)
     drops_slash = BucketSetting.LEADING_SLASH in wanted
-    if drops_slash and promotion_slash_obstacle(
-        sides.rows, sides.bucket, policy, sides.rows.level()
-    ):
+    if drops_slash and copy_slash_obstacle(sides.rows, sides.bucket, policy, sides.rows.level()):
         result = result.with_documents({**wanted, BucketSetting.LEADING_SLASH: None})
     own = sides.own
     before = sides.own.documents

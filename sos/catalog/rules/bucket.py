@@ -226,7 +226,7 @@ def decide_put_bucket_setting(
             return Decision(Rejection.PRECONDITION_FAILED_IF_MATCH)
     if document is None and not existed:
         return Decision(Done(existed=False))
-    if refusal := slash_setting_refusal(view, bucket, setting, document):
+    if refusal := slash_setting_refusal(view, bucket, command):
         return Decision(refusal)
     if setting in ACCESS_SETTINGS:
         bucket = replace(bucket, access_epoch=position.number)

@@ -6,6 +6,7 @@ keeps Denies for these keys out of its policy.
 
 The policy of an identity or a session can get such a Deny at any time. Gateways apply it to the
 keys without the slash, and no request can change the setting while the owner's account stores one.
+A copy of a bucket still takes the setting from its original: see ``copy_slash_obstacle``.
 """
 
 from __future__ import annotations
@@ -21,34 +22,42 @@ from sos.catalog.rules.stored_policies import identity_policies
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import AccountId, BucketRecord, BucketSetting
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.signers import operator_account
 from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 
 if TYPE_CHECKING:
     from sos.catalog.rules.view import CatalogView, Rows
+    from sos.catalog.schema.commands import PutBucketSetting
 
 
 def slash_setting_refusal(
-    view: CatalogView, bucket: BucketRecord, setting: BucketSetting, document: bytes | None
+    view: CatalogView, bucket: BucketRecord, command: PutBucketSetting
 ) -> Rejection | None:
-    """Return why storing ``document`` would hide a key or change what a Deny covers, or None."""
+    """Return why ``command`` would hide a key or change what a Deny covers, or None."""
+    setting = command.setting
+    document = command.document
     if setting is BucketSetting.POLICY and bucket.drops_leading_slash:
         return slash_obstacle(view, bucket, document)
     if setting is not BucketSetting.LEADING_SLASH:
         return None
     if document is not None:
-        return slash_obstacle(view, bucket, view.setting(bucket.bucket_id, BucketSetting.POLICY))
+        policy = view.setting(bucket.bucket_id, BucketSetting.POLICY)
+        if operator_account(command.access_key) is None:
+            return slash_obstacle(view, bucket, policy)
+        # Only a restore or an import stores this setting as the operator.
+        return copy_slash_obstacle(view, bucket, policy, view.level())
     return (
         Rejection.SLASH_IN_DENY if identities_deny_slash(view, bucket.name, bucket.owner) else None
     )
 
 
-def promotion_slash_obstacle(
+def copy_slash_obstacle(
     view: Rows, bucket: BucketRecord, policy: bytes | None, level: int
 ) -> Rejection | None:
-    """Return why a mirror cannot take the setting from its source, or None.
+    """Return why a promoted, restored or imported bucket cannot take the setting, or None.
 
-    In a mirror, the Deny statements of identities already cover the same keys as at the source.
-    Adopting the setting preserves that, so from level 21 on they are no obstacle.
+    Only with the setting do the Deny statements of identities cover the same keys as in the
+    original. From level 21 on, they are therefore no obstacle.
     """
     return slash_obstacle(view, bucket, policy, checks_identities=level < LEVEL_TRUSTED_TIME)
 

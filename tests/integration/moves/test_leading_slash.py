@@ -1,6 +1,7 @@
-"""A move carries the dropping of leading slashes, unless a key or a Deny begins with one."""
+"""A move carries the dropping of leading slashes, so a Deny with one keeps its effect."""
 
 from tests.support.cluster.identity import allow, create_user
+from tests.support.cluster.operator import error_code, s3_client
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.moves.callers import boto_client
 from tests.support.moves.moves import import_bucket, mirror_and_promote
@@ -18,29 +19,39 @@ def source_with(sites, *buckets):
     return site
 
 
-def test_each_move_carries_the_setting_or_reports_it(sites):
-    moves = ("restored", "imported", "mirrored")
-    source = source_with(sites, *moves, *(f"denied-{move}" for move in moves))
+def deny_secret(site):
+    """Return the client of a user who may use every bucket, except its key "/secret"."""
+    deny = allow("s3:*", "arn:aws:s3:::*//secret", Effect="Deny")
+    _, key = create_user(boto_client(site, "iam"), "ann", allow("s3:*"), deny)
+    return s3_client(site.node, key["AccessKeyId"], key["SecretAccessKey"])
+
+
+def test_each_move_carries_the_setting_and_keeps_a_deny_in_effect(sites):
+    source = source_with(sites, "restored", "imported", "mirrored")
     target = sites.new_site()
     target.start()
-    deny = allow("s3:*", "arn:aws:s3:::denied-*//secret", Effect="Deny")
-    create_user(boto_client(target, "iam"), "ann", deny)
+    there, here = deny_secret(source), deny_secret(target)
     backup = sites.new_path("backup")
     source.run("backup", "create", backup, "--no-encryption")
-    for prefix, is_carried in (("", True), ("denied-", False)):
-        restored, imported, mirrored = (prefix + move for move in moves)
-        words = ("restore", backup, "--bucket", restored, "--into", restored)
-        outputs = {
-            restored: target.run(*words, exit_codes=(0 if is_carried else 1,)),
-            imported: import_bucket(source, target, imported),
-            mirrored: mirror_and_promote(source, target, mirrored),
-        }
-        for bucket, output in outputs.items():
-            shown = target.run("bucket", "show", bucket)
-            has_setting = is_carried or bucket == mirrored  # A mirror's Deny applies already.
-            assert (shown["drops_leading_slash"], shown["objects"]) == (has_setting, 1)
-            assert ("leading_slash" in str(output["protection_differences"])) != has_setting
+    outputs = {
+        "restored": target.run("restore", backup, "--bucket", "restored", "--into", "restored"),
+        "imported": import_bucket(source, target, "imported"),
+        "mirrored": mirror_and_promote(source, target, "mirrored"),
+    }
+    for bucket, output in outputs.items():
+        shown = target.run("bucket", "show", bucket)
+        assert (shown["drops_leading_slash"], shown["objects"]) == (True, 1)
+        assert "more_open" not in str(output["protection_differences"])
+        for s3 in (there, here):
+            assert s3.get_object(Bucket=bucket, Key="/a")
+            assert error_code(s3.put_object, Bucket=bucket, Key="secret") == "AccessDenied"
 
+
+def test_import_of_a_key_with_a_slash_needs_the_setting_off(sites):
+    source = source_with(sites, "imported")
+    target = sites.new_site()
+    target.start()
+    import_bucket(source, target, "imported")
     run_as(source, "root", "bucket", "drop-leading-slash", "disable", "imported", "--yes")
     boto_client(source).put_object(Bucket="imported", Key="/a")
     (problem,) = import_bucket(source, target, "imported")["problems"]
@@ -66,16 +77,19 @@ def test_released_store_receives_the_objects_without_the_setting(sites, tmp_path
 
 
 def test_restore_or_import_that_lifts_a_deny_names_its_holder(sites):
+    """An existing bucket cannot take the setting while it has a key with a leading slash."""
     source = source_with(sites, "restored", "imported")
     target = sites.new_site()
     target.start()
+    for bucket in ("restored", "imported"):
+        boto_client(target).create_bucket(Bucket=bucket)
+        boto_client(target).put_object(Bucket=bucket, Key="/b")
     for site in (source, target):
-        deny = allow("s3:*", "arn:aws:s3:::*ed//secret", Effect="Deny")
-        create_user(boto_client(site, "iam"), "ann", deny)
+        deny_secret(site)
     backup = sites.new_path("backup")
     source.run("backup", "create", backup, "--no-encryption")
     words = ("restore", backup, "--bucket", "restored", "--into", "restored")
-    for output in (target.run(*words, exit_codes=(1,)), import_bucket(source, target, "imported")):
+    for output in (target.run(*words), import_bucket(source, target, "imported")):
         (lifted,) = (
             row for row in output["protection_differences"] if row["aspect"] == "identities"
         )

@@ -55,7 +55,7 @@ EXCEPTIONS = {
         "A promotion without the source now notes the age of the source's rights."
     ),
     "integration/moves/test_leading_slash.py::test_each_move_carries_the_setting_or_reports_it": (
-        "An identity's Deny no longer keeps a promoted mirror from dropping leading slashes."
+        "An identity's Deny no longer keeps a copy of a bucket from dropping leading slashes."
     ),
     "integration/transfer/test_import_minio.py": "It needs MinIO.",
     "integration/transfer/test_import_stores.py": "It needs MinIO, Garage and SeaweedFS.",

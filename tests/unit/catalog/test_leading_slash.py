@@ -5,19 +5,24 @@ from dataclasses import replace
 
 import pytest
 
+from sos.base.features import LEVEL_TEAMS, LEVEL_TRUSTED_TIME
 from sos.catalog.schema.commands import (
     CreateUpload,
     DeleteEntry,
     DeleteObjects,
     PutBucketSetting,
+    RaiseLevel,
     SetVersioning,
 )
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.security.identities import ChangeIdentities
+from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.snapshots.history import DeleteSnapshot
 from sos.mirror.protection import plan_promotion
 from tests.support.catalog.tasks import OWN, ROLLBACK, remove, sizes, snapshot
 from tests.support.samples.catalog import PLAIN, delete, put, put_key, transact
+from tests.support.samples.identities import USER
 from tests.support.samples.mirrors import (
     ADOPT,
     PROMOTE,
@@ -116,6 +121,26 @@ def test_setting_and_such_a_deny_exclude_each_other(catalog, effect, fields, con
     configure(catalog, SETTING, None)
     configure(catalog, BucketSetting.POLICY, policy)
     assert enable(catalog) == expected
+
+
+@pytest.mark.parametrize("level", [LEVEL_TEAMS, LEVEL_TRUSTED_TIME])
+def test_deny_of_an_identity_lets_only_a_copy_take_the_setting(catalog, level):
+    deny = {"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": f"{ARN}//a"}}
+    owner = catalog.bucket().owner
+    user = replace(USER, account=owner, groups=(), inline_policies=(("own", json.dumps(deny)),))
+    catalog.do(RaiseLevel(level=level))
+    catalog.do(ChangeIdentities(access_key=OWN["access_key"], identities=(user,)))
+    assert enable(catalog) is Rejection.SLASH_IN_DENY
+
+    def as_operator(document):
+        signer = OWN | {"access_key": operator_id(owner)}
+        return catalog.do(PutBucketSetting(**signer, setting=SETTING, document=document))
+
+    if level < LEVEL_TRUSTED_TIME:  # A released log must give the same rows.
+        assert as_operator(b"Drop") is Rejection.SLASH_IN_DENY
+    else:
+        assert as_operator(b"Drop") == STORED
+        assert as_operator(None) is Rejection.SLASH_IN_DENY
 
 
 def test_adopted_mirror_loses_the_setting_when_such_a_key_arrives(catalog):

@@ -15,7 +15,7 @@ from dataclasses import replace
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.bucket import name_refusal
 from sos.catalog.rules.history.snapshots import add_snapshot, begin_history
-from sos.catalog.rules.leading_slash import promotion_slash_obstacle
+from sos.catalog.rules.leading_slash import copy_slash_obstacle
 from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.mirror.reads import existing_bucket, is_applying
 from sos.catalog.rules.mirror.settings import (
@@ -222,7 +222,7 @@ def _has_slash_obstacle(view: CatalogView, bucket: BucketRecord, handover: Hando
     )
     if slash_setting is None:
         return False
-    return promotion_slash_obstacle(view, bucket, policy, view.level()) is not None
+    return copy_slash_obstacle(view, bucket, policy, view.level()) is not None
 
 
 def _hand_over(bucket: BucketRecord, handover: Handover, position: Position) -> list[Write]:

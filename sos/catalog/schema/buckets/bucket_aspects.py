@@ -97,7 +97,9 @@ _NEW_BUCKET: Final = omitted("A fork starts with the settings of a new bucket.")
 _BY_NAME: Final = carried("Grants to namesakes need `--allow-namesakes`.")
 _FROM_SOS: Final = carried("Only from SOS.")
 _WITHOUT_SNAPSHOT: Final = carried("A site that is pinned to a snapshot stays off.")
-_WITHOUT_SLASHES: Final = carried("Refused where a key or a Deny begins with a slash.")
+_WITHOUT_SLASHES: Final = carried(
+    "Omitted where a key or a Deny of the bucket's policy begins with a slash."
+)
 _WEBHOOKS: Final = omitted("It names the original's webhooks.")
 _OWN_FEED: Final = omitted("A feed's positions belong to one bucket.")
 _OWN_PAST: Final = omitted("The copy has its own past.")
@@ -213,8 +215,8 @@ _DECLARED: Final = (
         deletion=Deletion.REMOVED,
         bucket_restore=_WITHOUT_SLASHES,
         imports=_WITHOUT_SLASHES,
-        fork=_WITHOUT_SLASHES,
-        mirror=carried("Omitted where a key or a Deny of the bucket's policy begins with a slash."),
+        fork=carried("Refused where a key or a Deny begins with a slash."),
+        mirror=_WITHOUT_SLASHES,
         remedy="Once no key or Deny begins with one, run `sos bucket drop-leading-slash enable`.",
         selector="sos-leading-slash",
     ),
