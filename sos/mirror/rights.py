@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cache
 from typing import Final, assert_never
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import SourceState
-from sos.catalog.schema.model import AccountId, BucketSetting
+from sos.catalog.schema.model import ROOT_ACCOUNT, AccountId, BucketSetting, account_number
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.catalog.schema.security.identity_tables import holder_digest
 from sos.mirror.corrections import command, narrowing
@@ -21,7 +22,8 @@ from sos.mirror.rule_comparison import (
 )
 from sos.mirror.sign_ons import sign_on_differences
 from sos.s3.access.acl import AUTHENTICATED_USERS, grants_of
-from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, holders_of
+from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, all_holders, holders_of
+from sos.s3.access.policy.model import Effect
 from sos.s3.access.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
 from sos.service.mirror.messages import Layers
@@ -76,12 +78,15 @@ def rights_differences(
     yield from sign_on_differences(comparison, groups)
     if not rights.is_complete:
         yield uncompared("The source has too many users, keys or rules, so only some are compared.")
-    if others := ", ".join(_other_accounts(comparison, result)):
-        yield uncompared(f"The users and keys of other accounts are not compared: {others}.")
+    if others := ", ".join(dict.fromkeys(_other_accounts(comparison, result))):
+        yield uncompared(
+            f"The users and keys of other accounts are not compared: {others}. Any that the source "
+            "has revoked or narrowed may keep their access here, so compare them at both sites."
+        )
 
 
 def _other_accounts(comparison: RuleComparison, result: BucketProtection) -> Iterator[str]:
-    """Yield the accounts other than the owner that the bucket's policy or ACL names.
+    """Yield the accounts other than the owner that the bucket's policy or ACL names or admits.
 
     A description always lists the root account, so that account needs a separate check.
     """
@@ -95,8 +100,33 @@ def _other_accounts(comparison: RuleComparison, result: BucketProtection) -> Ite
     for account, name in result.accounts:
         if account != result.owner_id and (account != result.root_id or names_root):
             yield name
+    for account in sorted(_accounts_admitted_by_wildcard(comparison)):
+        record = comparison.rows.account(account_number(account)) if account else None
+        yield record.name if record else str(ROOT_ACCOUNT)
     if AUTHENTICATED_USERS in grantees:  # Unlike a grant to everyone, this needs a valid key.
         yield "every account, which the ACL admits"
+
+
+def _accounts_admitted_by_wildcard(comparison: RuleComparison) -> set[AccountId]:
+    """Return the other accounts in which a grant to everyone gives a holder more than the public.
+
+    Such a grant names no account, but a condition such as ``aws:PrincipalType`` requires a key.
+    """
+    policy = comparison.policy
+    if policy is None or not any(
+        statement.effect is Effect.ALLOW
+        and (statement.principals is None or statement.is_not_principals)
+        for statement in policy.statements
+    ):
+        return set()
+    reader = comparison.reader
+    abilities = cache(comparison.abilities)  # Most holders get the same rules.
+    return {
+        holder.account
+        for holder in all_holders(comparison.rows)
+        if holder.account != comparison.bucket.owner and holder.is_enabled
+        if abilities((reader.of_bucket(policy, reader.principal(holder)),))
+    }
 
 
 class _Namesakes:

@@ -177,9 +177,14 @@ def _unmapped_group(provider: ProviderRecord, policy_name: str) -> Iterator[Sign
 
 def holders_of(rows: RowReader, account: AccountId) -> Iterator[Holder]:
     """Yield the holders of one account, including the disabled and revoked ones."""
+    return (holder for holder in all_holders(rows) if holder.account == account)
+
+
+def all_holders(rows: RowReader) -> Iterator[Holder]:
+    """Yield the holders of every account, including the disabled and revoked ones."""
     reader = IdentityReader(rows)
     for _, record in _records(rows, b""):
-        yield from (holder for holder in holders_in(reader, record) if holder.account == account)
+        yield from holders_in(reader, record)
 
 
 def record_page(rows: RowReader, after: bytes, limit: int) -> tuple[list[AnyRecord], bytes]:

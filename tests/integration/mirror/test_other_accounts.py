@@ -1,8 +1,9 @@
-"""A failover reports those whom only the bucket's ACL admits."""
+"""A failover reports the callers whom only the bucket's ACL or policy admits."""
 
 from tests.support.cluster.mirror_commands import differences, rows
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.operator import run_json, s3_client
+from tests.support.s3.bucket_settings import put_policy, statement
 
 NOTE = ("uncompared_rights", "other")
 
@@ -31,6 +32,30 @@ def test_accounts_of_the_acl_are_named_as_not_compared(tmp_path):
         assert "not compared: root." in note_for(GrantRead=f"id={root_id}")
         assert "not compared: every account" in note_for(ACL="authenticated-read")
         assert "not compared" not in note_for(ACL="private")
+
+
+def test_accounts_that_a_policy_admits_without_their_name_are_named_as_not_compared(tmp_path):
+    with two_sites(tmp_path) as sites:
+        [target] = sites.target.nodes
+        for name in ("team", "keyless"):
+            run_json(target, "account", "create", name)
+        run_json(target, "key", "create", "--account", "team")
+        sites.source_s3.create_bucket(Bucket="data")
+        sites.source_s3.delete_public_access_block(Bucket="data")
+        sites.add("data")
+
+        def note_for(*statements):
+            put_policy(sites.source_s3, "data", *statements)
+            rows(sites, "wait", "data")
+            return differences(sites, "promote", "data", "--dry-run", "--strict").get(NOTE, "")
+
+        unsigned = {"StringEquals": {"aws:PrincipalType": "Anonymous"}}
+        signed = {"StringNotEquals": {"aws:PrincipalType": "Anonymous"}}
+        assert "not compared: team." in note_for(statement("Allow", Condition=signed))
+        assert "not compared: team." in note_for(
+            statement("Allow"), statement("Deny", Condition=unsigned)
+        )
+        assert note_for(statement("Allow")) == ""  # A key adds nothing to a public grant.
 
 
 def test_user_whom_only_the_acl_admits_is_named_after_a_revocation(tmp_path):

@@ -118,7 +118,8 @@ def _is_uncompared(differences, caller):
 
     A source reveals only the identities of the bucket's owner. This note passes `--strict`.
     """
-    notes = (item["message"].partition(_OTHER_ACCOUNTS)[2] for item in differences)
+    rests = (item["message"].partition(_OTHER_ACCOUNTS)[2] for item in differences)
+    notes = (rest.partition(". ")[0] for rest in rests)
     return any(caller.account in names or "every account" in names for names in notes)
 
 
