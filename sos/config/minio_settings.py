@@ -18,6 +18,7 @@ from sos.base.values import value
 
 NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
 REGION_VARIABLES: Final = ("SITE_REGION", "REGION", "REGION_NAME")  # In the order of precedence.
+CORS_VARIABLE: Final = "API_CORS_ALLOW_ORIGIN"
 # The kinds of event target that SOS serves, each with the key that has a target's address.
 ADDRESS_KEYS: Final = {"webhook": "endpoint", "kafka": "brokers", "nats": "address", "amqp": "url"}
 _QUEUES: Final = {f"notify_{kind}": key for kind, key in ADDRESS_KEYS.items() if kind != "webhook"}
@@ -206,6 +207,12 @@ class MinioSettings:
             for key, text in values.items()
             if target in in_use and (advice := protection_advice(target.variable(key), text))
         }
+
+
+def without_secrets(variables: Mapping[str, str]) -> dict[str, str]:
+    """Replace each value that may hold a secret, as the URL of a target can, by ""."""
+    public = (CORS_VARIABLE, *REGION_VARIABLES)
+    return {name: text if name in public else "" for name, text in variables.items()}
 
 
 def protection_advice(variable: str, text: str) -> str:

@@ -781,6 +781,9 @@ class Provisioning:
     kept_webhooks: tuple[str, ...] = ()  # Their variables are invalid, so they stay as they are.
     applies_issuers: bool = False  # An existing store has opted in to ``issuers``.
     overlooked: OverlookedAuthority | None = None  # Only `sos doctor` uses this.
+    # The keys of MinIO's stored configuration that apply, as ``without_secrets`` returns them. Only
+    # a backup uses this.
+    stored_settings: dict[str, str] = field(default_factory=dict)
 
 
 @value()

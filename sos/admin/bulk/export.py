@@ -69,13 +69,18 @@ class ExportRoutes:
         members: MemberAddresses,
         blobs: BlobReader,
         find_original: Callable[[CorruptRow], Awaitable[bytes]],
+        minio_settings: dict[str, str],
     ) -> None:
-        """``find_original`` fetches the intact value of an inline body from another member."""
+        """``find_original`` fetches the intact value of an inline body from another member.
+
+        ``minio_settings`` is the node's ``Provisioning.stored_settings``.
+        """
         self._snapshots = snapshots
         self._catalog = catalog
         self._members = members
         self._blobs = blobs
         self._find_original = find_original
+        self._minio_settings = minio_settings
 
     def serve(self, server: BulkServer) -> None:
         server.add_route("export.open", self._open)
@@ -98,7 +103,11 @@ class ExportRoutes:
 
     def _source(self) -> dict[str, object]:
         state = self._catalog.link.state
-        return {"cluster_id": state.cluster_id, "node": state.node}
+        return {
+            "cluster_id": state.cluster_id,
+            "node": state.node,
+            "minio_settings": self._minio_settings,
+        }
 
     async def _renew(self, call: BulkCall) -> None:
         self._snapshots.renew(*msgspec.convert(call.arguments, tuple[str]))

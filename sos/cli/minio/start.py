@@ -22,6 +22,7 @@ from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.volumes import SWITCHES, are_urls, make_request, named_volumes, with_options
 from sos.cli.minio_variables import Variables
 from sos.config.drive_paths import has_store
+from sos.config.minio_settings import without_secrets
 from sos.config.model import Config, OverlookedAuthority
 from sos.host.imports import preload
 from sos.host.platform import can_supervise
@@ -115,6 +116,7 @@ class _Reader:
         self._inspector = Inspector()
         self._findings: dict[str, layout.Finding] = {}  # Empty unless there are several drives.
         self._overlooked: OverlookedAuthority | None = None
+        self._stored_settings: dict[str, str] = {}  # See ``Provisioning.stored_settings``.
 
     def read(self, command: click.Command, given: Mapping[str, Any]) -> Start:
         variables = self._variables
@@ -133,7 +135,7 @@ class _Reader:
             request = make_request(paths, (), variables)
             route = _route_of_host(request)
             self._note_authority(route, request)
-            config = self._with_authority(hosts.member_config())
+            config = self._with_conversion(hosts.member_config())
             used = variables
         else:
             request = make_request(paths, convert_from, variables, **switches)
@@ -196,6 +198,9 @@ class _Reader:
             with self._objections.noting():
                 has_master_key = partial(self._has_master_key, flags, data)
                 carried = carried_settings(route, request, self._inspector, has_master_key)
+                given = self._variables.unused
+                applied = {name: text for name, text in carried.items() if name not in given}
+                self._stored_settings = without_secrets(applied)
                 self._variables.add_defaults(carried)
                 return replace(request, carried_settings=carried)
         return request
@@ -222,15 +227,17 @@ class _Reader:
                 "disable them, although MinIO may have refused them: `sos doctor` names them"
             )
 
-    def _with_authority(self, config: Config) -> Config:
-        """Add what `sos doctor` needs to name the keys that MinIO may have refused."""
+    def _with_conversion(self, config: Config) -> Config:
+        """Add what `sos doctor` and a backup report about the conversion."""
         assert config.provisioning is not None
-        provisioning = replace(config.provisioning, overlooked=self._overlooked)
+        provisioning = replace(
+            config.provisioning, overlooked=self._overlooked, stored_settings=self._stored_settings
+        )
         return replace(config, provisioning=provisioning)
 
     def _translate(self, flags: ServerFlags, data: str) -> tuple[Config, Variables]:
         used = deepcopy(self._variables)  # Reading a variable marks it as used, so use a copy.
-        return self._with_authority(translate(flags, data, used)), used
+        return self._with_conversion(translate(flags, data, used)), used
 
     def _load(self, flags: ServerFlags, data: str) -> Config:
         config, used = self._translate(flags, data)

@@ -50,12 +50,14 @@ def open_bulk(
     )
     if gateway.number == 0:
         run_in_background(snapshots.delete_expired_forever, stack)
+    provisioning = gateway.config.provisioning
     ExportRoutes(
         snapshots,
         catalog=gateway.access,
         members=gateway.members,
         blobs=gateway.blob_reader,
         find_original=gateway.peer_rows.find_original,
+        minio_settings=provisioning.stored_settings if provisioning else {},
     ).serve(server)
     opens_new_buckets = gateway.config.s3.new_bucket_acl == "open"
     buckets = BucketImports(services.buckets, services.clock, opens_new_buckets=opens_new_buckets)

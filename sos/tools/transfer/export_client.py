@@ -41,6 +41,7 @@ class ExportInfo(msgspec.Struct, frozen=True, kw_only=True):
     row_count: int
     object_count: int
     size_bytes: int  # of all objects
+    minio_settings: dict[str, str] = {}  # see ``Manifest``
 
 
 class BodyRef(NamedTuple):

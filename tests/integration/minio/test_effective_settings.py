@@ -198,6 +198,40 @@ def test_stored_region_origins_and_webhook_outlast_the_cleanup(tmp_path):
         assert "removed the webhook App" in server.log
 
 
+def test_restore_names_the_stored_settings_that_the_copy_lacks(tmp_path):
+    def configure(store):
+        fill_with_keys(store, tmp_path)
+        script = f"""
+            mc admin config set store notify_webhook:App endpoint={receiver.url} auth_token=hidden
+            mc admin config set store api cors_allow_origin=https://a.test
+        """
+        mc(store, tmp_path, script)
+
+    def back_up_and_restore(name, **variables):
+        backup = tmp_path / f"backup-{name}"
+        with server.serving(**variables):
+            done = sos("backup", "create", backup, "--data", drive, "--no-encryption")
+            assert done.returncode == 0, done
+        (manifest,) = (backup / "manifests").iterdir()
+        assert b"hidden" not in manifest.read_bytes()
+        done = sos("restore", backup, "--data", tmp_path / name, "--json")
+        found = json.loads(done.stdout)["protection_differences"]
+        return {(row["aspect"], row["consequence"]): row["message"] for row in found}
+
+    with Receiver() as receiver:
+        (drive,) = stopped_volume(tmp_path, configure).drives
+        server = Server(tmp_path, [drive])
+        found = back_up_and_restore("restored")
+        overridden = back_up_and_restore("other", MINIO_API_CORS_ALLOW_ORIGIN="https://b.test")
+    assert ("cors", "more_open") not in overridden
+    assert "MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN_App" in found["minio_settings", "other"]
+
+    (assignment,) = shlex.split(found["cors", "more_open"].split("`")[1])
+    server.drives = [tmp_path / "restored"]
+    with server.serving(**dict([assignment.split("=", 1)])):
+        assert observed(server.store)[1] == ["a"]
+
+
 def test_import_from_drives_leaves_out_keys_that_ldap_locks_out(tmp_path):
     (drive,) = stopped_volume(tmp_path, lambda store: fill_with_keys(store, tmp_path)).drives
     server = Server(tmp_path, [data := tmp_path / "new"])

@@ -240,6 +240,7 @@ class _Backup:
             written_bytes=repository.written_bytes,
             runs=rows.runs,
             master_key_ids=rows.master_key_ids,
+            minio_settings=export.info.minio_settings,
         )
 
     async def _choose_base(

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Set
+import shlex
+from collections.abc import Iterator, Mapping, Set
 
 from sos.catalog.rules.history.schedules import expires_history
 from sos.catalog.rules.mirror.reads import mirrors
@@ -12,6 +13,7 @@ from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.catalog.store.row_reader import RowReader
+from sos.config.minio_settings import CORS_VARIABLE
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
 from sos.s3.protection.mistyped_denies import mistyped_denies
@@ -76,6 +78,26 @@ class ClusterChanges:
     def _webhooks(self, bucket: str) -> list[str]:
         stored = self._before[bucket].documents.get(BucketSetting.NOTIFICATION, b"")
         return webhooks_of(unpack_notifications(stored))
+
+
+def lacking_minio_settings(settings: Mapping[str, str]) -> Iterator[AspectDifference]:
+    """Yield the variables that replace ``Manifest.minio_settings``, which no restored node has."""
+    variables = {
+        name: f"MINIO_{name}={shlex.quote(text)}" if text else f"MINIO_{name}"
+        for name, text in sorted(settings.items())
+    }
+    if origins := variables.pop(CORS_VARIABLE, ""):
+        text = (
+            "The original took its CORS origins from MinIO's stored configuration. Start this "
+            f"store with `{origins}`, or MinIO mode allows every origin."
+        )
+        yield "cors", Consequence.MORE_OPEN, text
+    if variables:
+        text = (
+            "The original took settings from MinIO's stored configuration, which a backup lacks. "
+            f"Start this store with these variables: {', '.join(variables.values())}."
+        )
+        yield "minio_settings", Consequence.OTHER, text
 
 
 def _mistakes_of_identities(rows: RowReader) -> Iterator[AspectDifference]:

@@ -47,7 +47,7 @@ from sos.host.storage.atomic_file import write_file
 from sos.net.address import Address
 from sos.raft.engine import NO_OP
 from sos.raft.log.journal import open_journal
-from sos.shared.differences import ProtectionDifference
+from sos.shared.differences import ProtectionDifference, in_bucket
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository
@@ -60,7 +60,7 @@ from sos.tools.movers.restore.catalog import (
     damaged_objects,
     plan_cluster,
 )
-from sos.tools.movers.restore.cluster_changes import ClusterChanges
+from sos.tools.movers.restore.cluster_changes import ClusterChanges, lacking_minio_settings
 from sos.tools.movers.restore.disks import BlobDisks
 from sos.tools.movers.restore.staging import (
     BODY_OVERHEAD_BYTES,
@@ -186,6 +186,7 @@ async def restore_node(
                     buckets = rows.buckets()
                     has_expiring_history = any(expires_history(rows, bucket) for bucket in buckets)
                     differences = changes.differences(rows)
+                    differences += in_bucket("", lacking_minio_settings(manifest.minio_settings))
                     warnings = changes.warnings() + disks.set_aside(rows.has_blob_file)
             if master_keys.key_ids():
                 root = with_plain_secret(root, master_keys)
