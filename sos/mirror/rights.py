@@ -171,7 +171,12 @@ class _Namesakes:
         ):
             cause = "has expired" if original else "was deleted or disabled"
             yield more_open(f"{text}, but {cause} at the source. Run `{revocation}`.")
-        elif not comparison.can_only_mirror(here):  # Each site has its own key for a failback.
+        elif comparison.can_only_mirror(here):
+            return  # Each site has its own key for a failback.
+        elif not comparison.rights.is_complete:
+            cause = "the source's list is too long to show what it can do there"
+            yield uncompared(f"{text}, and {cause}. Compare its rights at both sites.")
+        else:
             advice = f"Unless that is intended, run `{revocation}`."
             yield uncompared(f"{text}, and the source does not list it. {advice}")
 

@@ -6,7 +6,7 @@ import shlex
 import pytest
 
 from tests.support.cluster import mirror_rights
-from tests.support.cluster.identity import allow, aws_client, policy
+from tests.support.cluster.identity import allow, aws_client, create_user, policy
 from tests.support.cluster.mirror_commands import (
     differences,
     follow,
@@ -284,3 +284,18 @@ def test_local_user_that_can_only_mirror_is_not_reported(sites):
     create_with(target, "wider", allow("sos:MirrorBucket"), allow("s3:GetBucketTagging"))
     follow(sites, BUCKET)
     assert named(differences(sites, "verify", BUCKET)[NOTE]) == {"wider", "KEYOFWIDER"}
+
+
+def test_user_beyond_the_end_of_a_long_list_is_not_called_absent_at_the_source(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    iam = aws_client(source, "iam")
+    long_rule = allow("s3:GetObjectTagging", f"arn:aws:s3:::{BUCKET}/{'x' * 1800}")
+    for number in range(150):
+        create_user(iam, f"padding-{number}", long_rule)
+    for node in (source, target):
+        create_writer(node, "writer")
+    follow(sites, BUCKET)
+    found = differences(sites, "verify", BUCKET, "--strict")
+    assert "writer" in named(found[NOTE])
+    assert "too long" in found[NOTE]
+    assert "disable" not in found[NOTE]
