@@ -115,7 +115,7 @@ class FeedRow:
 
 @value()
 class BucketRow:
-    """A bucket with its usage. docs/guides/buckets.md describes the fields."""
+    """A bucket with its usage. docs/reference/admin-api.md describes the fields."""
 
     name: str
     account: str
