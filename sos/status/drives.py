@@ -116,7 +116,7 @@ def _activity(row: MemberStatus, status: ClusterStatus) -> tuple[DriveState, str
     # Only a leader knows what a member lacks.
     if status.leader is None or (row.in_sync and not (is_repairing and row.rebuild_bytes)):
         return DriveState.OK, "", None
-    done = row.replica_bytes or 0
+    done = row.replica_bytes  # Unknown while the leader counts the replicas, as after a start.
     left = row.rebuild_bytes + (row.bytes_missing or 0)
     if not left and row.resync is not None:
         done = row.resync.bytes_done
@@ -125,6 +125,8 @@ def _activity(row: MemberStatus, status: ClusterStatus) -> tuple[DriveState, str
         return DriveState.STARTING, "is slow, and has not caught up", None
     if left <= 0:
         return DriveState.STARTING, "is being compared with the other drives", None
+    if done is None:
+        return DriveState.REBUILDING, f"is being rebuilt ({format_bytes(left)} left)", None
     percent = 100 * done // (done + left)
     return DriveState.REBUILDING, f"is being rebuilt ({percent}% done{_rate(row, left)})", percent
 

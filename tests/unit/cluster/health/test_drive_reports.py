@@ -126,6 +126,14 @@ def test_rebuild_shows_its_rate_and_remaining_time_while_data_arrives(bytes_s, t
     assert drive_status({}, {"d2": row})["drives"][1]["reason"] == f"is being rebuilt ({text})"
 
 
+def test_progress_is_not_zero_while_the_replicas_of_a_drive_are_uncounted():
+    """After a power cut, a drive that lacks one blob must not look like an empty drive."""
+    row = {"in_sync": False, "replica_bytes": None, "bytes_missing": 300 << 10}
+    drive = drive_status({}, {"d2": row})["drives"][1]
+    assert drive["reason"] == "is being rebuilt (300.0 KiB left)"
+    assert drive["rebuilt_percent"] is None
+
+
 def test_retired_drive_is_a_note_until_it_is_left_out():
     (finding,) = diagnose(drive_status({"d4": {"state": "absent"}}, {}, retired=["d4"]))
     assert (finding.severity.value, finding.do) == (
