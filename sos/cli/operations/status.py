@@ -345,7 +345,8 @@ def _comparison_lines(state: ClusterStatus) -> Iterator[str]:
     """
     if times_ms := [row.compared_at_ms for row in state.members if row.compared_at_ms]:
         age = approximate_duration(max(time.time() - min(times_ms) / 1000, 0))
-        others = [row.name for row in state.members if not row.compared_at_ms]
+        # A rebuilt member is listed twice for a while.
+        others = dict.fromkeys(row.name for row in state.members if not row.compared_at_ms)
         exceptions = f", except on {', '.join(others)}" if others else ""
         yield for_terminal(f"files compared with the catalog {age} ago{exceptions}")
 

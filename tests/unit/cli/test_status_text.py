@@ -43,6 +43,14 @@ def test_only_verbose_status_shows_internals(status, is_verbose, capsys):
         assert (word in text) == is_verbose, word
 
 
+def test_replaced_drive_is_named_once_while_both_incarnations_are_listed(capsys):
+    compared = {"compared_at_ms": 1_792_888_200_000}
+    status = drive_status({}, {"d1": compared, "d2": DOWN, "d3": compared, "d4": compared})
+    status["members"].append(status["members"][1] | {"node": "d2@2", "reachable": True})
+    show(status)
+    assert " ago, except on d2\n" in capsys.readouterr().out
+
+
 def test_no_voter_may_stop_while_another_drive_hangs():
     assert not reasons_not_to_stop(parse_status(drive_status({}, {})), "d1")
     status = parse_status(drive_status(HUNG, {}))
