@@ -48,6 +48,10 @@ def _is_overdue(healthy_at: float) -> bool:
     return time.monotonic() - healthy_at > _OVERDUE_S
 
 
+def _is_member(link: CoreLink) -> bool:
+    return any(member.node == link.state.node for member in link.state.members)
+
+
 class DriveHealth:
     """Memory that all processes share. The times are monotonic, and 0 means never."""
 
@@ -62,7 +66,9 @@ class DriveHealth:
         self.progressed_at = numbers[5 * DRIVES_MAX : 6 * DRIVES_MAX]
         # One time for all drives: when a stopping gateway last had running requests.
         self.draining_at = numbers[6 * DRIVES_MAX : 6 * DRIVES_MAX + 1]
-        self._admin = numbers[6 * DRIVES_MAX + 1 :]
+        self._admin = numbers[6 * DRIVES_MAX + 1 : 6 * DRIVES_MAX + 2]
+        # Equal to ``alive_at`` while the drive's node is a member, and otherwise 0.
+        self.member_at = numbers[7 * DRIVES_MAX : 8 * DRIVES_MAX]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
         self._descriptor = descriptor
         self._drives: list[DriveStatus] = []
@@ -122,15 +128,23 @@ class DriveHealth:
         return self._admin[0] == index
 
     def choose_admin(self, running: list[int]) -> None:
-        """Move the admin address only from a failed drive, because that ends console sessions."""
+        """Move the admin address only from a failed drive, because that ends console sessions.
+
+        Without a majority, no drive passes its check. A member then takes the address from an empty
+        drive, whose status knows neither the members nor which drives the store needs.
+        """
         current = int(self._admin[0])
         now = time.monotonic()
         healthy_at = self.healthy_at[current]
         if not self.is_behind(healthy_at):
             self._admin_kept_up_at = now
         patience_s = _ADMIN_PATIENCE_S if healthy_at else _GRACE_S
-        if running and (current not in running or now - self._admin_kept_up_at > patience_s):
-            self._admin[0] = max(running, key=lambda index: self.healthy_at[index])
+        recent = now - _SILENT_S_MAX
+        members = [index for index in running if self.member_at[index] > recent]
+        is_outsider = self.alive_at[current] > recent and not self.member_at[current]
+        has_failed = current not in running or now - self._admin_kept_up_at > patience_s
+        if running and (has_failed or (is_outsider and members)):
+            self._admin[0] = max(members or running, key=lambda index: self.healthy_at[index])
 
 
 class GatewayHealth:
@@ -163,8 +177,8 @@ class GatewayHealth:
             with suppress(Unavailable):
                 await link.barrier()
                 state = link.state
-                is_member = any(member.node == state.node for member in state.members)
-                if is_member and not is_disk_behind(link.slowdown.disk_stretched(DRIVE_JOB_S_MAX)):
+                job_s_max = link.slowdown.disk_stretched(DRIVE_JOB_S_MAX)
+                if _is_member(link) and not is_disk_behind(job_s_max):
                     now = self._healthy_at = self._shared.healthy_at[self._index] = time.monotonic()
                     self._shared.writable_at[self._index] = 0 if state.is_disk_low else now
                     self.guard.note_healthy()
@@ -188,7 +202,9 @@ class GatewayHealth:
         """Close connections while this drive lags, so that their clients reach another drive."""
         accepted_at = time.monotonic()
         while True:
-            now = self._shared.alive_at[self._index] = time.monotonic()
+            now = time.monotonic()
+            self._shared.member_at[self._index] = now if _is_member(link) else 0
+            self._shared.alive_at[self._index] = now
             self._shared.slowdowns[self._index] = link.slowdown.cpu.factor
             self._shared.disk_waits_s[self._index] = link.waits.assumed_s()
             self._common_wait_s = self._shared.common_wait_s()

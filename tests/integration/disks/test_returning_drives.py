@@ -93,6 +93,26 @@ def test_drive_that_the_majority_needs_takes_its_name_back_from_its_replacement(
 
 
 @pytest.mark.long
+def test_doctor_asks_for_the_first_drive_if_its_replacement_leaves_no_majority(tmp_path):
+    """The empty drive knows nothing about the store, so it must not answer for the store."""
+    machine = Machine(tmp_path, 3)
+    first, second, _ = machine.drives
+    with machine.running():
+        machine.wait_ready(3)
+        write(machine)
+    for drive in (first, second):
+        drive.rename(drive.with_suffix(".pulled"))
+        drive.mkdir()
+
+    with machine.running():
+        machine.wait_for('"core.started"', 3)
+
+        advice = f"put back the drive that was at {first}, and erase nothing"
+        until(lambda: advice in machine.sos("doctor").stdout, "the advice", WAIT_S)
+        assert machine.status()["objects"] > 0
+
+
+@pytest.mark.long
 def test_replacements_that_are_mounted_before_the_recovery_join(tmp_path):
     machine = Machine(tmp_path, 2)
     for drive in machine.drives:
