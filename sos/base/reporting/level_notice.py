@@ -52,7 +52,7 @@ def announce_rise(encoded: object) -> None:
     if after not in _announced:
         _announced.add(after)
         line = (
-            f"sos: warning: the cluster's feature level rose from {before} to {after} with this "
+            f"sos: warning: the cluster's feature level rose from {before} to {after} during this "
             f"command, so it can no longer return to SOS {release} or an older release\n"
         )
         sys.stderr.write(with_priority(line, "warning", sys.stderr))

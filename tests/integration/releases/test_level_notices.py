@@ -19,7 +19,7 @@ pytestmark = pytest.mark.timeout(300)
 
 def notice(before, after):
     return (
-        f"sos: warning: the cluster's feature level rose from {before} to {after} with this "
+        f"sos: warning: the cluster's feature level rose from {before} to {after} during this "
         "command, so it can no longer return to SOS 0.7.0 or an older release\n"
     )
 
