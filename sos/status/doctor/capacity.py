@@ -50,6 +50,18 @@ def _check_forecast(status: ClusterStatus) -> Iterator[Finding]:
     )
 
 
+def lost_blobs(status: ClusterStatus) -> int:
+    """Return how many blobs have no good copy on any member.
+
+    The counts of unreachable, at-risk and under-replicated blobs all include these blobs. They have
+    a finding of their own, because neither a restart nor a repair brings them back.
+    """
+    unreachable = status.unreachable_blobs or 0
+    if all(row.reachable for row in status.members):
+        return unreachable
+    return min(unreachable, status.damaged_blobs or 0)
+
+
 def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iterator[Finding]:
     terms = Terms(status.drives)
     blobs = replication.under_replicated_blobs
@@ -66,12 +78,13 @@ def _check_repair(status: ClusterStatus, replication: ReplicationStatus) -> Iter
     else:
         wanted = f"{replication.number} reachable replicas"
         do = repair_advice(status, replication)
-    if replication.needs_repair and blobs:
+    repairable = (blobs or 0) - lost_blobs(status)
+    if replication.needs_repair and repairable > 0:
         running = "" if progress is None else f"; {progress.describe()}"
         yield Finding(
             severity=Severity.AT_RISK,
             runbook=Runbook.UNDER_REPLICATED,
-            what=f"{blobs} blobs do not have {wanted}{running}",
+            what=f"{repairable} blobs do not have {wanted}{running}",
             do=f"{do}; {terms.stop} no {terms.node} meanwhile",
         )
     elif blobs is None:

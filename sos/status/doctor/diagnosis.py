@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from sos import __version__
 from sos.base.reporting.status_warnings import WarningCode
-from sos.status.doctor.capacity import check_capacity, repair_advice
+from sos.status.doctor.capacity import check_capacity, lost_blobs, repair_advice
 from sos.status.doctor.disks import check_disks
 from sos.status.doctor.drives import for_drives, is_effect
 from sos.status.doctor.encryption import check_master_keys, check_node_tls
@@ -29,7 +29,6 @@ from sos.status.status_types import (
 )
 from sos.status.terms import Terms
 
-_CORRECT_IT: Final = "correct what the warning names; if it describes work in progress, wait"
 _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
     WarningCode.ROOT_KEY_REVOKED: (
         Severity.AT_RISK,
@@ -53,9 +52,17 @@ _BY_WARNING_CODE: Final[dict[str, tuple[Severity, Runbook, str]]] = {
         Runbook.WRITES_STALL,
         "unless another finding names a cause, restart it and report it with its log",
     ),
-    WarningCode.BLOBS_DAMAGED: (Severity.AT_RISK, Runbook.DAMAGED_BLOBS, _CORRECT_IT),
+    WarningCode.BLOBS_DAMAGED: (
+        Severity.AT_RISK,
+        Runbook.DAMAGED_BLOBS,
+        "try these steps in their order; SOS cannot repair the blobs by itself",
+    ),
 }
-_OTHER_WARNING: Final = (Severity.AT_RISK, Runbook.OTHER_WARNINGS, _CORRECT_IT)
+_OTHER_WARNING: Final = (
+    Severity.AT_RISK,
+    Runbook.OTHER_WARNINGS,
+    "correct what the warning names; if it describes work in progress, wait",
+)
 
 _BACKUP_AGE_S_MAX: Final = 2 * 86_400  # The threshold of the alert SosBackupTooOld.
 
@@ -259,12 +266,8 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
 def _check_replicas(status: ClusterStatus) -> Iterator[Finding]:
     terms = Terms(status.drives)
     unreachable = status.unreachable_blobs or 0
-    at_risk = status.blobs_at_risk or 0
-    # Both counts include blobs that are damaged on every member. Those have a warning of their
-    # own, and neither a restart nor a resync repairs them.
-    are_all_reachable = all(row.reachable for row in status.members)
-    lost = unreachable if are_all_reachable else min(unreachable, status.damaged_blobs or 0)
-    at_risk -= lost
+    lost = lost_blobs(status)
+    at_risk = (status.blobs_at_risk or 0) - lost
     has_fragments = status.replication is not None and status.replication.uses_erasure
     if lost and not status.damaged_blobs:  # The leader has counted them before this node's scrub.
         yield Finding(

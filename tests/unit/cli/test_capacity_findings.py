@@ -175,6 +175,22 @@ def test_doctor_promises_no_repair_without_a_spare_member():
     assert "start the others" in finding.do
 
 
+@pytest.mark.parametrize(("lost", "repairable"), [(7, []), (4, ["3"])])
+def test_doctor_promises_no_repair_of_blobs_that_every_member_has_lost(lost, repairable):
+    warning = f"{lost} blobs are damaged or missing on all members"
+    state = replace(
+        status(**ENCODED, **SHORT),
+        unreachable_blobs=lost,
+        blobs_at_risk=lost,
+        damaged_blobs=lost,
+        warnings=[warning],
+    )
+    found = findings(state)
+    assert (found[0].what, found[0].severity) == (warning, Severity.AT_RISK)
+    waiting = [finding for finding in found if "wait" in finding.do]
+    assert [finding.what.split()[0] for finding in waiting] == repairable
+
+
 def test_doctor_says_why_nothing_is_encoded():
     assert findings(status(**ENCODED)) == []
     note = findings(status({"reachable": False}, **ENCODED))[-1]
