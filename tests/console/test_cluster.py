@@ -215,7 +215,7 @@ def test_failover_is_started_and_watched_in_the_demo(open_console, demo):
     expect(page.get_by_role("button", name=f"Restart {leader}")).to_be_focused()
     expect(page.get_by_role("region").first).to_contain_text(re.compile("needs? your attention"))
     page.get_by_role("button", name="Show steps: member is unreachable").first.click()
-    expect(page.get_by_role("dialog")).to_contain_text("Otherwise start the node")
+    expect(page.get_by_role("dialog")).to_contain_text("does not answer, start the node")
     page.keyboard.press("Escape")
     page.get_by_role("button", name=f"Restart {leader}").press("Enter")
     expect(figure(page, "Health")).to_contain_text("Healthy", timeout=RESTART_MS)
