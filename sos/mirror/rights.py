@@ -119,13 +119,12 @@ def _accounts_admitted_by_wildcard(comparison: RuleComparison) -> set[AccountId]
         for statement in policy.statements
     ):
         return set()
-    reader = comparison.reader
     abilities = cache(comparison.abilities)  # Most holders get the same rules.
     return {
         holder.account
         for holder in all_holders(comparison.rows)
         if holder.account != comparison.bucket.owner and holder.is_enabled
-        if abilities((reader.of_bucket(policy, reader.principal(holder)),))
+        if abilities(comparison.of_outsider(comparison.reader.principal(holder)))
     }
 
 

@@ -18,8 +18,8 @@ from sos.s3.access.acl import AUTHENTICATED_USERS, acl_allows
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
 from sos.s3.access.granting import GRANTING_ACTIONS
 from sos.s3.access.holders import Holder, KeyHolder
-from sos.s3.access.policy.parser import parse_bucket_policy
-from sos.s3.access.principal import principal_of
+from sos.s3.access.permissions import BucketRules
+from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rules_cache import rules_in
 from sos.s3.protection.excess_rights import excess_actions
 from sos.s3.protection.identity_rights import (
@@ -85,10 +85,18 @@ class RuleComparison:
         self.reader = RuleReader(
             sides.rows, sides.bucket, self._actions, drops_leading_slash=self._drops_slash_here
         )
-        stored = result.documents.get(BucketSetting.POLICY)
-        self.policy = parse_bucket_policy(stored, result.bucket) if stored else None
-        self.public = (self.reader.of_bucket(self.policy, principal_of(NOBODY, "")),)
-        self._of_acl = _authenticated_acl_rules(result, rights.actions)
+        stored = result.documents.get(BucketSetting.POLICY) or None
+        self._settings = rules_in(result.documents.get, result.bucket, stored)
+        self.policy = self._settings.policy
+        self.public = self.of_outsider(principal_of(NOBODY, ""))
+        self._of_acl = _authenticated_acl_rules(self._settings, rights.actions)
+
+    def of_outsider(self, principal: Principal) -> Layers:
+        """Return the bucket policy's rules for an anonymous caller or one of another account."""
+        rules = self.reader.of_bucket(self.policy, principal)
+        if self._settings.is_policy_restricted:
+            rules = tuple(rule for rule in rules if rule.is_deny)
+        return (rules,)
 
     def here(self, holder: Holder) -> Layers:
         """Return the holder's layers in this cluster, including the bucket's policy and ACL."""
@@ -194,11 +202,8 @@ def _expires_ms(holder: Holder) -> int:
     return holder.key.expires_ms if isinstance(holder, KeyHolder) else 0
 
 
-def _authenticated_acl_rules(
-    result: BucketProtection, actions: tuple[str, ...]
-) -> tuple[Rule, ...]:
+def _authenticated_acl_rules(rules: BucketRules, actions: tuple[str, ...]) -> tuple[Rule, ...]:
     """Return what the bucket's ACL allows to every signed request. Revoking a key removes this."""
-    rules = rules_in(result.documents.get, result.bucket, None)
     if not rules.has_acls or rules.block.ignore_acls:
         return ()
     signed = frozenset({AUTHENTICATED_USERS})

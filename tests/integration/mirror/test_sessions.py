@@ -17,6 +17,8 @@ from tests.support.cluster.mirror_rights import (
     SECRET,
     account_arn,
     import_key,
+    named,
+    put_restricted_public_policy,
 )
 from tests.support.cluster.operator import error_code, succeed
 from tests.support.console_client import ConsoleClient
@@ -85,6 +87,33 @@ def test_groups_that_the_source_unmapped_or_narrowed_are_more_open(sites, issuer
     ):
         for node in (source, target):
             assert person_may(node, issuer, *claim) == set(expected.split()), claim
+
+
+def test_callers_whom_only_a_restricted_public_policy_admits_are_more_open(sites, issuer):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    elsewhere = policy(allow("s3:GetObject", "arn:aws:s3:::another/*"))
+    for node in (source, target):
+        aws_client(node, "iam").create_policy(PolicyName="elsewhere", PolicyDocument=elsewhere)
+        map_group(node, issuer, "staff", "elsewhere")
+        succeed(node, "user", "create", "guest", "--no-key")
+        succeed(node, "account", "create", "team")
+        succeed(node, "key", "create", "--account", "team")  # The policy does not admit this key.
+    put_restricted_public_policy(sites.source_s3)
+    follow(sites, BUCKET)
+    assert differences(sites, *DRY_RUN) == {}
+
+    succeed(source, "issuer", "unmap", issuer.url, "--group", "staff")
+    succeed(source, "user", "disable", "guest")
+    found = differences(sites, *DRY_RUN, exit_code=1)
+    assert found.keys() == {OPEN}
+    assert re.findall(r"The sign-on group (\S+) of \S+ can read here", found[OPEN]) == ["staff"]
+    assert named(found[OPEN]) == {"guest"}
+
+    rows(sites, "promote", BUCKET, "--yes")
+    assert person_may(source, issuer, "staff") == set()
+    assert person_may(target, issuer, "staff") == {"read"}
+    correct(target, found[OPEN])
+    assert person_may(target, issuer, "staff") == set()
 
 
 def test_issuer_that_the_source_closed_is_more_open_and_this_sites_own_is_a_note(sites, issuer):

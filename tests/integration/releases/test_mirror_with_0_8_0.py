@@ -14,6 +14,7 @@ from tests.support.cluster.mirror_rights import (
     create_writer,
     deny_with_slash,
     named,
+    put_restricted_public_policy,
 )
 from tests.support.cluster.mirrors import Sites, no_large_body_is_sent, two_sites
 from tests.support.cluster.nodes import REPOSITORY
@@ -51,6 +52,8 @@ def test_source_of_0_8_0_gives_its_present_keys_but_no_groups(tmp_path):
             create_writer(node, "app")
             deny_with_slash(node, "denied")
             create_with(node, "ops", allow("iam:*"))
+            succeed(node, "user", "create", "guest", "--no-key")
+        put_restricted_public_policy(sites.source_s3)
         follow(sites, BUCKET)
         found = differences(sites, *DRY_RUN)
         assert found.keys() == {NOTE}
@@ -62,8 +65,9 @@ def test_source_of_0_8_0_gives_its_present_keys_but_no_groups(tmp_path):
         snapshots = run_json(old, "snapshot", "list", BUCKET)
         succeed(old, "user", "key", "delete", "app", "KEYOFAPP", "--yes")
         succeed(old, "user", "delete", "ops", "--force", "--yes")
+        succeed(old, "user", "disable", "guest")
         found = differences(sites, *DRY_RUN, exit_code=1)
-        assert named(found[OPEN]) == {"KEYOFAPP", "ops", "KEYOFOPS"}
+        assert named(found[OPEN]) == {"KEYOFAPP", "ops", "KEYOFOPS", "guest"}
         assert run_json(old, "snapshot", "list", BUCKET) == snapshots
 
 

@@ -9,7 +9,7 @@ from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.mirror_commands import put
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.operator import run_json, s3_client, succeed
-from tests.support.s3.bucket_settings import statement
+from tests.support.s3.bucket_settings import put_policy, statement
 
 BUCKET = "data"
 SECRET = "the-secret-of-both-sites"
@@ -73,6 +73,13 @@ def create_with(node, name, *statements):
     iam.create_user(UserName=name)
     iam.put_user_policy(UserName=name, PolicyName="own", PolicyDocument=policy(*statements))
     import_key(node, f"KEYOF{name.upper()}", "user", "key", "create", name)
+
+
+def put_restricted_public_policy(s3):
+    """Let everyone read, and limit that grant to the owner's account with RestrictPublicBuckets."""
+    block = {"RestrictPublicBuckets": True}
+    s3.put_public_access_block(Bucket=BUCKET, PublicAccessBlockConfiguration=block)
+    put_policy(s3, BUCKET, statement("Allow"))
 
 
 def account_arn(node):
