@@ -5,7 +5,13 @@ from typing import NamedTuple
 from tests.support.rights.policies import document
 from tests.support.rights.site import SPARE_USER
 from tests.support.rights.steps import Bucket
-from tests.support.rights.worlds import FOREIGN_OBJECT, OBJECTS, PUBLIC_OBJECT, SHARED_OBJECT
+from tests.support.rights.worlds import (
+    DOUBLE_SLASH_OBJECTS,
+    FOREIGN_OBJECT,
+    OBJECTS,
+    PUBLIC_OBJECT,
+    SHARED_OBJECT,
+)
 
 READS = ("list", "read")
 WRITES = ("write", "delete")
@@ -31,7 +37,8 @@ def probes_of(site, buckets, abilities=ABILITIES):
     found = []
     for ability in abilities:
         for bucket in buckets:
-            keys = _LISTED_PREFIXES if ability == "list" else OBJECTS
+            doubled = tuple(key for key in DOUBLE_SLASH_OBJECTS if site.has_object(bucket, key))
+            keys = _LISTED_PREFIXES if ability == "list" else OBJECTS + doubled
             if ability == "list" and site.drops_leading_slash(bucket):
                 # A listing keeps the slash of its prefix, so it would find nothing.
                 keys = tuple(prefix for prefix in keys if not prefix.startswith("/"))

@@ -20,6 +20,9 @@ OBJECTS = (
     *("ann/x", "bob/x", "cat/x", "dan/x"),  # for ${aws:username}
     "c/a/b/x",  # In `logs*/b/*`, the wildcard of the bucket also matches the start of a key.
 )
+# `*//a/*` matches these keys, even in a bucket that drops leading slashes. A second policy can
+# confine that grant to a folder. Only the check of "partly" needs them, so mirrors omit them.
+DOUBLE_SLASH_OBJECTS = ("a//a/x", "a/b//a/x", "b//a/x", "c//a/x")
 # These objects have their own ACL or owner, if the bucket allows that.
 PUBLIC_OBJECT = "a/public.txt"
 SHARED_OBJECT = "a/shared.txt"
@@ -184,7 +187,7 @@ class World:
         yield Request("DELETE", bucket, selector="publicAccessBlock", is_required=True)
         if has_acls:
             yield self.ownership(bucket, _OWNERSHIPS[:2])
-        for key in OBJECTS:
+        for key in OBJECTS if self._is_mirrored else OBJECTS + DOUBLE_SLASH_OBJECTS:
             yield Request("PUT", bucket, key, is_required=True)
         if has_acls and not self._is_mirrored:  # A mirror omits them.
             yield from self._objects_with_acls(bucket)
