@@ -165,7 +165,8 @@ def may_stop(admin: Address, data: str | None, as_json: bool, name: str) -> None
     reasons = reasons_not_to_stop(status, name)
     if not reasons and all(row.name != name for row in status.members):
         fail(f"no member is named {name!r}: `sos member list` shows the names", 2)
-    reasons = reasons or _reasons_after_test_writes(admin, name)
+    may_sleep = any(row.may_sleep for row in status.members)
+    reasons = reasons or _reasons_after_test_writes(admin, name, may_sleep=may_sleep)
     if as_json:
         click.echo(json.dumps({"may_stop": not reasons, "reasons": reasons}, indent=2))
     else:
@@ -174,12 +175,10 @@ def may_stop(admin: Address, data: str | None, as_json: bool, name: str) -> None
         raise SystemExit(1)
 
 
-def _reasons_after_test_writes(admin: Address, name: str) -> list[str]:
+def _reasons_after_test_writes(admin: Address, name: str, *, may_sleep: bool) -> list[str]:
     """Raises: AdminUnreachable, AdminRefused."""
-    path = MAY_STOP_PATH.replace(NAME_SEGMENT, name)
-    timeout_s = write_check_s_max(may_sleep=True) + RESPONSE_S_MAX
     try:
-        answer = request_json(admin, "GET", path, has="may_stop", timeout_s=timeout_s)
+        answer = _request_test_writes(admin, name, may_sleep=may_sleep)
     except AdminRefused as error:
         if error.code != Code.UNKNOWN_OPERATION:
             raise
@@ -190,6 +189,26 @@ def _reasons_after_test_writes(admin: Address, name: str) -> list[str]:
         )
         return []
     return [for_terminal(reason) for reason in decode(answer.get("reasons"), list[str])]
+
+
+def _request_test_writes(admin: Address, name: str, *, may_sleep: bool) -> JsonObject:
+    """Return the node's answer. If the connection ends, wait here in place of the node.
+
+    The admin address moves away from a drive whose disk takes long to spin up, which ends that
+    drive's connections. The next drive refuses at once until that disk responds.
+    """
+    path = MAY_STOP_PATH.replace(NAME_SEGMENT, name)
+    timeout_s = write_check_s_max(may_sleep=True) + RESPONSE_S_MAX
+    request = partial(request_json, admin, "GET", path, has="may_stop", timeout_s=timeout_s)
+    deadline_s = time.monotonic() + write_check_s_max(may_sleep=may_sleep)
+    try:
+        return request()
+    except AdminUnreachable:
+        if time.monotonic() >= deadline_s:
+            raise
+    while not (answer := request())["may_stop"] and time.monotonic() < deadline_s:
+        time.sleep(_POLL_INTERVAL_S)
+    return answer
 
 
 @member.command()

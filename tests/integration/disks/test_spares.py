@@ -10,6 +10,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import DRAIN_S_MAX
+from sos.base.names.node_id import name_of
 from sos.net.address import Address
 from tests.support.cluster.drives import WAIT_S, Machine, write
 from tests.support.cluster.helm import job_script
@@ -43,12 +44,12 @@ def hung(*volumes):
 
 
 @contextmanager
-def spinning_up(volume):
-    """Hold the requests of ``volume`` for ``SPIN_UP_S``. Yield an event that is set afterwards."""
+def spinning_up(volume, seconds=SPIN_UP_S):
+    """Hold the requests of ``volume`` for ``seconds``. Yield an event that is set afterwards."""
     is_up = threading.Event()
     with ExitStack() as stack:
         stack.enter_context(hung(volume))
-        timer = threading.Timer(SPIN_UP_S, lambda: (is_up.set(), stack.close()))
+        timer = threading.Timer(seconds, lambda: (is_up.set(), stack.close()))
         timer.start()
         try:
             yield is_up
@@ -207,6 +208,28 @@ def wake_and_lose_a_drive(directory):
 
 def test_may_stop_and_a_stop_wait_for_a_sleeping_drive_but_not_for_a_dead_one(tmp_path):
     run_in_jail(wake_and_lose_a_drive, tmp_path)
+
+
+def wake_the_drive_that_answers(directory):
+    machine = Machine(Path(directory), 3)
+    with (
+        hard_disks(directory, machine.drives) as disks,
+        machine.running("serve", *machine.drives, "--let-disks-sleep", "true"),
+    ):
+        machine.wait_ready(3)
+        write(machine)
+        answering = name_of(machine.status()["node"])
+        other = "d2" if answering == "d1" else "d1"
+        until(lambda: machine.sos("member", "may-stop", other).returncode == 0, "may stop", WAIT_S)
+        with spinning_up(disks[machine.directory / answering], seconds=25) as is_up:
+            answer = machine.sos("member", "may-stop", other)
+            assert answer.stdout == f"{other} may stop\n", answer
+            assert is_up.is_set()
+        assert name_of(machine.status()["node"]) != answering
+
+
+def test_may_stop_outlasts_the_move_of_the_admin_address_from_a_sleeping_drive(tmp_path):
+    run_in_jail(wake_the_drive_that_answers, tmp_path)
 
 
 def hang_beside_0_8_0(directory, role):
