@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, assert_never
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.webhooks import Webhooks
-from sos.base.errors import Conflict, FeatureNotEnabled, OutcomeUnknown, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
@@ -189,7 +189,8 @@ class Provisioner:
             for warning in level_warnings(view, wanted):
                 log.warning("config.warning", text=warning)
         for name, warning in withdrawn.items():
-            await self._webhooks.remove(name, even_if_used=True)
+            with suppress(NotFound):  # Members that start together remove the same webhooks.
+                await self._webhooks.remove(name, even_if_used=True)
             log.warning("config.warning", text=warning)
         self._deferred = []
         for webhook in wanted.webhooks:

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sos.config.minio_settings import Target
-from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.nodes import Cluster, free_ports
 from tests.support.cluster.objects import until
 from tests.support.cluster.webhooks import Receiver
 from tests.support.s3.conversion import (
@@ -196,6 +196,23 @@ def test_stored_region_origins_and_webhook_outlast_the_cleanup(tmp_path):
     with server.serving(**overrides):
         assert observed(server.store) == ("eu-west-3", ["b"])
         assert "removed the webhook App" in server.log
+
+
+def test_every_drive_survives_a_start_that_removes_webhooks(tmp_path):
+    # Each drive removes the same webhooks, so with many of them one drive is always too late.
+    server = Server(tmp_path, [tmp_path / f"drive{number}" for number in range(4)])
+    nowhere = f"http://127.0.0.1:{free_ports(1)[0]}"
+    variables = {}
+    for number in range(60):
+        variables[f"MINIO_NOTIFY_WEBHOOK_ENABLE_app{number}"] = "on"
+        variables[f"MINIO_NOTIFY_WEBHOOK_ENDPOINT_app{number}"] = nowhere
+    with server.serving(**variables):
+        until(lambda: server.log.count('"core.ready"') == 4, "every drive", 60)
+
+    with server.serving():
+        until(lambda: server.log.count('"core.ready"') == 4, "every drive", 60)
+        assert "drive.stopped" not in server.log
+        assert "removed the webhook app59" in server.log
 
 
 def test_restore_names_the_stored_settings_that_the_copy_lacks(tmp_path):
