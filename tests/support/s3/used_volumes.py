@@ -251,7 +251,7 @@ class UsedVolume:
         if Trait.EXCLUDED_FOLDERS in self.traits:
             self._mc(store, "version enable --exclude-folders old/newest")
         if Trait.SERVER_CONFIGURATION in self.traits:
-            self._mc(store, "admin config set old api cors_allow_origin=https://app.example.com")
+            self._mc(store, "admin config set old scanner speed=slow")
 
     def _put_unreadable(self, s3, key):
         """Give the key a readable version too, which is too small to be compressed."""
