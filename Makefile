@@ -2,7 +2,7 @@
 PARTS = lint type docs unit property sim crash compat integration console hostile prove chaos mutants
 # One lock serves all systems. It includes setuptools, which builds SOS, and the extra `queues`,
 # which the images have.
-LOCK = echo setuptools | uv pip compile --quiet --upgrade --universal --python-version 3.11 \
+LOCK = echo setuptools | uv pip compile --quiet --upgrade --universal \
 	--extra queues --generate-hashes --no-header -
 .PHONY: help check full all demo bench lock $(PARTS)
 

@@ -1,4 +1,4 @@
-"""Creates the scripts' virtual environment from a lock file, using only Python 3.11+.
+"""Creates the scripts' virtual environment from a lock file, using only Python 3.15+.
 
 All scripts share this module, so that any of them can be the first command on a fresh machine.
 """
@@ -145,8 +145,8 @@ def _install_pip() -> None:
 
 def ensure_environment(kind: str) -> None:
     """Install SOS and the packages of the "run" or "dev" lock file into ``.venv-scripts``."""
-    if sys.version_info < (3, 11):  # noqa: UP036 - this file is what an older Python meets first
-        fail(f"SOS needs Python 3.11 or newer, this is {sys.version.split()[0]}")
+    if sys.version_info < (3, 15):  # noqa: UP036 - this file is what an older Python meets first
+        fail(f"SOS needs Python 3.15 or newer, this is {sys.version.split()[0]}")
     if _is_current(kind):
         return
     _create_venv()

@@ -9,7 +9,7 @@
 
 `.ci/run` runs `--full` by default, and the GitHub workflow runs `--all`.
 
-The script needs Python 3.11+ and a package index. It creates `.venv-scripts` from
+The script needs Python 3.15+ and a package index. It creates `.venv-scripts` from
 `requirements-dev.lock`. As root on Debian it also installs the tools that inject faults, and
 Chromium. Beyond the quick check, it installs nginx, HAProxy and real S3 clients (below
 `.clients/`, with pip, npm and micromamba). A test whose program or privilege is missing is skipped

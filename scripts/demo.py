@@ -4,7 +4,7 @@
     python3 scripts/demo.py --once       exit after the walkthrough, with 0 if every step passed
     python3 scripts/demo.py --s3-port N  node k serves S3 on port N + k - 1 (default 9000)
 
-The script needs only Python 3.11+ and a package index. On macOS and Windows it starts one node.
+The script needs only Python 3.15+ and a package index. On macOS and Windows it starts one node.
 """
 
 from __future__ import annotations
