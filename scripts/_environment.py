@@ -35,6 +35,11 @@ def fail(text: str) -> NoReturn:
     raise SystemExit(2)
 
 
+# An older Python must stop here, before a script imports modules that it cannot parse.
+if sys.version_info < (3, 15):
+    fail(f"SOS needs Python 3.15 or newer, this is {sys.version.split()[0]}")
+
+
 def _stamp_for(kind: str) -> str:
     digest = hashlib.sha256(LOCKS[kind].read_bytes())
     # The settings of the checkers come last, and do not affect what is installed.
@@ -145,8 +150,6 @@ def _install_pip() -> None:
 
 def ensure_environment(kind: str) -> None:
     """Install SOS and the packages of the "run" or "dev" lock file into ``.venv-scripts``."""
-    if sys.version_info < (3, 15):  # noqa: UP036 - this file is what an older Python meets first
-        fail(f"SOS needs Python 3.15 or newer, this is {sys.version.split()[0]}")
     if _is_current(kind):
         return
     _create_venv()

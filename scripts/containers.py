@@ -29,7 +29,7 @@ def main() -> int:
     project = Project(say, os.environ)
     try:
         project.compose("ps")
-    except (FileNotFoundError, subprocess.CalledProcessError):
+    except FileNotFoundError, subprocess.CalledProcessError:
         say("this needs `docker compose`, and permission to use the Docker engine")
         return 2
     say("building the image and starting three containers")

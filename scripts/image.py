@@ -48,7 +48,7 @@ def call(*command: str | Path, **variables: str) -> int:
     ) as process:
         try:
             return process.wait()
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             if process.poll() is None:
                 os.killpg(process.pid, signal.SIGINT)
                 process.wait()

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import uvloop
 from _environment import say
@@ -35,7 +35,6 @@ _PORTS_PER_NODE: Final = 4
 # SeaweedFS also listens 10,000 above each of its ports, which must stay below the ephemeral ports.
 _PORT_FIRST, _PORT_LAST = 12_000, 22_000
 _START_S: Final = 120.0
-_T = TypeVar("_T")
 
 
 @contextmanager
@@ -102,6 +101,6 @@ def running(
             figures.problems.append(f"the figures for {layout} are incomplete: {error}")
 
 
-def in_turn(stores: Sequence[_T], run: int) -> list[_T]:
+def in_turn[T](stores: Sequence[T], run: int) -> list[T]:
     """Return the order of a round. Each round begins with another store."""
     return [stores[(run + turn) % len(stores)] for turn in range(len(stores))]

@@ -72,7 +72,7 @@ class Foreground:
                 answer = await client.request(
                     method, path, body=self._body if method == "PUT" else b""
                 )
-            except (ConnectionLost, TimeoutError):
+            except ConnectionLost, TimeoutError:
                 answer = None
             if answer is not None and answer.status == 200:
                 assert method == "PUT" or answer.body == self._body

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 import uvloop
@@ -47,8 +47,6 @@ _TRANSACTION_KEYS: Final = 100
 _PAGE_KEYS: Final = 1000
 _POLL_S: Final = 0.02
 _READY_S: Final = 300
-
-T = TypeVar("T")
 
 
 class _Cost(NamedTuple):
@@ -89,7 +87,7 @@ class _Client:
     async def call(self, method: str, query: str, bucket: str = _BUCKET) -> dict[str, Any]:
         return dict(json.loads(await self.send(method, bucket, query) or "{}"))
 
-    async def cost(
+    async def cost[T](
         self, work: Callable[[T], Awaitable[object]], items: Sequence[T], at_once: int = 1
     ) -> _Cost:
         """Run ``work`` for all items, and return the mean cost of one."""

@@ -96,7 +96,7 @@ async def _create(node: CostedNode, numbers: range) -> None:
         await node.s3("PUT", name, "policy", policy)
 
     readers = [users[at - 1]["User"]["Arn"] if at % 10 else "*" for at in range(len(names))]
-    await asyncio.gather(*map(create_bucket, names, readers))
+    await asyncio.gather(*map(create_bucket, names, readers, strict=True))
 
 
 def _scrape(node: CostedNode) -> None:

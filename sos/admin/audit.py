@@ -102,7 +102,7 @@ async def existing_names(stores: Stores, body: bytes) -> list[str]:
     try:
         document = json.loads(body)
         texts = list(dict.fromkeys(islice(_strings_in(document), _NAMES_MAX)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
     account = document.get("account") if isinstance(document, dict) else None
     if not isinstance(account, str):
@@ -128,7 +128,7 @@ def _named_bucket(resource: OnBuckets | None, body: bytes) -> JsonObject:
         return {}
     try:
         name = json.loads(body)["name" if resource.lookup is Lookup.NAME else "bucket"]
-    except (ValueError, RecursionError, KeyError, TypeError):
+    except ValueError, RecursionError, KeyError, TypeError:
         return {}
     is_name = isinstance(name, str) and (name == ALL_BUCKETS or is_bucket_name(name))
     return {"bucket": name} if is_name else {}

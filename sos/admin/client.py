@@ -6,7 +6,7 @@ import json
 import secrets
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
-from typing import Any, Final, Generic, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -16,7 +16,7 @@ from sos.admin.http_client import AdminConnection, RequestFailed
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
 from sos.admin.older_nodes import error_fields
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Body, Operation, Reply
+from sos.admin.operations.declaration import Operation
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
@@ -113,14 +113,14 @@ class AdminResponse:
         return self.body.get(name) if isinstance(self.body, dict) else None
 
 
-class Answer(NamedTuple, Generic[Reply]):
+class Answer[Reply](NamedTuple):
     """A reply, and its JSON. Only the JSON has the fields that a newer release adds."""
 
     reply: Reply
     document: JsonObject
 
 
-def perform(
+def perform[Body, Reply](
     address: Address, secret: str, operation: Operation[Body, Reply], body: Body
 ) -> Answer[Reply]:
     """Run an operation. Raises: AdminUnreachable, AdminRefused."""
@@ -134,7 +134,7 @@ def perform(
     return Answer(decode(document, operation.reply), document)
 
 
-def attempt(
+def attempt[Body](
     address: Address,
     secret: str,
     operation: Operation[Body, Any],
@@ -149,7 +149,7 @@ def attempt(
     )
 
 
-def decode(document: object, kind: type[Reply]) -> Reply:
+def decode[Reply](document: object, kind: type[Reply]) -> Reply:
     """Ignore unknown fields, and use the defaults for those that an older node omits."""
     try:
         return msgspec.convert(document, kind)
@@ -389,7 +389,7 @@ def not_a_node(address: Address) -> AdminRefused:
 def decode_response(status: int, body: bytes) -> AdminResponse:
     try:
         document = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return AdminResponse(status=status, body=body.decode(errors="replace"))
     if status != 200 and isinstance(document, dict) and "code" not in document:
         document |= error_fields(status, str(document.get("error")))

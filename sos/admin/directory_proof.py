@@ -54,6 +54,6 @@ def read_secret(directory: str, challenge: str) -> str | None:
             if files.owner_of(stream.fileno()) != files.owner_of(_identity(directory)):
                 return None
             secret = stream.read(_SECRET_CHARS)
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return None
     return secret if len(secret) == _SECRET_CHARS else None

@@ -5,14 +5,12 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.admin.endpoint import AdminEndpoint
 from sos.host.background_call import BackgroundCall
 from sos.net.connection_errors import reason_of
 from sos.net.http_connection import ConnectFailed, HandshakeFailed, HttpConnection
-
-_T = TypeVar("_T")
 
 _RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 _WAIT_S_MAX: Final = 0.1  # On Windows, Ctrl-C does not interrupt a wait for a thread.
@@ -58,7 +56,7 @@ class AdminConnection:
         self._http.close()
 
 
-def _run_until(deadline_s: float, call: Callable[[], _T], late: str) -> _T:
+def _run_until[T](deadline_s: float, call: Callable[[], T], late: str) -> T:
     """Run ``call``. ``late`` is the cause to report after the deadline."""
     running = BackgroundCall(call)
     while not running.is_done:

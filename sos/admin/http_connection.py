@@ -212,7 +212,7 @@ class Connection(web.RequestHandler):
                 while self._is_browser and not is_gone and await request.content.readany():
                     pass
                 return resp, is_gone
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             return resp, True
 
     def handle_error(

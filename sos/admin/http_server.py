@@ -146,7 +146,7 @@ class HttpServer:
         serve = self._serve_console if is_console else self._serve_api
         try:
             response = await serve(connection, raw)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             connection.abort()  # the client or the core has disconnected, or the client is too slow
             return refusal(408)
         except Exception:  # noqa: BLE001 - a bug must end only its own request

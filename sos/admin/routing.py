@@ -5,12 +5,12 @@ from __future__ import annotations
 import enum
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Protocol
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from sos.admin.authentication import Caller
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Audit, AuthPolicy, Body, Empty, Operation, Reply
+from sos.admin.operations.declaration import Audit, AuthPolicy, Empty, Operation
 from sos.admin.operations.public import NAME_SEGMENT
 from sos.admin.operations.resources import OnBuckets
 from sos.admin.signing import Challenges
@@ -117,7 +117,7 @@ class Call:
 
 PublicHandler = Callable[[PublicCall], Awaitable[Response]]
 # A handler returns a ``Response`` if another component has already built the JSON of the reply.
-Handler = Callable[[Call, Body], Awaitable[Reply | Response]]
+type Handler[Body, Reply] = Callable[[Call, Body], Awaitable[Reply | Response]]
 
 
 class Scheduling(enum.Enum):
@@ -138,7 +138,7 @@ class PublicRoute:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Route(Generic[Body, Reply]):
+class Route[Body, Reply]:
     """An operation and its handler."""
 
     operation: Operation[Body, Reply]
@@ -173,7 +173,7 @@ class RouteTable:
         self._routes: dict[tuple[str, str], Route[Any, Any]] = {}
         self._public: dict[str, PublicRoute] = {}
 
-    def serves(
+    def serves[Body, Reply](
         self, operation: Operation[Body, Reply]
     ) -> Callable[[Handler[Body, Reply]], Handler[Body, Reply]]:
         """Give an operation its handler. A ValueError from the handler becomes a 400."""

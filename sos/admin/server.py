@@ -29,7 +29,7 @@ from sos.admin.messages import (
     json_response,
 )
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Audit, Barrier, Body, Reply
+from sos.admin.operations.declaration import Audit, Barrier
 from sos.admin.operations.members import RAISE_LEVEL
 from sos.admin.routes import ROUTES
 from sos.admin.routing import AdminBackend, Call, NotInCluster, PublicCall, PublicRoute, Route
@@ -104,7 +104,9 @@ class AdminServer:
             return error_response(401, str(error), Code.UNAUTHORIZED, **{CREDENTIAL_FIELD: True})
         return _sealed(await route.handler(call), caller)
 
-    async def _handle_authenticated(self, route: Route[Body, Reply], request: Request) -> Response:
+    async def _handle_authenticated[Body, Reply](
+        self, route: Route[Body, Reply], request: Request
+    ) -> Response:
         stores = self._backend.stores()
         if stores is None:
             # A starting node does not know the root key yet. A 403 would make the client give up.
@@ -155,7 +157,9 @@ def _sealed(response: Response, caller: Caller) -> Response:
     return Response(status=200, body=caller.proof.seal(response.body), content_type=_SEALED_TYPE)
 
 
-async def _call_with_remarks(route: Route[Body, Reply], call: Call, payload: bytes) -> Response:
+async def _call_with_remarks[Body, Reply](
+    route: Route[Body, Reply], call: Call, payload: bytes
+) -> Response:
     """Add the handler's notices to its reply, and any rise of the feature level.
 
     A command raises the level even if apply then rejects it, so error replies have that field too.
@@ -174,7 +178,9 @@ async def _call_with_remarks(route: Route[Body, Reply], call: Call, payload: byt
     return json_response(json.loads(response.body) | remarks, response.status)
 
 
-async def _call_handler(route: Route[Body, Reply], call: Call, payload: bytes) -> Response:
+async def _call_handler[Body, Reply](
+    route: Route[Body, Reply], call: Call, payload: bytes
+) -> Response:
     if not route.operation.auth.accepts_any_key and (
         denial := call.caller.denial(route.operation.needs)
     ):

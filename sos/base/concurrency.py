@@ -5,13 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Generic, TypeVar
 
 from sos.base.errors import first_error
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
-_Handler = Callable[[list[_Item]], Awaitable[Sequence[_Result]]]
+type _Handler[Item, Result] = Callable[[list[Item]], Awaitable[Sequence[Result]]]
 
 
 @asynccontextmanager
@@ -24,8 +21,8 @@ async def task_group() -> AsyncIterator[asyncio.TaskGroup]:
         raise first_error(group) from None
 
 
-async def for_each(
-    items: Iterator[_Item], handle: Callable[[_Item], Awaitable[None]], parallel: int
+async def for_each[Item](
+    items: Iterator[Item], handle: Callable[[Item], Awaitable[None]], parallel: int
 ) -> None:
     """Handle up to ``parallel`` items at once. The first error cancels the rest, and is raised."""
 
@@ -39,11 +36,11 @@ async def for_each(
             tasks.create_task(work())
 
 
-def batches(
-    items: Iterable[_Item], size_of: Callable[[_Item], int], count_max: int, full_bytes: int
-) -> Iterator[list[_Item]]:
+def batches[Item](
+    items: Iterable[Item], size_of: Callable[[Item], int], count_max: int, full_bytes: int
+) -> Iterator[list[Item]]:
     """Split ``items`` into lists, each of which ends once it reaches either limit."""
-    batch: list[_Item] = []
+    batch: list[Item] = []
     size_bytes = 0
     for item in items:
         batch.append(item)
@@ -92,18 +89,18 @@ class SerialTask:
             await work()
 
 
-class Batcher(Generic[_Item, _Result]):
+class Batcher[Item, Result]:
     """Combines the items that tasks submit during one call of a handler into the next call.
 
     The handler is not stored, because it is usually a method of the owner, which would be a cycle.
     """
 
     def __init__(self) -> None:
-        self._queue: asyncio.Queue[tuple[_Item, asyncio.Future[_Result]]] = asyncio.Queue()
+        self._queue: asyncio.Queue[tuple[Item, asyncio.Future[Result]]] = asyncio.Queue()
 
     @asynccontextmanager
     async def serving(
-        self, handle: _Handler[_Item, _Result], *, parallel: int, count_max: int
+        self, handle: _Handler[Item, Result], *, parallel: int, count_max: int
     ) -> AsyncIterator[None]:
         """Handle batches during the block. An error in a batch cancels the block, and is raised."""
         async with task_group() as tasks:
@@ -112,16 +109,16 @@ class Batcher(Generic[_Item, _Result]):
             for worker in workers:
                 worker.cancel()
 
-    def submit(self, item: _Item) -> asyncio.Future[_Result]:
+    def submit(self, item: Item) -> asyncio.Future[Result]:
         """Queue an item, and return the future of its result.
 
         The future completes only while ``serving`` is active, and never if its batch fails.
         """
-        result: asyncio.Future[_Result] = asyncio.get_running_loop().create_future()
+        result: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         self._queue.put_nowait((item, result))
         return result
 
-    async def _serve(self, handle: _Handler[_Item, _Result], count_max: int) -> None:
+    async def _serve(self, handle: _Handler[Item, Result], count_max: int) -> None:
         while True:
             batch = [await self._queue.get()]
             while len(batch) < count_max and not self._queue.empty():

@@ -11,17 +11,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 from operator import attrgetter
-from typing import Any, TypeVar, dataclass_transform
-
-_Class = TypeVar("_Class")
+from typing import Any, dataclass_transform
 
 
 @dataclass_transform(kw_only_default=True, frozen_default=True, field_specifiers=(field,))
-def value(*, kw_only: bool = True) -> Callable[[type[_Class]], type[_Class]]:
+def value[Class](*, kw_only: bool = True) -> Callable[[type[Class]], type[Class]]:
     """Make a class an immutable dataclass with slots that is compared and hashed by all fields."""
     make = dataclass(slots=True, kw_only=kw_only, eq=False, repr=False)
 
-    def decorate(cls: type[_Class]) -> type[_Class]:
+    def decorate(cls: type[Class]) -> type[Class]:
         # Set the methods before ``dataclass`` recreates the class with slots. It is slower
         # afterwards.
         methods: Any = cls

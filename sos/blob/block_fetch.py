@@ -29,7 +29,7 @@ from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import block_size, piece_stop
 from sos.catalog.schema.model import BlobId, NodeId
 
-Blocks = AsyncGenerator[memoryview, None]
+Blocks = AsyncGenerator[memoryview]
 Locate = Callable[[BlobId], Awaitable[Location]]
 # The most streams that may wait for their first block from the local disk, equal to the number of
 # disk threads. Further streams would only hold a block in memory while they wait for the event
@@ -160,7 +160,7 @@ class BlockFetcher:
                     valid_bytes += len(block)
                     progress(valid_bytes)
                     await throttle(len(block))
-        except (FileNotFoundError, Corruption):
+        except FileNotFoundError, Corruption:
             return False
         # This call also makes the directory entry durable.
         return await self._files.exists(wanted.blob_id)

@@ -378,7 +378,7 @@ async def _one_piece(chunks: AsyncIterator[Buffer], size_bytes: int, ledger: Buf
     return Piece(data[:filled], crc64nvme(data[:filled]))
 
 
-async def to_pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerator[Piece, None]:
+async def to_pieces(chunks: AsyncIterator[Buffer], clock: Clock) -> AsyncGenerator[Piece]:
     """Regroup chunks of any size into pieces that end at multiples of ``PIECE_BYTES``.
 
     A shorter piece is sent when a chunk leaves enough to be worth a frame, and when the client is

@@ -105,7 +105,7 @@ class DiskBudget:
         self._busy_until = -inf
 
     @asynccontextmanager
-    async def step(self) -> AsyncGenerator[None, None]:
+    async def step(self) -> AsyncGenerator[None]:
         """Wait until the earlier steps are within the budget, then charge the block's time.
 
         Steps that run during the wait do not prolong it.
@@ -117,7 +117,7 @@ class DiskBudget:
             yield
 
     @asynccontextmanager
-    async def urgent_step(self) -> AsyncGenerator[None, None]:
+    async def urgent_step(self) -> AsyncGenerator[None]:
         """Start at once. The step's disk time is charged to the routine steps."""
         began_at = self._clock.monotonic()
         was_busy = self._is_disk_behind(0)

@@ -145,7 +145,7 @@ class BlobReader:
             rest = self.read(wanted, start, stop)
             try:
                 first = await anext(rest, None)
-            except (Unavailable, Corruption):
+            except Unavailable, Corruption:
                 if wanted.stripe is not None:  # Quarantined fragments have been tried.
                     raise
                 await self._check_range_is_complete(wanted, start, stop)
@@ -171,7 +171,7 @@ class BlobReader:
                 async for piece in pieces:
                     start += len(piece)
                     yield piece
-            except (Unavailable, Corruption):
+            except Unavailable, Corruption:
                 if stripe is not None:  # A fetch of replicas has already looked the blob up again.
                     await self.blocks.follow_move(wanted)
                 if wanted.stripe is stripe:

@@ -97,5 +97,5 @@ class ReplicaDeleter:
             if self._was_deleted(blob_id):
                 return True  # Garbage collection unlinks it once the deletion is durable.
             return await self._files.drop(blob_id)
-        except (Unavailable, DiskFull, FatalStop, MemoryError):
+        except Unavailable, DiskFull, FatalStop, MemoryError:
             return False

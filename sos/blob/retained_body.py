@@ -93,7 +93,7 @@ class RetainedBody:
             start += len(piece)
             yield piece
 
-    async def replay(self) -> AsyncGenerator[bytes | memoryview, None]:
+    async def replay(self) -> AsyncGenerator[bytes | memoryview]:
         """Yield and release the retained bytes, then yield the rest. Raises: Unavailable."""
         self._is_retaining = False
         self._release_unused()

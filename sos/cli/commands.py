@@ -225,7 +225,7 @@ def run() -> None:
         what = "the output cannot be written: " if error.filename is None else ""
         write_error(f"sos: {what}{error.strerror if what else error}\n")
         raise SystemExit(1) from None
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         raise SystemExit(130) from None
 
 

@@ -5,19 +5,19 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from sos.admin.client import for_terminal
-from sos.cli.options import CommandFailed, Function, fail
+from sos.cli.options import CommandFailed, fail
 from sos.cli.target.resolver import current_target
 from sos.host.terminal import is_background_job, is_terminal
 
 _YES: Final = "sos.yes"
 
 
-def yes_option(function: Function) -> Function:
+def yes_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add ``--yes``. Only ``confirm`` reads it, so the command does not receive it."""
     return click.option(
         "--yes",

@@ -10,7 +10,7 @@ import os
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -30,10 +30,8 @@ from sos.config.secret_files import read_cluster_key, secret_variable
 from sos.config.secret_text import parse_root_secret
 from sos.net.address import Address
 
-Function = TypeVar("Function", bound=Callable[..., Any])
 
-
-def data_option(function: Function) -> Function:
+def data_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add ``--data DIR``, the data directory of a node on this machine."""
     return connection_option(
         "--data",

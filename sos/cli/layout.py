@@ -96,8 +96,8 @@ def print_parts(*parts: Part) -> None:
 
 
 def _row_lines(cells: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
-    for pieces in zip_longest(*map(_fold, cells, widths), fillvalue=""):
-        yield _GAP.join(map(pad, pieces, widths)).rstrip()
+    for pieces in zip_longest(*map(_fold, cells, widths, strict=False), fillvalue=""):
+        yield _GAP.join(map(pad, pieces, widths, strict=False)).rstrip()
 
 
 def _fold(cell: str, width: int) -> list[str]:

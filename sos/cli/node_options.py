@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import click
 
 from sos.base.text.text_input import trim
-from sos.cli.options import DIRECTORY, FILE, Function, fail
+from sos.cli.options import DIRECTORY, FILE, fail
 from sos.config.model import SETTINGS
 from sos.config.parsers import BOOLEAN
 from sos.config.rendering import flag_help
@@ -46,7 +46,7 @@ def _is_value(switch: str, word: str) -> bool:
     return True
 
 
-def node_options(function: Function) -> Function:
+def node_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add DIR, ``--config`` and a flag for each setting. ``given_flags`` reads ``**flags``."""
     for setting in reversed(SETTINGS):
         if setting.is_on_command_line:

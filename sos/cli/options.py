@@ -7,15 +7,13 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from typing import Any, NoReturn, TypeVar, cast
+from typing import Any, NoReturn, cast
 
 import click
 
 from sos.base.reporting.priorities import with_priority
 from sos.base.text.text_input import trim
 from sos.host.filesystem.user_files import resolve_path
-
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class UserPath(click.Path):
@@ -71,7 +69,7 @@ def warn(message: str) -> None:
     click.echo(line, err=True, nl=False)
 
 
-def admins_option(function: Function) -> Function:
+def admins_option[Function: Callable[..., Any]](function: Function) -> Function:
     """The Helm chart's jobs import this name, and may run in the image of another release."""
     flags = import_module("sos.cli.target.flags")  # That module imports this one.
     return cast(Function, flags.admins_option(function))

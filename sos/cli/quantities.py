@@ -131,7 +131,7 @@ def _parse_time_s(text: str) -> float:
         readings = {moment.replace(fold=fold).timestamp() for fold in (0, 1)}
         if zone and moment.tzinfo is None:
             readings = {time_s for time_s in readings if time.localtime(time_s).tm_zone == zone}
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise ValueError('expected an age such as 10m, or a time as "2027-01-05 14:30"') from None
     if not readings:
         raise ValueError(f"{zone} is not this machine's zone, so write an offset such as +01:00")

@@ -7,27 +7,27 @@ from __future__ import annotations
 
 import json
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import click
 
 from sos.admin.client import Answer, decode, for_terminal, perform
 from sos.admin.messages import NOTICES_FIELD, JsonObject
-from sos.admin.operations.declaration import Body, Operation, Page
+from sos.admin.operations.declaration import Operation, Page
 from sos.cli.credentials import signing_secret
 from sos.cli.options import warn
 from sos.net.address import Address
 
-_T = TypeVar("_T")
 
-
-def checked(document: object, kind: type[_T]) -> _T:
+def checked[T](document: object, kind: type[T]) -> T:
     """Return the document itself as a TypedDict, for a command that extends it for ``--json``."""
     decode(document, kind)
-    return cast("_T", document)
+    return cast("T", document)
 
 
-def ask(admin: Address, data: str | None, operation: Operation[Body, _T], body: Body) -> Answer[_T]:
+def ask[Body, T](
+    admin: Address, data: str | None, operation: Operation[Body, T], body: Body
+) -> Answer[T]:
     """Run an operation with the command's credential. Any failure ends the command.
 
     The node's notices follow the command's output, as warnings.

@@ -6,7 +6,7 @@ import asyncio
 import functools
 import os
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import click
 from click.core import ParameterSource
@@ -14,8 +14,6 @@ from click.core import ParameterSource
 from sos.cli.options import TRIMMED
 from sos.cli.target.profile import profile_flag, profile_option
 from sos.tools.transfer.s3_profiles import chosen_profile, read_profile
-
-_Command = TypeVar("_Command", bound=Callable[..., object])
 
 _KEY_PARAMETERS: Final = ("access_key", "secret_key", "session_token")
 _OPTIONS: Final = (
@@ -52,7 +50,7 @@ _OPTIONS: Final = (
 )
 
 
-def signing_options(command: _Command) -> _Command:
+def signing_options[Command: Callable[..., object]](command: Command) -> Command:
     """Add the flags for the keys and the region. ``--profile`` can provide all of them."""
 
     @functools.wraps(command)
@@ -65,7 +63,7 @@ def signing_options(command: _Command) -> _Command:
     decorated = profile_option(with_profile)
     for option in reversed(_OPTIONS):
         decorated = option(decorated)
-    return cast(_Command, decorated)
+    return cast(Command, decorated)
 
 
 def _from_profile(flags: Mapping[str, Any]) -> dict[str, str]:

@@ -41,4 +41,4 @@ def columns(rows: Iterable[Sequence[str]]) -> list[str]:
     """
     lines = [[*map(for_terminal, row)] for row in rows]
     widths = [max(map(cell_width, column)) for column in zip(*lines, strict=True)]
-    return ["  ".join([*map(pad, cells, widths), last]) for *cells, last in lines]
+    return ["  ".join([*map(pad, cells, widths, strict=False), last]) for *cells, last in lines]

@@ -5,15 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from sos.cli.options import CommandFailed
 from sos.tools.transfer.runner import Interrupted, arm_failpoints, run_until_signal
 
-Result = TypeVar("Result")
 
-
-def run_tool(
+def run_tool[Result](
     work: Coroutine[Any, Any, Result],
     *,
     interrupted: str = "interrupted",

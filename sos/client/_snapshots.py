@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, fields, replace
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from botocore.exceptions import ClientError
 
 from sos.client._errors import RollbackIncomplete, TaskRefused
 from sos.client._transport import Request, Transport
 
-_Json: TypeAlias = Mapping[str, Any]
+type _Json = Mapping[str, Any]
 
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -103,7 +103,7 @@ class HistoryStatus:
     tasks: tuple[Task, ...]  # The running rollbacks and forks.
 
 
-_Progress: TypeAlias = Callable[[Task], object] | None
+type _Progress = Callable[[Task], object] | None
 
 
 class Snapshots:

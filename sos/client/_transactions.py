@@ -6,7 +6,7 @@ import json
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +60,8 @@ class IfAbsent:
     key: str
 
 
-Operation: TypeAlias = Put | Copy | Move | Delete
-Condition: TypeAlias = IfMatch | IfAbsent
+Operation = Put | Copy | Move | Delete
+Condition = IfMatch | IfAbsent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

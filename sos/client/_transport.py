@@ -13,14 +13,12 @@ import random
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from urllib.parse import quote, urlencode
 
 from botocore import exceptions
 
 from sos.client._errors import UnexpectedResponse, error_from
-
-Parsed = TypeVar("Parsed")
 
 _PARAMETER: Final = "SosRequest"
 _FIRST_PAUSE_S: Final = 0.1
@@ -62,7 +60,7 @@ class Transport:
         timeout_s: float | None = self._s3.meta.config.read_timeout
         return timeout_s
 
-    def send(self, request: Request, parse: Callable[[Any], Parsed]) -> Parsed:
+    def send[Parsed](self, request: Request, parse: Callable[[Any], Parsed]) -> Parsed:
         """Send the request, and parse its JSON response. Raises: botocore's exceptions."""
         try:
             response = self._s3.get_bucket_policy(Bucket=request.bucket, **{_PARAMETER: request})
@@ -76,7 +74,7 @@ class Transport:
             response["Error"] = {"Code": "UnexpectedResponse", "Message": message}
             raise UnexpectedResponse(response, request.name) from error
 
-    def send_with_retries(
+    def send_with_retries[Parsed](
         self,
         request: Request,
         parse: Callable[[Any], Parsed],

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from sos.base.packing import PackingError
 from sos.base.reporting.telemetry import log
@@ -31,8 +31,6 @@ from sos.cluster.schedulers.scrub import ScrubScheduler
 from sos.cluster.schedulers.snapshot_install import SnapshotFetch, encode_point
 from sos.cluster.usage.exchange import UsageExchange
 from sos.raft.node import RaftNode
-
-_Message = TypeVar("_Message", bound=m.Message)
 
 
 class Inbox:
@@ -112,7 +110,9 @@ class Inbox:
         on(m.KeyCommandEnded, key_commands.take_answer)
         assert len(self._handlers) == len(m.KINDS), "a message has no handler"
 
-    def _register(self, kind: type[_Message], handler: Callable[[NodeId, _Message], None]) -> None:
+    def _register[Message: m.Message](
+        self, kind: type[Message], handler: Callable[[NodeId, Message], None]
+    ) -> None:
         self._handlers[kind] = handler
 
     def receive(self, peer: str, payload: bytes) -> None:

@@ -106,7 +106,7 @@ class StopChecks:
     async def _try_commit(self) -> int | None:
         try:
             await self._member.propose(_NO_CHANGE)
-        except (Unavailable, OutcomeUnknown):
+        except Unavailable, OutcomeUnknown:
             return None
         return self._member.raft.applied_index if await self._member.passes_barrier() else None
 

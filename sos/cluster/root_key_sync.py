@@ -127,7 +127,7 @@ class RootKeySync:
         """Return the pair in the file if the catalog lacks its rotation, as on a wiped node."""
         try:
             pair = root_keys_file.read_file(self._directory)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         if not is_root_pair_of(self._member.record, pair.access_key, pair.secret_key, None):
             return None

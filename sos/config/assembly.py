@@ -293,7 +293,8 @@ def _assemble_s3(draft: Draft) -> S3Config:
     if (data := draft.given["node"].get("data")) and (region := recorded_region(data)):
         given.setdefault("region", region)
     implied = _COMPAT_DEFAULTS[given.get("compat", "aws")]
-    s3 = S3Config(**(implied | {"any_region": "region" not in given} | given))
+    values: dict[str, Any] = implied | {"any_region": "region" not in given} | given
+    s3 = S3Config(**values)
     if s3.website_domain and draft.is_missing("s3", "website"):
         draft.problems.append("--website-domain needs --website HOST:PORT")
     if s3.compat == "minio":
@@ -502,7 +503,7 @@ def _recorded_name(data: str) -> str:
     try:
         with open(os.path.join(data, "identity"), "rb") as stream:
             document = decode_document(stream.read(_IDENTITY_BYTES_MAX))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     name = str((document or {}).get("name", ""))
     return name if NAME_PATTERN.match(name) else ""

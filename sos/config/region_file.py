@@ -16,5 +16,5 @@ def recorded_region(data: str) -> str | None:
     try:
         with open(os.path.join(data, FILE_NAME), encoding="ascii") as stream:
             return str(REGION.parse(stream.read(_FILE_BYTES_MAX).strip()))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

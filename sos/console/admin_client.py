@@ -11,7 +11,7 @@ import msgspec
 from sos.admin import console_calls
 from sos.admin.console_messages import CONSOLE_HEADERS
 from sos.admin.messages import JsonObject, Request, RequestHandler, Response
-from sos.admin.operations.declaration import Body, Operation, Reply
+from sos.admin.operations.declaration import Operation
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature, signer_headers
 from sos.console.call import Caller
 from sos.console.responses import ConsoleError, NodeUnavailable
@@ -45,7 +45,9 @@ class AdminClient:
         request = Request(method="GET", path=path, headers={}, body=b"", is_console_call=True)
         return _checked(await self._exchange(request))
 
-    async def perform(self, caller: Caller, operation: Operation[Body, Reply], body: Body) -> Reply:
+    async def perform[Body, Reply](
+        self, caller: Caller, operation: Operation[Body, Reply], body: Body
+    ) -> Reply:
         """Run an operation with the user's key. Raises: ConsoleError."""
         response = await self.send(caller, operation.method, operation.path, operation.encode(body))
         return msgspec.json.decode(_checked(response).body, type=operation.reply)
@@ -105,6 +107,6 @@ def _checked(response: Response) -> Response:
         return response
     try:
         message = str(json.loads(response.body)["error"])
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         message = f"The node answered {response.status}."
     raise ConsoleError(response.status, message)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
-from typing import Final, TypeVar, get_args
+from typing import Final, get_args
 
 import msgspec
 from aiohttp import web
@@ -17,8 +17,6 @@ from sos.console.origin import Browser
 from sos.console.responses import ConsoleError
 from sos.console.sessions import Session
 from sos.shared.signer import Credentials
-
-Body = TypeVar("Body")
 
 SILENCE_S_MAX: Final = 30.0  # How long a transfer to or from a browser may stall.
 _JSON_BYTES_MAX: Final = 64 * KIB
@@ -65,7 +63,7 @@ def read_range(call: Call) -> UsageRange:
     raise ConsoleError(400, f"The range must be one of: {', '.join(ranges)}.")
 
 
-async def read_json(
+async def read_json[Body](
     raw: web.BaseRequest, kind: type[Body], bytes_max: int = _JSON_BYTES_MAX
 ) -> Body:
     """Read and validate a JSON body. Raises: ConsoleError."""

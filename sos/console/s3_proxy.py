@@ -220,7 +220,7 @@ async def _relay(
             async with asyncio.timeout(SILENCE_S_MAX):
                 await response.write(piece)
             piece = await upstream.content.readany()
-    except (aiohttp.ClientError, ConnectionError, TimeoutError):
+    except aiohttp.ClientError, ConnectionError, TimeoutError:
         # The status was sent, so only a broken connection can show that the body is incomplete.
         if raw.transport is not None:
             raw.transport.abort()

@@ -138,7 +138,7 @@ class ZipDownloads:
             await response.prepare(call.raw)
             with closing(ZipWriter(write, self._directory)) as archive:
                 await self._write_archive(call, selection, download, archive)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             download.fail("The browser stopped receiving the download.")
         except (OSError, sqlite3.Error) as error:
             download.fail(f"The node cannot write to its data directory: {error}")

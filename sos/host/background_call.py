@@ -7,15 +7,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-_T = TypeVar("_T")
 
 
-class BackgroundCall(Generic[_T]):
+class BackgroundCall[T]:
     """Starts ``call`` in a daemon thread. That thread runs ``on_done`` afterwards."""
 
-    def __init__(self, call: Callable[[], _T], on_done: Callable[[], None] | None = None) -> None:
+    def __init__(self, call: Callable[[], T], on_done: Callable[[], None] | None = None) -> None:
         self._done = threading.Event()
         self._error: BaseException | None = None
         threading.Thread(target=self._run, args=(call, on_done), daemon=True).start()
@@ -28,14 +25,14 @@ class BackgroundCall(Generic[_T]):
         """Return whether the call has ended within ``timeout_s``."""
         return self._done.wait(timeout_s)
 
-    def result(self) -> _T:
+    def result(self) -> T:
         """Return the value of the ended call, or raise its error."""
         assert self.is_done
         if self._error is not None:
             raise self._error
         return self._value
 
-    def _run(self, call: Callable[[], _T], on_done: Callable[[], None] | None) -> None:
+    def _run(self, call: Callable[[], T], on_done: Callable[[], None] | None) -> None:
         try:
             self._value = call()
         except BaseException as error:  # noqa: BLE001 - ``result`` raises it

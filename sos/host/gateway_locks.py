@@ -42,7 +42,7 @@ class GatewayLocks:
             self._descriptor = None
 
     @asynccontextmanager
-    async def lock(self, keys: Collection[bytes]) -> AsyncGenerator[None, None]:
+    async def lock(self, keys: Collection[bytes]) -> AsyncGenerator[None]:
         """Lock ``keys`` against all tasks and gateways of this node.
 
         All keys are acquired together, which rules out deadlock.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
-from typing import Any, Final, TypeVar, assert_never
+from typing import Any, Final, assert_never
 
 from msgspec import NODEFAULT, Struct, defstruct, field, structs
 
@@ -21,8 +21,6 @@ from sos.iam.actors import SignedCaller
 from sos.iam.scope import Scope, noun
 from sos.s3.errors import AccessDenied
 from sos.shared.iam_shapes import Paging, Shape, wire_name
-
-Function = TypeVar("Function", bound=Callable[..., Struct | None])
 
 USER: Final = IdentityKind.USER
 GROUP: Final = IdentityKind.GROUP
@@ -99,7 +97,9 @@ class Step:
 ACTIONS: Final[dict[str, Action]] = {}
 
 
-def action(name: str, on: On, *kinds: IdentityKind) -> Callable[[Function], Function]:
+def action[Function: Callable[..., Struct | None]](
+    name: str, on: On, *kinds: IdentityKind
+) -> Callable[[Function], Function]:
     """Declare an action, once for each kind. The kind replaces ``{}`` in name and docstring."""
 
     def declare(function: Function) -> Function:

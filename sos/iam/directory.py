@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from msgspec import Struct, to_builtins
 
@@ -33,7 +33,6 @@ from sos.iam.errors import ConcurrentModification, LimitExceeded
 from sos.iam.scope import Scope
 from sos.s3.errors import S3Error
 
-T = TypeVar("T")
 RecordChange = tuple[AnyRecord | None, AnyRecord | None]  # before and after; None means absent
 
 # An attempt fails only if another change commits, so this many concurrent callers all succeed.
@@ -49,7 +48,7 @@ _DIGESTED_ARGUMENTS: Final = (
 
 
 class Catalog(Protocol):
-    async def read(self, query: Callable[[View], T]) -> T:
+    async def read[T](self, query: Callable[[View], T]) -> T:
         """Run ``query`` after a read barrier. Raises: Unavailable."""
         ...
 

@@ -9,13 +9,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.disk_health import COMMON_PAUSE_S_MAX
 from sos.base.timing.clock import Clock
 from sos.base.timing.cpu_waits import PAUSE_RESOLUTION_S, RUNNING_TIME_BYTES, CpuWaits
-
-_Result = TypeVar("_Result")
 
 _OLDEST_CALL_AT, _PEAK_S, _PEAK_AT, _CLUSTER_S, _CLUSTER_AT = range(5)
 WAITS_BYTES: Final = 5 * 8 + RUNNING_TIME_BYTES
@@ -60,7 +58,7 @@ class DiskWaits:
         self._lock = threading.Lock()
         self._calls: list[DiskCall] = []  # Oldest first.
 
-    def measure(self, call: Callable[[], _Result]) -> tuple[_Result, float]:
+    def measure[Result](self, call: Callable[[], Result]) -> tuple[Result, float]:
         """Make a blocking call to the disk, and return its result and its length."""
         began = self.begin_call()
         try:

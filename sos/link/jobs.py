@@ -8,21 +8,17 @@ job's types may change freely. Pure.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Generic, TypeVar, get_args
+from typing import Any, get_args
 
 from msgspec import Struct, msgpack
 
 from sos.base.errors import SosError
 
-Progress = TypeVar("Progress")
-Result = TypeVar("Result")
-_Job = TypeVar("_Job", bound="Job[Any, Any]")
-
-Report = Callable[[Progress], None]
-Handler = Callable[[_Job, Report[Any]], Awaitable[object]]
+type Report[Progress] = Callable[[Progress], None]
+type Handler[J: Job[Any, Any]] = Callable[[J, Report[Any]], Awaitable[object]]
 
 
-class Job(Struct, Generic[Progress, Result], frozen=True):
+class Job[Progress, Result](Struct, frozen=True):
     """The base of all jobs. A subclass has the arguments as fields, and names two more types.
 
     For example, ``class CountBlobs(Job[None, int], frozen=True)`` reports no progress and returns a
@@ -51,7 +47,7 @@ class JobHandlers:
     def __init__(self) -> None:
         self._handlers: dict[str, tuple[type, Handler[Any]]] = {}
 
-    def register(self, job: type[_Job], handler: Handler[_Job]) -> None:
+    def register[J: Job[Any, Any]](self, job: type[J], handler: Handler[J]) -> None:
         """Run ``handler(job, report)`` for each job of this class."""
         assert job.__name__ not in self._handlers
         self._handlers[job.__name__] = (job, handler)

@@ -12,11 +12,11 @@ import hashlib
 import struct
 from collections.abc import Iterable
 from mmap import mmap
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from sos.base.checksum import crc64nvme
 
-Page: TypeAlias = mmap | bytearray
+type Page = mmap | bytearray
 
 _RECORD: Final = struct.Struct(">QQ?16sQQQQd")
 _CHECKSUM_BYTES: Final = 8

@@ -11,7 +11,7 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Mapping
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 import aiohttp
 from yarl import URL
@@ -40,7 +40,6 @@ from sos.service.mirror.messages import (
 from sos.shared.signer import Credentials, Signer, encode_query, object_path
 from sos.shared.signing_keys import EMPTY_SHA256
 
-_T = TypeVar("_T")
 Arguments = Mapping[str, str | int | None]  # Query arguments. A value of None is not sent.
 
 _SILENCE_S_MAX: Final = WAIT_S_MAX + 10
@@ -121,14 +120,14 @@ class SourceClient:
         """Delete the source's snapshots of one mirror."""
         (await self._send("POST", bucket, {"sos-mirror-release": "", "mirror": mirror})).release()
 
-    async def call(
+    async def call[T](
         self,
-        kind: type[_T],
+        kind: type[T],
         method: str,
         bucket: str,
         arguments: Arguments,
         operation: str = "sos-mirror",
-    ) -> _T:
+    ) -> T:
         """Send one request, and return the message of its response."""
         async with await self._send(method, bucket, {operation: "", **arguments}) as response:
             if response.content_type != CONTENT_TYPE:
@@ -142,7 +141,7 @@ class SourceClient:
 
     async def body(
         self, bucket: str, arguments: Arguments, size_bytes: int
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yield an object's stored bytes. After a short outage, continue at the same offset."""
         start = 0
         backoff = Backoff(0.25, 4.0)
@@ -231,7 +230,7 @@ async def operator_client(
         raise Conflict(str(error)) from error
 
 
-async def _receive(step: Awaitable[_T]) -> _T:
+async def _receive[T](step: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(_SILENCE_S_MAX):
             return await step

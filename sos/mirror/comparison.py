@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing
 from dataclasses import fields, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.checksum import crc64nvme
 from sos.base.concurrency import task_group
@@ -24,7 +24,6 @@ from sos.service.objects.requests import FoundObject
 from sos.service.services import Services
 from sos.shared.mirrors import Comparison, Mismatch
 
-_T = TypeVar("_T")
 _REQUESTS_MAX: Final = 32
 _READS_MAX: Final = 4
 
@@ -120,7 +119,7 @@ class Comparer:
         if (located := await self._read(locate)) is None:
             return b""
         found, segments = located
-        chunks: AsyncGenerator[memoryview, None] | PartsStream
+        chunks: AsyncGenerator[memoryview] | PartsStream
         if decrypts:
             try:
                 found = reader.unlock(found, None)
@@ -135,8 +134,8 @@ class Comparer:
                 crc = crc64nvme(chunk, crc)
         return crc.to_bytes(8)
 
-    async def _read(self, query: Callable[[View, BucketRecord], _T]) -> _T:
-        def in_bucket(view: View) -> _T:
+    async def _read[T](self, query: Callable[[View, BucketRecord], T]) -> T:
+        def in_bucket(view: View) -> T:
             if (bucket := view.bucket(self._bucket)) is None:
                 raise NotFound(f"the bucket {self._bucket} was deleted")
             return query(view, bucket)
@@ -150,7 +149,7 @@ def _describe_difference(original: Facts, copy: Facts) -> str:
     return f"differs in {', '.join(differing)}" if differing else ""
 
 
-async def _run_all(steps: Iterable[Coroutine[None, None, _T]]) -> list[_T]:
+async def _run_all[T](steps: Iterable[Coroutine[None, None, T]]) -> list[T]:
     async with task_group() as group:
         tasks = [group.create_task(step) for step in steps]
     return [task.result() for task in tasks]

@@ -268,7 +268,7 @@ class Transfer:
         for start in range(0, version.size_bytes, DIGEST_RANGE_BYTES):
             try:
                 ours = await range_digest(reader, segments, start)
-            except (Corruption, Unavailable):
+            except Corruption, Unavailable:
                 return False
             if ours != await ask({**arguments, "start": start}, "sos-mirror-digest"):
                 return False

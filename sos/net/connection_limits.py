@@ -6,11 +6,8 @@ A flood of unauthenticated connections must not prevent cluster members from con
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import TypeVar
 
 from sos.host.resources import open_files_max
-
-T = TypeVar("T")
 
 
 def connection_limit(most: int, *, share: int) -> int:
@@ -18,7 +15,7 @@ def connection_limit(most: int, *, share: int) -> int:
     return max(min(most, open_files_max() // share), 1)
 
 
-def choose_evictions(
+def choose_evictions[T](
     unauthenticated: Collection[T], host_of: Callable[[T], str], *, most: int
 ) -> list[T]:
     """Choose connections to evict so that ``most`` remain. The input is ordered oldest first.

@@ -193,7 +193,7 @@ class HttpConnection:
             opened.setblocking(False)
             try:
                 opened.recv(1)  # This returns only if the server has closed or sent too much.
-            except (BlockingIOError, ssl.SSLWantReadError):
+            except BlockingIOError, ssl.SSLWantReadError:
                 opened.settimeout(stall_s)
                 return True
         return False

@@ -11,18 +11,12 @@ _WAITING_MAX: Final = 128  # Each waiting connection takes a byte of a socket's 
 
 
 def private_pair() -> tuple[socket.socket, socket.socket]:
-    """Return two non-blocking sockets that are connected to each other. Raises: OSError.
-
-    Windows builds a pair through a short-lived loopback port. Before 3.11.10, Python accepts any
-    program that connects there first (CVE-2024-3219).
-    """
+    """Return two non-blocking sockets that are connected to each other. Raises: OSError."""
     first, second = socket.socketpair()
     try:
-        for end, peer in ((first, second), (second, first)):
+        for end in (first, second):
             end.setblocking(False)
-            if end.family in (socket.AF_INET, socket.AF_INET6):
-                if end.getpeername() != peer.getsockname():
-                    raise OSError(errno.ECONNREFUSED, "another program took a private connection")
+            if end.family in (socket.AF_INET, socket.AF_INET6):  # Windows uses loopback.
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     except OSError:
         first.close()

@@ -74,7 +74,7 @@ class Listener:
         for _ in range(self._accepts_per_turn):
             try:
                 sock, _ = self._socket.accept()
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as error:
                 if error.errno in _SHORTAGE_ERRNOS:

@@ -15,14 +15,14 @@ import socket
 import struct
 import sys
 from contextlib import ExitStack
-from typing import Final, TypeAlias
+from typing import Final
 
 from sos.base.limits import LISTEN_BACKLOG
 from sos.net.in_process import InProcessListener
 
 _CREDENTIALS: Final = struct.Struct("iII")  # ``struct ucred`` of unix(7)
 # The path of a Unix socket or, for a node in one process, the listener itself.
-PrivateAddress: TypeAlias = str | InProcessListener
+type PrivateAddress = str | InProcessListener
 
 
 def open_private_socket(directory: str) -> tuple[socket.socket, int]:

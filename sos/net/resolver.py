@@ -48,7 +48,7 @@ class Resolver:
             answer.add_done_callback(self._remember)
             try:
                 threading.Thread(target=self._look_up, args=(loop, answer), daemon=True).start()
-            except (RuntimeError, MemoryError):
+            except RuntimeError, MemoryError:
                 answer.set_exception(OSError(f"no thread is available to look up {self.host}"))
         answer = self._running
         await asyncio.wait((answer,), timeout=_FRESH_S if self._known else None)

@@ -63,6 +63,6 @@ def acknowledged_bytes(sock: socket.socket) -> int | None:
         return None
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _BYTES_ACKED.size)
-    except (OSError, ValueError):  # ValueError: the socket is closed already
+    except OSError, ValueError:  # ValueError: the socket is closed already
         return 0
     return int(_BYTES_ACKED.unpack(info)[0]) if len(info) == _BYTES_ACKED.size else 0

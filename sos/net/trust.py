@@ -31,7 +31,7 @@ def context_trusting(ca_pem: str) -> ssl.SSLContext:
 
 
 def _lenient(context: ssl.SSLContext) -> ssl.SSLContext:
-    # Python 3.13 sets this flag, which rejects the CA that a plain `openssl req -x509` makes.
+    # Python sets this flag, which rejects the CA that a plain `openssl req -x509` makes.
     # The chain, the validity period and the host name are verified without it.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

@@ -16,7 +16,7 @@ from collections.abc import Awaitable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base import failpoints
 from sos.base.disk_health import HUNG_S
@@ -74,8 +74,6 @@ from sos.s3.tracer import Tracer
 from sos.s3.upload_health import UploadHealth
 from sos.s3.website.port import WebsitePort
 from sos.workers.resync.snapshot_transfer import verify_in_child
-
-T = TypeVar("T")
 
 _DRAIN_S: Final = DRAIN_S_MAX / 2  # The other half of the supervisor's deadline is for the core.
 # How long a background thread may hold the GIL while the event loop waits for it. Python's default
@@ -343,7 +341,7 @@ def _exit_if_removed(link: CoreLink) -> None:
         raise FatalStop("this node was removed from the cluster", exit_code=EXIT_REMOVED)
 
 
-async def _unless_stopped(awaited: Awaitable[T], stop: asyncio.Event) -> T | None:
+async def _unless_stopped[T](awaited: Awaitable[T], stop: asyncio.Event) -> T | None:
     """Return the result of ``awaited``, or None if ``stop`` is set first."""
     result = asyncio.ensure_future(awaited)
     stopped = asyncio.ensure_future(stop.wait())

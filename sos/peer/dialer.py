@@ -6,7 +6,6 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
-from typing import TypeVar
 
 from sos.base.limits import PEER_CONNECT_S_MAX
 from sos.net.local_ports import LocalPorts
@@ -14,14 +13,12 @@ from sos.net.resolver import Resolved, Resolver
 from sos.peer.credentials import NodeCredentials
 from sos.peer.stream import NoTlsAnswer, Role
 
-_Connection = TypeVar("_Connection")
 
-
-async def dial(
+async def dial[Connection](
     new_socket: Callable[[], Awaitable[socket.socket]],
     credentials: NodeCredentials,
-    handshake: Callable[[socket.socket, Role], Awaitable[_Connection]],
-) -> _Connection:
+    handshake: Callable[[socket.socket, Role], Awaitable[Connection]],
+) -> Connection:
     """Run ``handshake`` with TLS, and again without TLS if it raises NoTlsAnswer.
 
     Anyone on the network can cause NoTlsAnswer. A legacy handshake therefore states under its

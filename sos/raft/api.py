@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.limits import (
@@ -23,7 +23,7 @@ from sos.base.limits import (
 from sos.base.values import value
 from sos.raft.steps import Worker
 
-NodeId: TypeAlias = str  # "name@incarnation" (docs/internals/raft.md, Node identity)
+NodeId = str  # "name@incarnation" (docs/internals/raft.md, Node identity)
 
 
 class EntryKind(Enum):
@@ -45,7 +45,7 @@ class LogEntry:
 
 
 # (command, index, term). PySyncObj reads the fields by position.
-Entry: TypeAlias = tuple[bytes, int, int]
+type Entry = tuple[bytes, int, int]
 
 
 class LogView(Protocol):
@@ -229,9 +229,9 @@ class Unknown:
     """The proposal may be applied, now or later. A retry must use the same request id."""
 
 
-ProposeOutcome: TypeAlias = Applied | Refused | Unknown
-ProposeDone: TypeAlias = Callable[[ProposeOutcome], None]
-BarrierDone: TypeAlias = Callable[[int | None], None]
+type ProposeOutcome = Applied | Refused | Unknown
+type ProposeDone = Callable[[ProposeOutcome], None]
+type BarrierDone = Callable[[int | None], None]
 
 
 class LogDetached(StartRefused):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Collection
-from typing import Final, TypeAlias, assert_never
+from typing import Final, assert_never
 
 from sos.base.errors import MajorityLostWrites
 from sos.base.values import value
@@ -57,7 +57,7 @@ class WouldTruncateCommitted:
     index: int
 
 
-Verdict: TypeAlias = Rejected | Matched | Fresh | WouldTruncateCommitted
+type Verdict = Rejected | Matched | Fresh | WouldTruncateCommitted
 
 
 def check_append(log: LogView, commit_index: int, message: m.Append) -> Verdict:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from itertools import pairwise
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 from msgspec.structs import astuple
@@ -142,7 +142,7 @@ class App(Struct, frozen=True):
     payload: bytes
 
 
-_Control: TypeAlias = (
+_Control = (
     AppendReply
     | NeedSnapshot
     | RequestVote
@@ -156,9 +156,9 @@ _Control: TypeAlias = (
     | ReadIndexReply
     | Transfer
 )
-Message: TypeAlias = Append | App | _Control
+Message = Append | App | _Control
 # Sends a message to a peer, or drops it if the peer is not connected.
-Send: TypeAlias = Callable[[str, Message], None]
+type Send = Callable[[str, Message], None]
 
 _decode: Final[Callable[[bytes], _PackedAppend | _Control]] = wire.decoder(
     _PackedAppend | _Control, MessageRefused

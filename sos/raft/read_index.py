@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
@@ -27,11 +27,9 @@ from sos.raft.membership import Membership
 RETRY_S: Final = 0.25  # An unanswered request or round is repeated after this time.
 PAUSE_S: Final = 0.02
 
-Waiter = TypeVar("Waiter")
-
 
 @dataclass(slots=True)
-class _Round(Generic[Waiter]):
+class _Round[Waiter]:
     seq: int
     term: int
     index: int
@@ -41,7 +39,7 @@ class _Round(Generic[Waiter]):
 
 
 @dataclass(slots=True)
-class ReadRounds(Generic[Waiter]):
+class ReadRounds[Waiter]:
     """The leader's confirmation rounds. Waiters that arrived before a round started share it."""
 
     # Starts at a random value, so that a reply to a round from before a restart cannot match.

@@ -7,12 +7,11 @@ receiver's log contains, and it then discards acknowledged entries after the sna
 from __future__ import annotations
 
 from enum import Enum
-from typing import TypeAlias
 
 from sos.base.values import value
 from sos.raft.api import LogDetached, LogView
 
-BoundaryEntry: TypeAlias = tuple[bytes, int, int]  # (command, index, term)
+type BoundaryEntry = tuple[bytes, int, int]  # (command, index, term)
 
 
 @value()

@@ -9,12 +9,10 @@ On a fast, busy disk the loop makes the calls itself: a change of thread costs a
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol
 
-_Result = TypeVar("_Result")
-
-Step: TypeAlias = Callable[[], object]
-Steps: TypeAlias = Generator[Step, Any, _Result]
+type Step = Callable[[], object]
+type Steps[Result] = Generator[Step, Any, Result]
 
 
 class RunningStep(Protocol):

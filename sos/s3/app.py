@@ -483,7 +483,7 @@ class S3App:
 
 
 async def _send_chunks(
-    head: bytes, chunks: AsyncGenerator[bytes, None], connection: Connection, *, is_chunked: bool
+    head: bytes, chunks: AsyncGenerator[bytes], connection: Connection, *, is_chunked: bool
 ) -> None:
     """Write the head and a body of unknown length (RFC 9112, 7.1). Raises: ClientGone."""
     connection.write(head)

@@ -92,7 +92,7 @@ class Response(NamedTuple):
     body: bytes = b""
     stream: ByteStream | None = None
     content_length: int | None = None
-    chunks: AsyncGenerator[bytes, None] | None = None
+    chunks: AsyncGenerator[bytes] | None = None
 
 
 def xml_response(document: bytes | str, headers: list[tuple[str, str]] | None = None) -> Response:

@@ -83,7 +83,7 @@ def parse_request_date(text: str) -> int | None:
     try:
         moment = parsedate_to_datetime(text)
         return int(moment.replace(tzinfo=moment.tzinfo or UTC).astimezone(UTC).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

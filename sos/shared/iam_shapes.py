@@ -9,14 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from functools import cache
-from typing import Annotated, Any, Final, Generic, TypeVar, cast
+from typing import Annotated, Any, Final, cast
 
 from msgspec import Meta, Struct, defstruct, field, structs
 
 from sos.base.text.validation import text_form
-
-T = TypeVar("T")
-Row = TypeVar("Row")
 
 TAGS_MAX: Final = 50
 NAME_CHARACTERS: Final = "letters, digits and _+=,.@-"
@@ -63,7 +60,7 @@ class Shape(Struct, frozen=True, rename=wire_name, omit_defaults=True):
     """The base of arguments and results. A result's field that is None is left out."""
 
 
-def named(shape: type[T], word: str) -> type[T]:
+def named[T](shape: type[T], word: str) -> type[T]:
     """Return the variant of ``shape`` that has ``word`` for ``{}`` in its wire names."""
     return cast("type[T]", _variant(cast("Any", shape), word))
 
@@ -82,17 +79,17 @@ def date_of(time_ms: int) -> datetime:
     return datetime.fromtimestamp(time_ms // 1000, UTC)
 
 
-class Single(Shape, Generic[T], frozen=True):
+class Single[T](Shape, frozen=True):
     content: T
 
 
-def single(element: str, content: T) -> Single[T]:
+def single[T](element: str, content: T) -> Single[T]:
     """Return a result that consists of one element."""
     return named(Single, element)(content)
 
 
 # --- listings -------------------------------------------------------------------------------------
-class Page(Shape, Generic[T], frozen=True):
+class Page[T](Shape, frozen=True):
     content: list[T]
     is_truncated: bool
     marker: str | None = None
@@ -109,17 +106,19 @@ class Paging(Shape, frozen=True):
         """The number of rows to read. The extra row shows whether the listing continues."""
         return self.max_items + 1
 
-    def cut(self, rows: Iterable[Row], key: Callable[[Row], str]) -> tuple[list[Row], str | None]:
+    def cut[Row](
+        self, rows: Iterable[Row], key: Callable[[Row], str]
+    ) -> tuple[list[Row], str | None]:
         """Return this page's rows, and the next page's marker if there is one."""
         rest = sorted((row for row in rows if key(row) > self.marker), key=key)
         kept = rest[: self.max_items]
         return kept, key(kept[-1]) if len(rest) > len(kept) else None
 
-    def page(self, element: str, rows: Iterable[T], key: Callable[[T], str]) -> Page[T]:
+    def page[T](self, element: str, rows: Iterable[T], key: Callable[[T], str]) -> Page[T]:
         return page_of(element, *self.cut(rows, key))
 
 
-def page_of(element: str, content: list[T], marker: str | None) -> Page[T]:
+def page_of[T](element: str, content: list[T], marker: str | None) -> Page[T]:
     return named(Page, element)(content, marker is not None, marker)
 
 

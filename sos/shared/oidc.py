@@ -25,7 +25,7 @@ def parse_keys(text: str) -> list[Jwk]:
     """Return the public keys in a JWK set (RFC 7517, section 5). Raises: ValueError."""
     try:
         keys = msgspec.json.decode(text, type=KeySet).keys or []
-    except (msgspec.MsgspecError, UnicodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeError, RecursionError:
         keys = []
     if any("d" in key or "k" in key for key in keys):
         raise ValueError("The key set contains a secret key. Give only public keys.")

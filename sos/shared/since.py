@@ -12,11 +12,9 @@ from __future__ import annotations
 import dataclasses
 from enum import Enum
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, TypeVar, get_type_hints
+from typing import TYPE_CHECKING, Any, Final, get_type_hints
 
 from sos.base import features
-
-_Class = TypeVar("_Class", bound=type)
 
 # The formats up to this level are in ``released``. This constant never changes.
 FROZEN_LEVEL: Final = features.LEVEL_TEAMS
@@ -33,7 +31,7 @@ class Since:
     def __post_init__(self) -> None:
         assert self.level <= features.LEVEL, "raise LEVEL in sos/base/features.py"
 
-    def __call__(self, cls: _Class) -> _Class:
+    def __call__[Class: type](self, cls: Class) -> Class:
         _CLASS_LEVELS[cls] = self.level
         return cls
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,8 +14,6 @@ from sos.base.text.units import format_bytes
 from sos.status.drive_types import DriveState, DriveStatus
 from sos.status.spares import has_drive_failed
 from sos.status.status_types import ClusterStatus, MemberStatus, UnformedStatus
-
-_Status = TypeVar("_Status", ClusterStatus, UnformedStatus)
 
 WAIT_REMEDY: Final = "wait, and take out no drive meanwhile"
 _UNHIDE: Final = (
@@ -35,9 +33,9 @@ _REVIVALS: Final[dict[str, str]] = {
 }
 
 
-def with_drives(
-    status: _Status, seen: Sequence[DriveStatus], retired: Collection[str] = ()
-) -> _Status:
+def with_drives[Status: (ClusterStatus, UnformedStatus)](
+    status: Status, seen: Sequence[DriveStatus], retired: Collection[str] = ()
+) -> Status:
     """Add the drives that the supervisor has ``seen``. An operator removed the ``retired`` ones."""
     if not seen:
         return status

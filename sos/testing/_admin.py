@@ -7,13 +7,13 @@ from typing import Any
 
 from sos.admin.client import attempt
 from sos.admin.messages import JsonObject
-from sos.admin.operations.declaration import Body, Operation
+from sos.admin.operations.declaration import Operation
 from sos.base.errors import SosError
 from sos.net.address import Address
 from sos.testing._node import ClusterError, Node
 
 
-def post(
+def post[Body](
     node: Node, root_secret: str, what: str, operation: Operation[Body, Any], body: Body
 ) -> JsonObject | None:
     """Return the response, or None if the node is unavailable and has changed nothing.

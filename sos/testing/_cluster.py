@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, Self
 from weakref import WeakSet
 
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ from sos.admin.operations.buckets import (
     ExistingBucket,
     NewFeed,
 )
-from sos.admin.operations.declaration import Body, Operation
+from sos.admin.operations.declaration import Operation
 from sos.admin.operations.keys import CREATE_KEY, REVOKE_KEY, ExistingKey, NewKey
 from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.host.platform import can_supervise, needs_linux
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
 
 __all__ = ["AccessKey", "Cluster", "ClusterError"]
 
-Found = TypeVar("Found")
 _DEFAULT_REGION: Final = "us-east-1"
 _NODES_MAX: Final = 9
 _READY_S: Final = 60.0
@@ -224,7 +223,7 @@ class Cluster:
         """Turn off the change feed of a bucket. Raises: ValueError."""
         self._post("disable the change feed", DISABLE_FEED, ExistingBucket(name=bucket))
 
-    def _post(self, what: str, operation: Operation[Body, Any], body: Body) -> dict[str, Any]:
+    def _post[Body](self, what: str, operation: Operation[Body, Any], body: Body) -> dict[str, Any]:
         """Send an admin request to a node of the majority, and retry during an election."""
         from sos.testing._admin import post  # It imports aiohttp, which is slow.
 
@@ -388,7 +387,9 @@ class Cluster:
             body = Deletion(name, force=True, position=progress.get("position"))
             progress = self._post(f"delete the bucket {name}", DELETE_BUCKET, body)
 
-    def _wait(self, condition: Callable[[], Found | None], what: str, timeout_s: float) -> Found:
+    def _wait[Found](
+        self, condition: Callable[[], Found | None], what: str, timeout_s: float
+    ) -> Found:
         """Poll ``condition`` and return its first true value.
 
         Raises: ClusterError with the logs, if a node exits or the timeout passes.

@@ -112,7 +112,7 @@ class SharedNode:
         try:
             for bucket in self._s3.list_buckets()["Buckets"]:
                 self._remove_bucket(bucket["Name"])
-        except (ClientError, BotoCoreError, ResponseParserError, ClusterError):
+        except ClientError, BotoCoreError, ResponseParserError, ClusterError:
             self.cluster._replace_single_node()  # noqa: SLF001 - private to this package
 
     def _remove_bucket(self, name: str) -> None:

@@ -12,7 +12,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
 from hashlib import sha256
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.reporting.telemetry import log
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.catalog_access.client import CatalogClient
 
-_Due = TypeVar("_Due", DueVersion, DueUpload)
 
 PAGE_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.
@@ -182,7 +181,7 @@ class LifecycleScan:
         prefixes: Iterable[str],
         now_ms: int,
         after_key: str | None = None,
-    ) -> AsyncGenerator[_ExpiredPage, None]:
+    ) -> AsyncGenerator[_ExpiredPage]:
         """Propose the expired versions of each page, and then yield the page."""
         start = _Cursor(VersionPosition(key=after_key) if after_key else None)
         for prefix in prefixes:
@@ -212,7 +211,9 @@ class LifecycleScan:
             await self._pause(started_s)
         return count
 
-    def _batches(self, bucket: BucketRecord, due: list[_Due]) -> Iterator[tuple[_Due, ...]]:
+    def _batches[Due: (DueVersion, DueUpload)](
+        self, bucket: BucketRecord, due: list[Due]
+    ) -> Iterator[tuple[Due, ...]]:
         """Split ``due``, and size each batch by the time that the caller took for the last one."""
         size = self._batch_size(bucket.name)
         while batch := tuple(due[: size.keys]):

@@ -222,7 +222,7 @@ def test_tab_gives_up_on_a_node_that_does_not_answer(tmp_path, command, is_liste
 def has_ended(pid):
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].startswith("Z")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
 
 

@@ -98,7 +98,7 @@ def test_kill_before_the_commit_of_an_upload_leaves_only_orphans(tmp_path):
             body = content(f"version {len(acknowledged)}", len(BODY))
             try:  # On a busy machine, an upload may fall back to replicas.
                 reply = request(node, "PUT", f"/{BUCKET}/large", body=body)
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return True
             assert reply.status == 200
             acknowledged.append(body)

@@ -81,7 +81,7 @@ class Raw:
         try:
             async with asyncio.timeout(WAIT_S):
                 return await self.reader.read()
-        except (ConnectionResetError, ssl.SSLError):
+        except ConnectionResetError, ssl.SSLError:
             return b""
         except TimeoutError:
             raise AssertionError("the node keeps the connection") from None

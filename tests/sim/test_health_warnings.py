@@ -122,7 +122,7 @@ def test_hung_resync_causes_a_warning(run: Run, monkeypatch: pytest.MonkeyPatch)
     run.until(lambda: run.cluster.is_whole() and not warnings(other))
 
 
-async def _refuse_all(*_: Any, **__: Any) -> AsyncGenerator[None, None]:
+async def _refuse_all(*_: Any, **__: Any) -> AsyncGenerator[None]:
     raise Unavailable("no thread is available")
     yield
 

@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from sos.admin.stores.keys import AccessKeys, KeyLimits
 from tests.support.crash.calls import Run
 
-_Answer = TypeVar("_Answer")
 
-
-def _ask(run: Run, ask: Callable[[AccessKeys], Coroutine[Any, Any, _Answer]]) -> _Answer:
+def _ask[Answer](run: Run, ask: Callable[[AccessKeys], Coroutine[Any, Any, Answer]]) -> Answer:
     core = run.roles()[0].core
     assert core is not None
     keys = core.access_keys()
     assert keys is not None
-    answers: list[_Answer] = []
+    answers: list[Answer] = []
 
     async def note() -> None:
         answers.append(await ask(keys))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from sos.base.errors import FatalStop
 from sos.base.limits import KIB
@@ -13,8 +13,6 @@ from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import TEMPORARY
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId
-
-T = TypeVar("T")
 
 
 def blob(number: int) -> BlobId:
@@ -31,7 +29,7 @@ class Bed:
         options.setdefault("reserve_bytes", 0)
         self.files = BlobFiles(str(path), on_fatal=self.fatal.append, **options)
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run(work)
 
     def file(self, blob_id: BlobId) -> Path:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import json
 from dataclasses import KW_ONLY, dataclass
-from typing import Annotated, Final, Generic, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -16,9 +16,6 @@ from sos.admin.operations.resources import OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import in_words
 from sos.base.values import value
-
-Body = TypeVar("Body")
-Reply = TypeVar("Reply")
 
 _ID_BYTES_MAX: Final = 256  # short enough for a catalog lookup
 
@@ -66,7 +63,7 @@ class Audit:
 
 
 @dataclass(frozen=True, slots=True)
-class Operation(Generic[Body, Reply]):
+class Operation[Body, Reply]:
     """An operation whose requests are signed and logged, and whose replies are sealed."""
 
     method: str
@@ -96,7 +93,7 @@ class Operation(Generic[Body, Reply]):
         try:
             document = json.loads(payload or b"{}")
             json.dumps(document, ensure_ascii=False).encode()  # rejects unpaired surrogates
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             document = None
         if not isinstance(document, dict):
             raise ValueError("the body is not a JSON object with UTF-8 strings")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -48,8 +47,6 @@ from sos.s3.errors import S3Error
 from sos.shared.iam_results import IssuerFinding
 from sos.shared.iam_shapes import Paging
 
-T = TypeVar("T")
-
 
 class Identities:
     """The identities of every account. Methods raise ValueError, Unavailable or OutcomeUnknown."""
@@ -70,7 +67,7 @@ class Identities:
         self._directory = Directory(self, member.master_keys.wrapper, clock=clock, ids=ids)
         self.effects = Effects(member, indexer, clock)
 
-    async def read(self, query: Callable[[View], T]) -> T:
+    async def read[T](self, query: Callable[[View], T]) -> T:
         with await OperatorCatalog(self._member).view() as view:
             return query(view)
 

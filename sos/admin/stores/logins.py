@@ -94,7 +94,7 @@ class ConsoleLogins:
             with self._member.store.view() as view:
                 caller = self._caller(view, access_key, token)
             caller.check_expiry(self._clock.wall_ms())
-        except (_NotSignedIn, S3Error):
+        except _NotSignedIn, S3Error:
             return None
         context = self._context_of(request)
         # A signed request cannot be replayed, carries no object, and gets an encrypted reply. A

@@ -405,7 +405,7 @@ def _check_ca(pem: str, url: str) -> None:
         raise ValueError("the CA file holds a private key: give only certificates")
     try:
         context_trusting(pem)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise ValueError("the CA file holds no valid PEM certificate") from None
 
 

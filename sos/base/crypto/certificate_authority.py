@@ -74,7 +74,7 @@ class CertifiedKey(NamedTuple):
         """Whether ``authority`` has issued this for ``hosts``, and no renewal is due."""
         try:
             self.certificate.verify_directly_issued_by(authority.certificate)
-        except (ValueError, InvalidSignature):
+        except ValueError, InvalidSignature:
             return False
         names = x509.SubjectAlternativeName(map(_general_name, hosts))
         has_names = any(extension.value == names for extension in self.certificate.extensions)
@@ -99,7 +99,7 @@ def fingerprint(pem: bytes) -> str:
     """The SHA-256 of a certificate, as `openssl x509 -fingerprint` prints it; "" if invalid."""
     try:
         return x509.load_pem_x509_certificate(pem).fingerprint(SHA256()).hex(":").upper()
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return ""
 
 

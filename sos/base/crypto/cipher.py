@@ -36,7 +36,7 @@ def validity(pem: bytes) -> tuple[datetime, datetime] | None:
 
     try:
         certificate = x509.load_pem_x509_certificate(pem)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return None
     return certificate.not_valid_before_utc, certificate.not_valid_after_utc
 
@@ -82,5 +82,5 @@ def is_self_signed(pem: bytes) -> bool:
     try:
         certificate = x509.load_pem_x509_certificate(pem)
         return certificate.issuer == certificate.subject
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return False

@@ -28,6 +28,6 @@ def _is_journal(stream: TextIO) -> bool:
         return False
     try:
         status = os.fstat(stream.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return journal == f"{status.st_dev}:{status.st_ino}"

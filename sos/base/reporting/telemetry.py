@@ -181,7 +181,7 @@ class Log:
         try:
             stream.write(text)
             stream.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return  # A closed log must not stop the node.
 
 

@@ -43,7 +43,7 @@ class Traffic(Struct, frozen=True, array_like=True):
             self.errors + other.errors,
             self.received_bytes + other.received_bytes,
             self.sent_bytes + other.sent_bytes,
-            tuple(map(add, self.latencies, other.latencies)),
+            tuple(map(add, self.latencies, other.latencies, strict=False)),
         )
 
     def __sub__(self, earlier: Traffic) -> Traffic:
@@ -52,7 +52,7 @@ class Traffic(Struct, frozen=True, array_like=True):
             self.errors - earlier.errors,
             self.received_bytes - earlier.received_bytes,
             self.sent_bytes - earlier.sent_bytes,
-            tuple(map(sub, self.latencies, earlier.latencies)),
+            tuple(map(sub, self.latencies, earlier.latencies, strict=False)),
         )
 
     def latency_ms(self, quantile: float) -> float | None:

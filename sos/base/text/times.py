@@ -41,7 +41,7 @@ def format_time(time_ms: float) -> str:
     """
     try:
         return datetime.fromtimestamp(time_ms // 1000, UTC).astimezone().isoformat(" ")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "before 1970" if time_ms < 0 else "in the far future"
 
 

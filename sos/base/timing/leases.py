@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-State = TypeVar("State")
 
 
-class Leases(Generic[State]):
+class Leases[State]:
     """Removes an entry ``lease_s`` after its last renewal. An empty table runs no timer."""
 
     def __init__(self, *, count_max: int, lease_s: float) -> None:

@@ -5,28 +5,25 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import Generic, TypeVar
-
-_Result = TypeVar("_Result")
 
 
-class SharedRuns(Generic[_Result]):
+class SharedRuns[Result]:
     """Runs ``work`` on demand, one run at a time, with at least ``pause_s`` between two runs."""
 
-    def __init__(self, work: Callable[[], Awaitable[_Result]], *, pause_s: float) -> None:
+    def __init__(self, work: Callable[[], Awaitable[Result]], *, pause_s: float) -> None:
         self._work = work
         self._pause_s = pause_s
         self._turn = asyncio.Lock()
-        self._next: asyncio.Task[_Result] | None = None  # The run that has not begun yet.
+        self._next: asyncio.Task[Result] | None = None  # The run that has not begun yet.
         self._ended_at = -inf
 
-    async def next_result(self) -> _Result:
+    async def next_result(self) -> Result:
         """Return the result of a run that begins after this call. Raises: what that run raises."""
         if self._next is None:
             self._next = asyncio.create_task(self._run())
         return await asyncio.shield(self._next)
 
-    async def _run(self) -> _Result:
+    async def _run(self) -> Result:
         loop = asyncio.get_running_loop()
         async with self._turn:
             await asyncio.sleep(max(self._ended_at + self._pause_s - loop.time(), 0.0))

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from sos.base.disk_health import HUNG_S, QUEUED_HUNG_FACTOR
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
@@ -36,9 +36,6 @@ from sos.host.storage.disk_usage import DiskState
 from sos.host.storage.io_errors import is_no_space
 
 FOLLOW_S: Final = 0.5
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 @value()
@@ -279,9 +276,9 @@ class DiskGuard:
         for result in tuple(self._waiting):
             self._reject(result)
 
-    def watch(self, job: asyncio.Future[_T]) -> asyncio.Future[_T]:
+    def watch[T](self, job: asyncio.Future[T]) -> asyncio.Future[T]:
         """Return a future with the result of ``job``, or with DiskLost."""
-        result: asyncio.Future[_T] = job.get_loop().create_future()
+        result: asyncio.Future[T] = job.get_loop().create_future()
         job.add_done_callback(partial(self._finish, result))
         if self.reason is not None:
             self._reject(result)
@@ -289,7 +286,7 @@ class DiskGuard:
             self._waiting.add(result)
         return result
 
-    def _finish(self, result: asyncio.Future[_T], job: asyncio.Future[_T]) -> None:
+    def _finish[T](self, result: asyncio.Future[T], job: asyncio.Future[T]) -> None:
         error = None if job.cancelled() else job.exception()
         if _is_disk_error(error):
             self.fail(str(error))
@@ -334,7 +331,7 @@ class _GuardedThreads(DiskThreads):
         super().__init__(count=count, name=name, on_fatal=on_fatal, cpu=guard.cpu)
         self._guard = guard
 
-    def submit(
-        self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
-    ) -> asyncio.Future[_T]:
+    def submit[**P, T](
+        self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+    ) -> asyncio.Future[T]:
         return self._guard.watch(super().submit(work, *args, **kwargs))

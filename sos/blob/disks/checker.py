@@ -41,7 +41,7 @@ class AllDisksChecker:
                         }
         return [results[expected] for expected in group]
 
-    async def slices(self, expected: Expected) -> AsyncGenerator[int, None]:
+    async def slices(self, expected: Expected) -> AsyncGenerator[int]:
         others = self._after_a_miss()
         checker: ReplicaChecker | None = self._home
         while checker is not None:

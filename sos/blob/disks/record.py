@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -28,7 +28,6 @@ from sos.host.storage.disk_usage import DiskState
 RECORD_NAME: Final = "disks"
 MARKER_NAME: Final = "sos-disk"
 _VERSION: Final = 1
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -112,7 +111,7 @@ def failure_note(data: str, disk: KnownDisk) -> str:
     return os.path.join(data, f"disk-failed-{disk.disk_id}-{disk.attachment}")
 
 
-def _read(path: str, kind: type[_T]) -> _T | None:
+def _read[T](path: str, kind: type[T]) -> T | None:
     content = read_file(SystemDisk(), path)
     if content is None:
         return None

@@ -25,7 +25,7 @@ from sos.blob.location import Stripe
 from sos.blob.store.format import piece_stop
 from sos.host.memory.memory_budget import MemoryBudget
 
-Rows = AsyncGenerator[list[memoryview], None]
+Rows = AsyncGenerator[list[memoryview]]
 _ONE_PASS_BYTES_MAX: Final = 17 * MIB  # A part of 16 MiB fits, also when it is encrypted.
 
 

@@ -85,7 +85,7 @@ class FragmentWriter:
         for stream in streams:
             stream.push(None)
         await self._wait_for_all(lambda stream: stream.stored is not None)
-        return tuple(map(_confirmed, streams, sizes, crcs))
+        return tuple(map(_confirmed, streams, sizes, crcs, strict=True))
 
     def undo(self) -> None:
         """Delete all fragments in the background, so that a hung target delays nothing."""

@@ -99,7 +99,7 @@ class BatchServer:
         async with aclosing(self._pieces(found)) as pieces:
             await exchange.answer_body(pieces)
 
-    async def _pieces(self, found: Sequence[SmallBlob]) -> AsyncGenerator[tuple[Buffer, int], None]:
+    async def _pieces(self, found: Sequence[SmallBlob]) -> AsyncGenerator[tuple[Buffer, int]]:
         for blobs in _by_piece(found):
             piece = _joined([part for blob in blobs for part in (blob.blob_id, blob.data)])
             await self._throttle(len(piece) + len(blobs) * RESYNC_BLOB_BYTES)
@@ -162,7 +162,7 @@ class BatchReader:
             if left and member.node != self._self_id and not self._peers.is_down(member):
                 try:
                     left &= await self._lacking_at(member, left)
-                except (Unavailable, Corruption):
+                except Unavailable, Corruption:
                     return frozenset()
         return left
 

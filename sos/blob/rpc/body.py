@@ -28,7 +28,7 @@ class IncomingBody:
         self._voidable = voidable
         self.is_complete = not expected
 
-    async def pieces(self) -> AsyncGenerator[tuple[memoryview, int], None]:
+    async def pieces(self) -> AsyncGenerator[tuple[memoryview, int]]:
         """Yield each verified piece with its CRC64NVME, up to the END frame.
 
         Raises: FrameError, PeerUnreachable (silent or disconnected), Damaged (the sender aborted).

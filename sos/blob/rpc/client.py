@@ -84,7 +84,7 @@ class PeerAnswer:
     def is_complete(self) -> bool:
         return self._body.is_complete
 
-    def body(self) -> AsyncGenerator[tuple[memoryview, int], None]:
+    def body(self) -> AsyncGenerator[tuple[memoryview, int]]:
         """Yield each verified piece with its CRC64NVME, up to the END frame.
 
         Raises: Damaged (the peer found its replica corrupt in mid-body), PeerUnreachable.
@@ -213,7 +213,7 @@ class PeerClient:
         while True:
             try:
                 await self.ping(self._probed[node])
-            except (PeerUnreachable, PeerRefused):
+            except PeerUnreachable, PeerRefused:
                 if not self._belongs(node):
                     return
                 await asyncio.sleep(PEER_PING_S)
@@ -425,7 +425,7 @@ class PeerClient:
         try:
             yield connection, answer
             is_good = True
-        except (NotHere, PeerRefused, PeerFull):
+        except NotHere, PeerRefused, PeerFull:
             is_good = True  # An error response leaves the connection usable.
             raise
         except FrameError as error:

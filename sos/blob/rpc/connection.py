@@ -10,7 +10,7 @@ import socket
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.limits import KIB, MIB, PEER_BODY_IDLE_S_MAX
@@ -27,7 +27,6 @@ from sos.peer.refusals import HandshakeFailed
 from sos.peer.stream import NoTlsAnswer, PeerStream, Role
 
 Buffer = bytes | bytearray | memoryview
-_Result = TypeVar("_Result")
 _HANDSHAKE_KINDS: Final = range(1, min(Frame))
 # The receive buffer before authentication.
 _HANDSHAKE_BUFFER_BYTES: Final = FRAME_HEAD.size + HEAD_BYTES_MAX
@@ -369,9 +368,9 @@ async def deadline(slowdown: Slowdown, seconds: float) -> AsyncIterator[None]:
         raise PeerUnreachable("no answer in time") from error
 
 
-async def _while_moving(
-    wait: Callable[[], Awaitable[_Result]], position: Callable[[], int]
-) -> _Result:
+async def _while_moving[Result](
+    wait: Callable[[], Awaitable[Result]], position: Callable[[], int]
+) -> Result:
     """Await ``wait`` for as long as ``position`` advances.
 
     On a slow link, one block can take longer than the idle timeout. Raises: PeerUnreachable.

@@ -68,7 +68,7 @@ class PeerExchange:
         finally:
             timer.cancel()
 
-    def body(self) -> AsyncGenerator[tuple[memoryview, int], None]:
+    def body(self) -> AsyncGenerator[tuple[memoryview, int]]:
         """Yield each verified piece of the request body with its CRC64NVME.
 
         Raises: FrameError, PeerUnreachable (silent or disconnected).

@@ -142,7 +142,7 @@ class PutSender:
                 await connection.drain()
                 release_all(holds)
                 holds.clear()
-        except (PeerUnreachable, MemoryError):
+        except PeerUnreachable, MemoryError:
             self.close()
         finally:
             release_all(holds)

@@ -212,7 +212,7 @@ class PeerServer:
                 "blob.peer.refused", f"{remote} {error}", remote=remote, reason=str(error)
             )
             has_last_frame = True
-        except (PeerUnreachable, FatalStop):
+        except PeerUnreachable, FatalStop:
             pass  # The peer disconnected, or this process is about to exit.
         except Exception:  # noqa: BLE001 - one connection's bug must not stop the server
             log.error("blob.peer.bug", exc_info=True)
@@ -352,7 +352,7 @@ class PeerServer:
                 start -= start % BLOCK_BYTES
                 stop = min(stop + -stop % BLOCK_BYTES, file.size_bytes)
 
-            async def pieces() -> AsyncGenerator[tuple[Buffer, int], None]:
+            async def pieces() -> AsyncGenerator[tuple[Buffer, int]]:
                 async with aclosing(file.read(start, stop)) as blocks:
                     index = start // BLOCK_BYTES
                     async for block in blocks:

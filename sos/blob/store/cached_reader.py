@@ -58,7 +58,7 @@ class CachedReader:
                 while start < stop:
                     pieces.append(self._read_piece(file, blob_id, start, piece_stop(start, stop)))
                     start += len(pieces[-1])
-        except (Unavailable, Corruption):
+        except Unavailable, Corruption:
             return None
         return CachedRange(file.layout, pieces)
 

@@ -36,7 +36,7 @@ class CorruptReplicaHandler:
     ) -> None:
         try:
             moved = await self._files.quarantine(blob_id, size_bytes=size_bytes, crc64=crc64)
-        except (DiskFull, Unavailable, FatalStop):
+        except DiskFull, Unavailable, FatalStop:
             return  # The next read reports the replica again, or the process is exiting.
         if moved:
             log.error("blob.quarantined", blob=blob_id.hex())

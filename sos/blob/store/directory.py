@@ -530,7 +530,7 @@ class BlobDirectory:
                     self._disk.rmdir(path)
                 else:
                     is_writing |= bool(self._disk.listing(path))
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 continue  # The entry is a lock file, or its process has exited.
             except OSError as error:
                 if error.errno != errno.ENOTEMPTY:

@@ -6,14 +6,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from sos.base.errors import FatalStop, Unavailable, shortage_of
 from sos.base.timing.cpu_waits import CpuWaits
 from sos.host.cpu.thread_pool import ThreadPool
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class DiskLost(Unavailable):
@@ -37,7 +34,7 @@ class _Job:
 class _JobPool(ThreadPool):
     """Marks a job as ended in its own thread, because a starved event loop learns of it late."""
 
-    def submit(self, run: Callable[[_Job], _T], job: _Job, /) -> Future[_T]:  # type: ignore[override]
+    def submit[T](self, run: Callable[[_Job], T], job: _Job, /) -> Future[T]:  # type: ignore[override]
         future = super().submit(run, job)
         future.add_done_callback(job.note_end)
         return future
@@ -71,12 +68,12 @@ class DiskThreads:
                 return (0.0 if began_s is None else self.cpu.running.now_s() - began_s) >= seconds
         return False
 
-    def submit(
-        self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs
-    ) -> asyncio.Future[_T]:
+    def submit[**P, T](
+        self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+    ) -> asyncio.Future[T]:
         """Run ``work`` in a thread. A shortage of descriptors or memory raises Unavailable."""
 
-        def run(job: _Job) -> _T:
+        def run(job: _Job) -> T:
             job.started_s = self.cpu.running.now_s()
             return self._guarded(work, *args, **kwargs)
 
@@ -93,7 +90,7 @@ class DiskThreads:
     def _forget(self, future: object) -> None:
         self.cpu.end_call(self._unfinished.pop(future))
 
-    def _guarded(self, work: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    def _guarded[**P, T](self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         try:
             return work(*args, **kwargs)
         except FatalStop as stop:
@@ -110,7 +107,7 @@ class DiskThreads:
         self._pool.shutdown(wait=True, cancel_futures=True)
 
 
-async def await_uncancelled(work: Awaitable[_T]) -> _T:
+async def await_uncancelled[T](work: Awaitable[T]) -> T:
     """Await a thread job. If cancelled, wait for the job to finish before re-raising."""
     job = asyncio.ensure_future(work)
     try:

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import DiskFull, FatalStop, Unavailable
 from sos.base.free_space import AMPLE_BYTES, UPLOAD, Claim, EncodingRoom, Purpose
@@ -36,7 +36,6 @@ from sos.host.storage.disk_usage import DiskState
 
 __all__ = ["BlobFile", "BlobFiles", "BlobSink", "StoredBlob", "prepare_directories"]
 
-_T = TypeVar("_T")
 _DISCARD_S: Final = 60.0
 
 
@@ -113,15 +112,15 @@ class BlobFiles:
             return ranked
         raise DiskFull("no disk of this node takes blobs: see `sos disk list`")
 
-    async def _on_first_disk(
-        self, blob_id: BlobId, work: Callable[[BlobDirectory], Awaitable[_T]]
-    ) -> _T:
+    async def _on_first_disk[T](
+        self, blob_id: BlobId, work: Callable[[BlobDirectory], Awaitable[T]]
+    ) -> T:
         """Return the result of the first disk that has the file. Raises: FileNotFoundError."""
         for is_last in (False, True):
             for directory in self._read_order(blob_id):
                 try:
                     return await work(directory)
-                except (FileNotFoundError, DiskLost):
+                except FileNotFoundError, DiskLost:
                     continue
             if is_last or not await self.should_ask_again():
                 break
@@ -150,7 +149,9 @@ class BlobFiles:
                 break
         return rest
 
-    async def _on_every_disk(self, work: Callable[[BlobDirectory], Awaitable[_T]]) -> dict[str, _T]:
+    async def _on_every_disk[T](
+        self, work: Callable[[BlobDirectory], Awaitable[T]]
+    ) -> dict[str, T]:
         """Run ``work`` on every disk in turn, and return the results by path."""
         results = {}
         for disk in self.disks():

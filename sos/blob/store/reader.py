@@ -205,7 +205,7 @@ class BlobFile:
             return self._opened.only_block
         return await self.start_read(index)
 
-    async def read_blocks(self, first: int, stop: int) -> AsyncGenerator[memoryview, None]:
+    async def read_blocks(self, first: int, stop: int) -> AsyncGenerator[memoryview]:
         """Yield the verified blocks ``[first, stop)``. Raises: Corruption.
 
         Blocks in the page cache are read on the event loop, which costs less than the handoff to a
@@ -245,7 +245,7 @@ class BlobFile:
             return None
         return self._opened.read_cached_block(index)
 
-    async def read(self, start: int, stop: int) -> AsyncGenerator[memoryview, None]:
+    async def read(self, start: int, stop: int) -> AsyncGenerator[memoryview]:
         """Yield the verified bytes ``[start, stop)``, reading only their blocks.
 
         Raises: Corruption.

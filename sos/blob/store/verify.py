@@ -58,7 +58,7 @@ class Checked:
 
 def check_slices(
     disk: Disk, directory: str, expected: Expected, slice_bytes: int = SLICE_BYTES
-) -> Generator[int, None, None]:
+) -> Generator[int]:
     """Verify one replica, yielding the size of each slice. This blocks.
 
     Raises: FileNotFoundError, Corruption, Unreadable, Unavailable (no descriptors or memory).
@@ -113,7 +113,7 @@ class Checker(Protocol):
 
     async def check(self, group: Sequence[Expected]) -> list[Checked]: ...
 
-    def slices(self, expected: Expected) -> AsyncGenerator[int, None]: ...
+    def slices(self, expected: Expected) -> AsyncGenerator[int]: ...
 
 
 class ReplicaChecker:
@@ -131,7 +131,7 @@ class ReplicaChecker:
     def _check_all(self, group: Sequence[Expected]) -> list[Checked]:
         return [check_replica(self._disk, self._directory, expected) for expected in group]
 
-    async def slices(self, expected: Expected) -> AsyncGenerator[int, None]:
+    async def slices(self, expected: Expected) -> AsyncGenerator[int]:
         """Run ``check_slices`` in a thread. Each slice is read only when it is requested."""
         reading = check_slices(self._disk, self._directory, expected)
         # After a cancellation, a thread may still be reading. The file is closed after that read.

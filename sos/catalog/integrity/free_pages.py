@@ -80,7 +80,7 @@ class Leaf(NamedTuple):
                 values.append(page[start : start + size_bytes])
             elif flags != _BIG:
                 raise Corruption(f"page {self.number} has a row with unknown flags")
-        is_ordered = all(map(lt, all_keys, [*all_keys[1:], self.high]))
+        is_ordered = all(map(lt, all_keys, [*all_keys[1:], self.high], strict=False))
         if not (all_keys and self.low <= all_keys[0] and is_ordered):
             raise Corruption(f"page {self.number} has rows out of order")
         return row_keys, values

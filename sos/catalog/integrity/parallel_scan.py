@@ -61,7 +61,7 @@ def scan_in_parallel(
                 start_child()
         if run:
             start_child()
-    except (Corruption, Shortage, OSError):
+    except Corruption, Shortage, OSError:
         return None
     finally:
         sums.extend(child.wait() for child in running)

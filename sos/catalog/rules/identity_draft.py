@@ -25,7 +25,7 @@ from sos.catalog.schema.security.identities import (
     id_of,
 )
 from sos.catalog.schema.security.identity_tables import IDENTITY_INDEX, TABLE_OF, index_keys
-from sos.catalog.schema.tables import MASTER_KEYS, Key, Record, Table
+from sos.catalog.schema.tables import MASTER_KEYS, Table
 
 
 class IdentityDraft(IdentityReader):
@@ -98,7 +98,7 @@ class IdentityDraft(IdentityReader):
             ),
         )
 
-    def _staged_records(self, record_type: type[Record]) -> tuple[Record, ...]:
+    def _staged_records[Record](self, record_type: type[Record]) -> tuple[Record, ...]:
         return tuple(record for record in self._staged.values() if type(record) is record_type)
 
     def _stage(self, table: Table[str, Any], key: str, record: AnyRecord | None) -> None:
@@ -113,7 +113,7 @@ class IdentityDraft(IdentityReader):
         self._replaced.setdefault(table.row_key(key), old)
         self._staged[table.row_key(key)] = record
 
-    def _get(self, table: Table[Key, Record], key: Key) -> Record | None:
+    def _get[Key, Record](self, table: Table[Key, Record], key: Key) -> Record | None:
         row_key = table.row_key(key)
         if row_key in self._staged:
             return cast("Record | None", self._staged[row_key])

@@ -19,7 +19,7 @@ from sos.catalog.schema.security.identities import (
     provider_name,
 )
 from sos.catalog.schema.security.identity_tables import IDENTITIES, IDENTITY_INDEX, folded
-from sos.catalog.schema.tables import Key, Record, Table
+from sos.catalog.schema.tables import Table
 
 ROW_KEY_BYTES_MAX: Final = 500  # No identity row has a longer key, and LMDB refuses 512 bytes.
 _NO_CHANGES: Final = IdentityState()
@@ -106,14 +106,14 @@ class IdentityReader:
         """List the token seals. The last one is current."""
         return self._list(tables.TOKEN_SEALS, tables.SEAL_NUMBERS)
 
-    def _find(self, table: Table[Key, Record], key: Key) -> Record | None:
+    def _find[Key, Record](self, table: Table[Key, Record], key: Key) -> Record | None:
         return self._get(table, key) if len(table.row_key(key)) <= ROW_KEY_BYTES_MAX else None
 
-    def _named(self, table: Table[str, Record], index_key: bytes) -> Record | None:
+    def _named[Record](self, table: Table[str, Record], index_key: bytes) -> Record | None:
         entry = self._find(IDENTITY_INDEX, index_key)
         return None if entry is None else self._get(table, entry.target)
 
-    def _list(
+    def _list[Record](
         self, table: Table[str, Record], prefix: bytes, after: bytes = b"", limit: int | None = None
     ) -> list[Record]:
         start = max(prefix, after + b"\x00")
@@ -129,7 +129,7 @@ class IdentityReader:
             yield row_key, IDENTITY_INDEX.decode(row_key, stored).target
 
     # --- the two reads that a draft overrides -----------------------------------------------------
-    def _get(self, table: Table[Key, Record], key: Key) -> Record | None:
+    def _get[Key, Record](self, table: Table[Key, Record], key: Key) -> Record | None:
         return self.view.get(table, key)
 
     def _targets(self, prefix: bytes, start: bytes, limit: int | None) -> list[str]:

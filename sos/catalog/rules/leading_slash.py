@@ -92,7 +92,7 @@ def _has_slash_deny(policy: str | bytes, bucket: str) -> bool:
         statements = _as_list(json.loads(policy)["Statement"])
         patterns = (pattern for row in statements for pattern in _restricted_buckets(row))
         return any(fnmatchcase(bucket, pattern) for pattern in patterns)
-    except (ValueError, TypeError, LookupError, AttributeError):
+    except ValueError, TypeError, LookupError, AttributeError:
         return False  # Gateways validate policies, but a rule must accept any bytes.
 
 

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sos.catalog.rules.view import CatalogView, Decision
 from sos.catalog.schema.commands import Command, Position
 
-_Command = TypeVar("_Command")
-Rule = Callable[[CatalogView, _Command, Position], Decision]
+type Rule[C] = Callable[[CatalogView, C, Position], Decision]
 
 RULES: Final[dict[type, Rule[Any]]] = {}
 
 
-def rule_for(command_type: type[_Command]) -> Callable[[Rule[_Command]], Rule[_Command]]:
+def rule_for[C](command_type: type[C]) -> Callable[[Rule[C]], Rule[C]]:
     """Return a decorator that registers a function as the rule for ``command_type``."""
 
-    def register(function: Rule[_Command]) -> Rule[_Command]:
+    def register(function: Rule[C]) -> Rule[C]:
         assert command_type not in RULES, f"{command_type.__name__} already has a rule"
         RULES[command_type] = function
         return function

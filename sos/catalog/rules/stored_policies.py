@@ -9,7 +9,7 @@ from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import AccountId, BucketSetting
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
-from sos.catalog.schema.tables import Record, Table
+from sos.catalog.schema.tables import Table
 
 
 class StoredPolicy(NamedTuple):
@@ -47,7 +47,7 @@ def identity_policies(view: Rows, word: str) -> Iterator[StoredPolicy]:
             yield StoredPolicy(f"the policy of the key {key.access_key}", key.account, key.policy)
 
 
-def mentioning(view: Rows, table: Table[str, Record], *words: str) -> Iterator[Record]:
+def mentioning[Record](view: Rows, table: Table[str, Record], *words: str) -> Iterator[Record]:
     """Decode only the rows that may contain one of ``words``, in any case."""
     wanted = [b"\\u00", *(word.lower().encode() for word in words)]  # An escape can spell a word.
     for row_key, stored in view.scan_rows(table.prefix, table.prefix):

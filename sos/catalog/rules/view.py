@@ -7,7 +7,7 @@ against a read view before a command is proposed.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Generic, Protocol
+from typing import Any, Protocol
 
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
@@ -31,13 +31,13 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.results import BucketUsage, Result, SavedResult
 from sos.catalog.schema.security.master_keys import MasterKeyState, RewrappedRow
 from sos.catalog.schema.snapshots.history import ImageSpan
-from sos.catalog.schema.tables import Key, Record, Table
+from sos.catalog.schema.tables import Table
 
 
 class Rows(Protocol):
     """The part of a view that reads declared tables. The rows of a backup provide it too."""
 
-    def get(self, table: Table[Key, Record], key: Key) -> Record | None:
+    def get[Key, Record](self, table: Table[Key, Record], key: Key) -> Record | None:
         """Return a row of a declared table."""
         ...
 
@@ -174,7 +174,7 @@ class CatalogView(Rows, Protocol):
 
 # --- writes ---------------------------------------------------------------------------------------
 @value(kw_only=False)
-class PutRow(Generic[Key, Record]):
+class PutRow[Key, Record]:
     """Insert or replace a row of a declared table. ``is_new`` asserts that the row is absent."""
 
     table: Table[Key, Record]
@@ -184,7 +184,7 @@ class PutRow(Generic[Key, Record]):
 
 
 @value(kw_only=False)
-class DeleteRow(Generic[Key]):
+class DeleteRow[Key]:
     """Delete a row of a declared table, if the row exists."""
 
     table: Table[Key, Any]

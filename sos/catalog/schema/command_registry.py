@@ -7,7 +7,7 @@ level 20 are in ``released``. A tag is below 128, and is never reused.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, TypeVar, get_args
+from typing import Any, Final, NamedTuple, get_args
 
 from sos.base.packing import pack
 from sos.catalog.schema.commands import Command, RaiseLevel
@@ -28,8 +28,6 @@ from sos.catalog.schema.snapshots.history import RepairMarks
 from sos.catalog.schema.trusted_time import RecordTime
 from sos.shared.since import FROZEN_LEVEL, class_level
 
-_Command = TypeVar("_Command")
-
 
 class Tagged(NamedTuple):
     """A command class with ``@Since``, and its tag.
@@ -43,14 +41,14 @@ class Tagged(NamedTuple):
     fenced: bool
 
 
-class CommandRegistry(Generic[_Command]):
+class CommandRegistry[C]:
     """The encoders, decoders and feature levels of all commands.
 
     ``decoders`` and ``levels`` are keyed by the tag and the version that begin a command's bytes.
     The extended form is always the outermost one, so these two numbers give the command's level.
     """
 
-    def __init__(self, forms: Registry[_Command], *commands: Tagged) -> None:
+    def __init__(self, forms: Registry[C], *commands: Tagged) -> None:
         """Add ``commands`` to the base forms in ``forms``, and extend all of them."""
         for tag, cls, fenced in commands:
             level = class_level(cls)
@@ -73,11 +71,11 @@ class CommandRegistry(Generic[_Command]):
             self.decoders[EXTENDED_TAG, level] = partial(self._decode_extended, level)
             self.levels[EXTENDED_TAG, level] = level
 
-    def encode(self, command: _Command) -> bytes:
+    def encode(self, command: C) -> bytes:
         """Return the canonical bytes of ``command``."""
         return pack(self.encoders[type(command)](command))
 
-    def decode(self, data: bytes) -> _Command:
+    def decode(self, data: bytes) -> C:
         """Return the command in ``data``. Raises: PackingError."""
         return decode_versioned(self.decoders, data, "command")
 
@@ -86,7 +84,7 @@ class CommandRegistry(Generic[_Command]):
         base_level = self._forms.levels[base[0], base[1]]
         return extension.extend(command, base, base_level=base_level) or base
 
-    def _decode_base(self, start: tuple[int, int], fields: list[Any]) -> _Command:
+    def _decode_base(self, start: tuple[int, int], fields: list[Any]) -> C:
         command = self._forms.decoders[start](fields)
         if extension := self._extensions.get(type(command)):
             extension.check_base(command, self._forms.levels[start])

@@ -21,7 +21,7 @@ from enum import Enum
 from functools import partial
 from operator import attrgetter
 from types import NoneType
-from typing import Annotated, Any, Final, NamedTuple, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Final, NamedTuple, get_args, get_origin
 
 from sos.base.packing import PackingError, unpack
 from sos.catalog.schema.fields import Codec, items, number, refuse
@@ -29,7 +29,6 @@ from sos.catalog.schema.released.appended import APPENDED
 from sos.catalog.schema.released.values import CODECS
 from sos.shared.since import field_defaults, field_levels, field_types, is_record_type
 
-_Decoded = TypeVar("_Decoded")
 _Getter = Callable[[Any], object]
 
 _TOKEN: Final = re.compile(r"[\[\]]|[^\s\[\]]+")
@@ -210,9 +209,9 @@ class Layout:
         return fields
 
 
-def decode_versioned(
-    decoders: Mapping[tuple[int, int], Callable[[list[Any]], _Decoded]], data: bytes, noun: str
-) -> _Decoded:
+def decode_versioned[Decoded](
+    decoders: Mapping[tuple[int, int], Callable[[list[Any]], Decoded]], data: bytes, noun: str
+) -> Decoded:
     """Decode ``data`` with the decoder for its tag and version. Raises: PackingError."""
     array = unpack(data)
     try:

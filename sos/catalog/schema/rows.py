@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, CorruptRow
@@ -19,7 +19,6 @@ from sos.base.packing import PackingError, pack, unpack
 from sos.catalog.schema.keys import describe
 from sos.catalog.schema.later_fields import extended_levels, extension_of
 
-_Record = TypeVar("_Record")
 _U64: Final = struct.Struct(">Q")
 CHECKSUM_BYTES: Final = 8
 _JOINED_BYTES_MAX: Final = 1024  # Below this size, one copy is cheaper than a second CRC call.
@@ -96,7 +95,7 @@ def _unknown_record_error(row_key: bytes, fields: object, tag: int, known: int) 
     return Corruption(f"{describe(row_key)}: written by another version")
 
 
-class RowCodec(Generic[_Record]):
+class RowCodec[Record]:
     """Adds the extended form to the base codec of a record (see ``later_fields``).
 
     ``encode`` returns a row's body. ``decode`` takes the database key and the stored value, and
@@ -106,10 +105,10 @@ class RowCodec(Generic[_Record]):
 
     def __init__(
         self,
-        record_type: type[_Record],
+        record_type: type[Record],
         tag: int,
-        encode_base: Callable[[_Record], bytes],
-        decode_base: Callable[[bytes, bytes], _Record],
+        encode_base: Callable[[Record], bytes],
+        decode_base: Callable[[bytes, bytes], Record],
     ) -> None:
         self._tag = tag
         self._encode_base = encode_base
@@ -135,20 +134,20 @@ class RowCodec(Generic[_Record]):
             return value
         return seal(row_key, _extended_parts(row_key, value)[1])
 
-    def _encode(self, record: _Record) -> bytes:
+    def _encode(self, record: Record) -> bytes:
         assert self._extension is not None
         base = self._encode_base(record)
         extended = self._extension.extend(record, base, self._tag)
         return base if extended is None else pack(extended)
 
-    def _decode(self, row_key: bytes, value: bytes) -> _Record:
+    def _decode(self, row_key: bytes, value: bytes) -> Record:
         if not self.is_extended(value):
             return self._decode_base(row_key, value)
         assert self._extension is not None
         level, base, later = _extended_parts(row_key, value)
         base_record = self._decode_base(row_key, seal(row_key, base))
         try:
-            record: _Record = self._extension.restore(base_record, level, later)
+            record: Record = self._extension.restore(base_record, level, later)
         except PackingError as error:
             raise Corruption(f"{describe(row_key)}: {error}") from error
         return record

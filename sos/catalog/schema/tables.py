@@ -18,7 +18,7 @@ When you add a table:
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from sos.base.errors import Corruption
 from sos.base.packing import pack
@@ -39,13 +39,10 @@ from sos.catalog.schema.security.secret_fields import Secret
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, SnapshotSchedule
 from sos.catalog.schema.trusted_time import TrustedTime
 
-Key = TypeVar("Key")
-Record = TypeVar("Record")
-
 TABLES_BY_PREFIX: Final[dict[bytes, Table[Any, Any]]] = {}
 
 
-class Table(Generic[Key, Record]):
+class Table[Key, Record]:
     """A table's key prefix and its codecs. Creating a table registers it for the audit.
 
     ``key`` returns the bytes that follow the prefix. ``decode`` takes the database key and the
@@ -73,7 +70,7 @@ class Table(Generic[Key, Record]):
         return self.prefix + self._key(key)
 
 
-def declare_table(
+def declare_table[Record, Key](
     number: int,
     name: str,
     record_type: type[Record],

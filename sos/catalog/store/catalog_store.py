@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from sos.base.errors import (
@@ -77,7 +77,6 @@ _FIRST_GENERATION: Final = 1
 _BOUNDARY_FILE: Final = "boundary"
 _BOUNDARY_KEY: Final = b"boundary"
 
-_T = TypeVar("_T")
 
 # This process's stores by real path. LMDB lets a process open each environment only once.
 open_stores: Final[WeakValueDictionary[str, CatalogStore]] = WeakValueDictionary()
@@ -237,7 +236,7 @@ class CatalogStore:
                 self._batch.apply(entry)
         return self._batch
 
-    def _growing_map(self, write: Callable[[], _T]) -> _T:
+    def _growing_map[T](self, write: Callable[[], T]) -> T:
         """Run ``write``. If the map is full, abort the transaction, enlarge the map and retry.
 
         An aborted transaction leaves nothing behind, and applying entries is deterministic, so the
@@ -391,7 +390,7 @@ class CatalogStore:
                     check_sum(view, self.file)
         except Corruption as damage:
             return damage
-        except (Unavailable, LmdbError):
+        except Unavailable, LmdbError:
             return None
         return None
 

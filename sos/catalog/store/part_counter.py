@@ -18,7 +18,7 @@ from sos.base.limits import PARTS_MAX
 from sos.catalog.rules import view as writes
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.model import UploadId, UploadRecord
-from sos.catalog.schema.tables import BUCKET_PART_BYTES, UPLOAD_PART_BYTES, Key, PartBytes, Table
+from sos.catalog.schema.tables import BUCKET_PART_BYTES, UPLOAD_PART_BYTES, PartBytes, Table
 from sos.catalog.store.writer import Handlers, RowWriter
 
 # The backfill's budget for one log entry. All members must use the same values, or their digests
@@ -97,7 +97,7 @@ class PartCounter:
             self._add_to(UPLOAD_PART_BYTES, upload, change_bytes)
             self._add_to(BUCKET_PART_BYTES, bucket_id, change_bytes)
 
-    def _add_to(self, table: Table[Key, PartBytes], key: Key, change_bytes: int) -> None:
+    def _add_to[Key](self, table: Table[Key, PartBytes], key: Key, change_bytes: int) -> None:
         row_key = table.row_key(key)
         before = self._rows.read_value(row_key)
         total = change_bytes + (0 if before is None else table.decode(row_key, before).size_bytes)

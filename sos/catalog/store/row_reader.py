@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_BASE, LEVEL_QUOTAS
@@ -52,8 +51,6 @@ from sos.catalog.schema.tables import (
     LIFECYCLE_PAUSES,
     MANIFESTS,
     PARTS,
-    Key,
-    Record,
     Table,
 )
 from sos.catalog.store.environment import (
@@ -62,8 +59,6 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.list_objects import rows_from, visible_rows
 from sos.catalog.store.past_rows import image_row
 from sos.catalog.store.seek import check_absent, key_before, rows_of, seek
-
-_Value = TypeVar("_Value")
 
 
 class RowReader:
@@ -80,7 +75,9 @@ class RowReader:
             check_absent(self.transaction, row_key)
         return value
 
-    def read_row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value | None:
+    def read_row[Value](
+        self, row_key: bytes, decode: Callable[[bytes, bytes], Value]
+    ) -> Value | None:
         """Return a decoded row, or None if it is provably absent. Raises: Corruption."""
         value = self._get(row_key)
         if value is None:
@@ -88,20 +85,20 @@ class RowReader:
             return None
         return decode(row_key, value)
 
-    def _unchecked_row(
-        self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]
-    ) -> _Value | None:
+    def _unchecked_row[Value](
+        self, row_key: bytes, decode: Callable[[bytes, bytes], Value]
+    ) -> Value | None:
         """Like ``read_row``, but trust an absence. Proving it for each new id costs too much."""
         value = self._get(row_key)
         return None if value is None else decode(row_key, value)
 
-    def require_row(self, row_key: bytes, decode: Callable[[bytes, bytes], _Value]) -> _Value:
+    def require_row[Value](self, row_key: bytes, decode: Callable[[bytes, bytes], Value]) -> Value:
         row = self.read_row(row_key, decode)
         if row is None:
             raise Corruption(f"{keys.describe(row_key)}: missing")
         return row
 
-    def get(self, table: Table[Key, Record], key: Key) -> Record | None:
+    def get[Key, Record](self, table: Table[Key, Record], key: Key) -> Record | None:
         """Return a row of a declared table."""
         return self.read_row(table.row_key(key), table.decode)
 

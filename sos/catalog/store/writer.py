@@ -40,7 +40,7 @@ from sos.catalog.schema.records import (
 )
 from sos.catalog.schema.results import MemberReplicas
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
-from sos.catalog.schema.tables import Key, Record, Table
+from sos.catalog.schema.tables import Table
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import check_absent
@@ -74,7 +74,7 @@ class RowWriter(RowReader):
         self._proved_absent: set[bytes] = set()
 
     # --- what rules see, cached where most operations look ----------------------------------------
-    def get(self, table: Table[Key, Record], key: Key) -> Record | None:
+    def get[Key, Record](self, table: Table[Key, Record], key: Key) -> Record | None:
         """Return a row of a declared table. An absence is proved only once in a transaction."""
         row_key = table.row_key(key)
         if row_key in self._proved_absent:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
+from typing import Any
 
 import click
 from msgspec.structs import replace
@@ -48,7 +50,7 @@ from sos.cli.buckets.website import website
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option
 from sos.cli.live_display import LiveLine
-from sos.cli.options import TRIMMED, CommandFailed, Function, fail
+from sos.cli.options import TRIMMED, CommandFailed, fail
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, SIZE_LIMIT
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, list_all, print_reply
@@ -62,7 +64,7 @@ _UNFINISHED = "what was deleted so far is gone; run the command again to finish"
 _DISABLE_ACLS = "disable all ACLs with PutBucketOwnershipControls and BucketOwnerEnforced"
 
 
-def _common_options(function: Function) -> Function:
+def _common_options[Function: Callable[..., Any]](function: Function) -> Function:
     as_json = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
     return admin_option(data_option(as_json(function)))
 

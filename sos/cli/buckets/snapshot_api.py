@@ -125,7 +125,7 @@ class SnapshotApi:
             fail(f"{error.cause}; {_NEXT_STEPS[error.code].format(bucket=self.bucket)}")
         try:
             return {} if reply.status == 204 else dict(json.loads(reply.body))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             fail(f"{self._client.endpoint} has no snapshots: {_USE_S3_PORT}")
 
 

@@ -12,7 +12,7 @@ import click
 from sos.admin.client import AdminRefused, Answer, decode, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Body, Operation, Reply
+from sos.admin.operations.declaration import Operation
 from sos.admin.operations.identities import RUN_ACTIONS, Actions, NamedAction
 from sos.base.values import value
 from sos.cli.credentials import data_option
@@ -48,7 +48,7 @@ class Client:
     account: str
     as_json: bool
 
-    def post(self, operation: Operation[Body, Reply], body: Body) -> Answer[Reply]:
+    def post[Body, Reply](self, operation: Operation[Body, Reply], body: Body) -> Answer[Reply]:
         return ask(self.admin, self.data, operation, body)
 
     def run_all(self, actions: Iterable[JsonObject]) -> list[JsonObject]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from copy import copy
 from functools import partial, wraps
-from typing import Final, cast
+from typing import Any, Final, cast
 
 import click
 
@@ -30,7 +30,7 @@ from sos.cli.identity.client import (
     prefix_option,
     read_policy,
 )
-from sos.cli.options import Function, fail, warn
+from sos.cli.options import fail, warn
 from sos.cli.repetition import one_value_option
 from sos.cli.rights import list_rights, rights_text
 from sos.cli.text import TEXT_FILE, columns
@@ -48,7 +48,7 @@ class Kind:
     def __str__(self) -> str:
         return self.title.lower()
 
-    def name_argument(self) -> Callable[[Function], Function]:
+    def name_argument[Function: Callable[..., Any]](self) -> Callable[[Function], Function]:
         """Return the decorator that adds NAME, an existing identity of this kind."""
         return click.argument("name", type=Name(self.names))
 

@@ -8,10 +8,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable, decode
-from sos.admin.operations.declaration import Body, Operation
+from sos.admin.operations.declaration import Operation
 from sos.admin.operations.mirrors import (
     LIST_MIRRORS,
     PREVIEW_PROTECTION,
@@ -39,7 +39,6 @@ from sos.shared.differences import (
 from sos.shared.mirrors import ALL_BUCKETS
 from sos.status.mirror_types import MirrorStatus
 
-_T = TypeVar("_T")
 _POLL_S_MIN: Final = 0.05
 _POLL_S_MAX: Final = 0.5
 _SETTINGS_S_MAX: Final = 30.0
@@ -57,7 +56,7 @@ class MirrorClient:
     def rows(self) -> list[MirrorRow]:
         return self.request(LIST_MIRRORS, Listing(self.bucket))["mirrors"]
 
-    def request(self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
+    def request[Body](self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
         answer = ask(self.admin, self.data, operation, body)
         return checked(answer.document, MirrorReply)
 
@@ -115,7 +114,7 @@ class MirrorClient:
                     return [row for row in rows if not _has_found_all(row)]
                 line.show(describe(awaited[0]))
 
-    def end(self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
+    def end[Body](self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
         """Promote or remove. A round that is being applied has to finish first."""
         ended: list[MirrorRow] = []
         backoff = Backoff(_POLL_S_MIN, _POLL_S_MAX)
@@ -164,7 +163,7 @@ def _has_found_all(row: MirrorRow) -> bool:
     return bool(row["bucket"] == ALL_BUCKETS and row["caught_up"] and not row["error"])
 
 
-def _retrying(request: Callable[[], _T], deadline_s: float, *errors: type[Exception]) -> _T:
+def _retrying[T](request: Callable[[], T], deadline_s: float, *errors: type[Exception]) -> T:
     deadline_s = min(deadline_s, time.monotonic() + _OUTAGE_S_MAX)
     while time.monotonic() < deadline_s:
         with suppress(*errors):

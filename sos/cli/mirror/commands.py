@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import click
 from msgspec import structs
@@ -47,7 +47,7 @@ from sos.cli.credentials import (
 from sos.cli.mirror.client import MirrorClient, describe
 from sos.cli.mirror.skipped import fail_if_strict_and_skipped, warn_of_skipped
 from sos.cli.mirror.verification import verify_mirror
-from sos.cli.options import TRIMMED, Function, fail, warn
+from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.repetition import one_value_option
@@ -112,7 +112,7 @@ def _on_mirrors(
     return decorate
 
 
-def _link_options(function: Function) -> Function:
+def _link_options[Function: Callable[..., Any]](function: Function) -> Function:
     ca_help = "Trust these PEM certificates for the source, instead of the system's."
     rate_help = "Receive at most this much per second, such as 50MiB. 0 means no limit."
     function = click.option("--bandwidth", type=SIZE_LIMIT, help=rate_help)(function)

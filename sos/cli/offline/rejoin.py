@@ -184,7 +184,7 @@ def _serves(member: Member) -> bool:
             # A proxy's error page lacks this header.
             is_s3 = answer.getheader("x-amz-request-id") is not None
             return is_s3 and answer.status < http.client.INTERNAL_SERVER_ERROR
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             continue  # The connection failed, or the port uses the other protocol.
         finally:
             connection.close()

@@ -279,7 +279,7 @@ def _resend(
         console.print(for_terminal(text), soft_wrap=True, markup=False)
     try:
         return perform(admin, secret, START_SCRUB, StartScrub(request)).reply.request
-    except (AdminRefused, AdminUnreachable):  # these members are reported as not scrubbed
+    except AdminRefused, AdminUnreachable:  # these members are reported as not scrubbed
         return request
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
+from typing import Any
 
 import click
 
@@ -14,14 +16,13 @@ from sos.admin.operations.encryption import (
     DefaultEncryption,
 )
 from sos.cli.credentials import data_option
-from sos.cli.options import Function
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
 
 
-def _common_options(function: Function) -> Function:
+def _common_options[Function: Callable[..., Any]](function: Function) -> Function:
     as_json = click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
     return admin_option(data_option(as_json(function)))
 

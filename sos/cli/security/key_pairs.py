@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final
 
 import click
 
@@ -18,7 +19,7 @@ from sos.base.text.times import format_iso_time
 from sos.cli.credentials import (
     seal_for_node,
 )
-from sos.cli.options import TRIMMED, Function
+from sos.cli.options import TRIMMED
 from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE, read_secret
 
@@ -29,7 +30,7 @@ ONE_LEVEL_PER_KEY: Final = (
 )
 
 
-def import_options(function: Function) -> Function:
+def import_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the flags that import an existing pair. ``sealed_import`` reads them."""
     access_key = one_value_option(
         "--access-key", metavar="ID", type=TRIMMED, help="Import an existing pair with this id."

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
 import click
 
 from sos.cli.credentials import data_option
-from sos.cli.options import FILE, TRIMMED, ConnectionOption, Function, connection_option
+from sos.cli.options import FILE, TRIMMED, ConnectionOption, connection_option
 from sos.cli.target.effects import effect_of
 from sos.cli.target.profile import may_use_aws_variables, own_profile_flag, profile_option
 from sos.cli.target.resolver import Target
@@ -60,23 +60,23 @@ def admin_option_of(command: click.Command) -> AdminOption:
     return option
 
 
-def admin_option(function: Function) -> Function:
+def admin_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add ``--admin`` and its related flags. The command receives ``admin``, an AdminEndpoint."""
     return _with_target(function, "admin", _DEFAULT)
 
 
-def admins_option(function: Function) -> Function:
+def admins_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Like ``admin_option``, for a command that can continue through another node."""
     repeat = "Repeat it to name nodes that take over if the first fails."
     return _with_target(function, "admins", f"{repeat} {_DEFAULT}")
 
 
-def restore_admin_option(function: Function) -> Function:
+def restore_admin_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Like ``admin_option``, but a forgotten SOS_DATA cannot select the cluster to write to."""
     return _with_target(function, "admin", _DEFAULT, uses_sos_data=False)
 
 
-def endpoint_options(function: Function) -> Function:
+def endpoint_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add the flags of a command that calls the S3 port, for which it uses ``s3_settings``."""
     return connection_option(
         "--endpoint",
@@ -87,7 +87,7 @@ def endpoint_options(function: Function) -> Function:
     )(_with_target(data_option(function), None, "The command uses that node's S3 port."))
 
 
-def _with_target(
+def _with_target[Function: Callable[..., Any]](
     function: Function, parameter: str | None, more_help: str, *, uses_sos_data: bool = True
 ) -> Function:
     """Build the ``Target``, and pass its admin endpoints as ``parameter``."""

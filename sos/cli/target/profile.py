@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import os
 import threading
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from sos.admin.signing import signer_headers
 from sos.base.errors import StartRefused
-from sos.cli.options import TRIMMED, Function, connection_option
+from sos.cli.options import TRIMMED, connection_option
 from sos.host.imports import preload
 from sos.tools.transfer.s3_profiles import chosen_profile, has_key_variables, read_profile
 
@@ -27,7 +28,7 @@ _COMMANDS_WITH_OTHER_STORE: Final = ("backup", "restore", "import")
 _MIRROR: Final = "mirror"
 
 
-def profile_option(function: Function) -> Function:
+def profile_option[Function: Callable[..., Any]](function: Function) -> Function:
     """Add ``--profile``. The command does not receive it, but may call ``profile_flag``."""
 
     def remember(context: click.Context, _option: click.Parameter, name: str | None) -> None:

@@ -79,7 +79,7 @@ def list_backups(
         lines = [heading, *map(_cells, intact)]
         widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
         for line in lines:
-            click.echo("  ".join(map(str.ljust, line, widths)).rstrip())
+            click.echo("  ".join(map(str.ljust, line, widths, strict=True)).rstrip())
     elif not manifests:
         click.echo("no complete backup: `sos backup create` resumes an interrupted one")
     if errors := [

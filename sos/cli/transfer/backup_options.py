@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -17,12 +17,10 @@ from sos.tools.movers.backup.memory import shortage_warning
 from sos.tools.movers.backup.repository import Repository
 from sos.tools.transfer.locations import open_destination
 
-Function = TypeVar("Function", bound=Callable[..., Any])
-
 PASSPHRASE_VARIABLE: Final = "SOS_BACKUP_PASSPHRASE"  # noqa: S105 - only its name
 
 
-def destination_options(function: Function) -> Function:
+def destination_options[Function: Callable[..., Any]](function: Function) -> Function:
     """Add ``--endpoint`` and ``--passphrase-file``. The command declares its own location."""
     function = click.option(
         "--passphrase-file",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, fields
-from typing import TypeVar
 
 import click
 
@@ -14,10 +13,8 @@ from sos.base.text.units import format_bytes, format_count
 from sos.tools.movers.importer.bucket import Options
 from sos.tools.movers.importer.report import ComparisonCounts, Counts, Problem, Report
 
-_Counts = TypeVar("_Counts", bound=Counts | ComparisonCounts)
 
-
-def _totals(kind: type[_Counts], buckets: Mapping[str, _Counts]) -> _Counts:
+def _totals[C: Counts | ComparisonCounts](kind: type[C], buckets: Mapping[str, C]) -> C:
     names = [field.name for field in fields(kind)]
     sums = {name: sum(getattr(row, name) for row in buckets.values()) for name in names}
     return kind(**sums)
@@ -110,7 +107,9 @@ def print_text(report: Report, options: Options, *, is_finished: bool) -> None:
         click.echo(_conclusion(report, options))
 
 
-def _rows(kind: type[_Counts], buckets: Mapping[str, _Counts]) -> list[tuple[str, _Counts]]:
+def _rows[C: Counts | ComparisonCounts](
+    kind: type[C], buckets: Mapping[str, C]
+) -> list[tuple[str, C]]:
     if len(buckets) == 1:
         return [*buckets.items()]
     return [*buckets.items(), (f"{len(buckets)} buckets", _totals(kind, buckets))]

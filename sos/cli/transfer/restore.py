@@ -6,7 +6,7 @@ import os
 import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import click
 from click.core import ParameterSource
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from sos.tools.movers.restore.node import NodeRequest, RestoredNode
 
 _INTERRUPTED: Final = "interrupted: run the same command again to continue"
-_Result: TypeAlias = "RestoredNode | RestoredBucket | RestoredBlobs"
+type _Result = RestoredNode | RestoredBucket | RestoredBlobs
 _Restore = Callable[..., Awaitable[_Result]]
 _NODE: Final = "a new node in --data DIR"
 _DRIVES: Final = "several drives"

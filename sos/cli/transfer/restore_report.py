@@ -99,7 +99,7 @@ def _describe_omission(omission: Omission) -> str:
 def _describe_backup(manifest: Manifest) -> str:
     try:
         taken = format_time(manifest.created_ms)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         taken = "an unknown time"
     return f"backup {manifest.backup_id} of {taken}"
 

@@ -669,7 +669,9 @@ def _is_corrupt(mark: bytes | None, own: bytes) -> bool:
 
     Incarnations are random, so a mark that is so similar is corrupt, and not another incarnation's.
     """
-    return mark is not None and (not _MARK.fullmatch(mark) or sum(map(ne, mark, own)) == 1)
+    return mark is not None and (
+        not _MARK.fullmatch(mark) or sum(map(ne, mark, own, strict=False)) == 1
+    )
 
 
 def any_mark(disk: Disk, path: str) -> str:

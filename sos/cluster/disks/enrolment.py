@@ -118,7 +118,7 @@ def with_disk(record: DiskRecord, disk: KnownDisk) -> DiskRecord:
 def marker_if_readable(path: str) -> Marker | None:
     try:
         return read_marker(path)
-    except (OSError, Corruption):
+    except OSError, Corruption:
         return None
 
 

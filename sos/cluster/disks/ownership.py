@@ -104,7 +104,7 @@ def disown_if_copied(disk: Disk, data: str, *, ids: IdSource) -> list[str]:
         if found is None or not found.is_copy or record is None:
             return []
         write_owner(disk, data, new_owner(record, incarnation=found.identity.incarnation, ids=ids))
-    except (StartRefused, Corruption):
+    except StartRefused, Corruption:
         return []  # The caller or the next start reports the damaged file.
     except OSError as error:
         raise StartRefused(f"data directory {data} cannot be used: {error.strerror}") from error

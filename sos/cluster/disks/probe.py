@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import Corruption, FatalStop, Shortage, is_shortage
 from sos.base.limits import BLOB_RESERVE_BYTES
@@ -26,7 +26,6 @@ from sos.host.storage.disk_usage import DiskState, DiskUsage
 from sos.host.storage.io_errors import is_caused_by_full_disk
 from sos.host.storage.volumes import Volume, volume_of
 
-_T = TypeVar("_T")
 _RESERVE_SHARE: Final = 32  # A small disk reserves its size divided by this number.
 TAKEN_OVER: Final = (
     "was taken over by another data directory of this node: start that directory instead, or run "
@@ -48,9 +47,9 @@ class Claim:
     lock: DiskLock
 
 
-def in_thread(work: Callable[[], _T]) -> asyncio.Future[_T]:
+def in_thread[T](work: Callable[[], T]) -> asyncio.Future[T]:
     """Run ``work`` in a thread that may hang forever, even at exit. Raises: Shortage."""
-    result: Future[_T] = Future()
+    result: Future[T] = Future()
     result.set_running_or_notify_cancel()
 
     def run() -> None:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
@@ -29,7 +29,6 @@ from sos.host.storage.disk_usage import DiskState, DiskUsage, one_per_file_syste
 from sos.host.storage.volumes import is_mounted
 from sos.status.capacity_types import DiskRow, DrainRow
 
-_T = TypeVar("_T")
 _ANSWER_S: Final = 8.0  # A request waits this long for a disk.
 _REFRESH_S: Final = 1.0  # A drain waits this long for current figures of the disks.
 
@@ -325,7 +324,7 @@ class NodeDisks:
         return known
 
 
-async def _run_on_disk(work: Callable[[], _T]) -> _T:
+async def _run_on_disk[T](work: Callable[[], T]) -> T:
     try:
         async with asyncio.timeout(_ANSWER_S):
             return await in_thread(work)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import EXIT_DISK, StartRefused
 from sos.blob.disks.record import DiskRecord, KnownDisk, Marker
@@ -17,7 +17,6 @@ from sos.cluster.disks.probe import in_thread
 from sos.config.model import Config
 from sos.host.storage.disk_usage import DiskState
 
-_T = TypeVar("_T")
 _ANSWER_S: Final = 5.0
 
 
@@ -55,9 +54,9 @@ async def read_markers(
     return await _ask_each(marker_if_readable, paths, timeout_s)
 
 
-async def _ask_each(
-    ask: Callable[[str], _T], paths: Iterable[str], timeout_s: float
-) -> dict[str, _T]:
+async def _ask_each[T](
+    ask: Callable[[str], T], paths: Iterable[str], timeout_s: float
+) -> dict[str, T]:
     answers = {path: in_thread(partial(ask, path)) for path in paths}
     if answers:
         await asyncio.wait(answers.values(), timeout=timeout_s)

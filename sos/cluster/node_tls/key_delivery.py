@@ -134,7 +134,7 @@ class KeyDelivery:
                 why = f"{host.name} has another root user, root password or first URL"
                 self._seldom.warning("node_tls.key.withheld", host.name, why=why)
                 return why
-            except (OSError, EOFError, Unavailable):
+            except OSError, EOFError, Unavailable:
                 return f"{host.name} is not waiting for a key on port {resolver.port}"
             return ""
 

@@ -44,7 +44,7 @@ class DriveScrape:
             self._raft.send_app(peer, MetricsQuestion(number).encode())
             async with asyncio.timeout(min(self._slowdown.stretched(_ANSWER_S), _ANSWER_S_MAX)):
                 return zlib.decompress(await answer)
-        except (TimeoutError, zlib.error):
+        except TimeoutError, zlib.error:
             return b""
         finally:
             del self._waiting[number]

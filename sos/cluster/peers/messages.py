@@ -8,7 +8,7 @@ fields are only ever appended, with a default. ``sos.cluster.inbox`` names each 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import Meta
@@ -33,7 +33,6 @@ _ADDRESS_CHARS_MAX: Final = 300
 # An error text goes into the table, which every member receives twice a second.
 _ERROR_CHARS_MAX: Final = 500
 
-_Schema = TypeVar("_Schema")
 _Text = Annotated[str, Meta(max_length=_ADDRESS_CHARS_MAX)]
 _Level = Annotated[int, Meta(ge=LEVEL_BASE)]
 _Payload = Annotated[bytes, Meta(max_length=COMMAND_BYTES_MAX)]
@@ -635,7 +634,7 @@ def _unpack(payload: bytes) -> tuple[type[Message], list[Any]]:
     return KINDS[array[0]], array
 
 
-def _convert(sent: object, schema: type[_Schema]) -> _Schema:
+def _convert[Schema](sent: object, schema: type[Schema]) -> Schema:
     try:
         return msgspec.convert(sent, schema, builtin_types=(bytes,))
     except msgspec.ValidationError as error:

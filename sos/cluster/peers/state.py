@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from math import inf
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -41,8 +41,6 @@ _UP_TO_DATE_S: Final = 1.5
 # The feature level of a node outside the member list counts for this long, which covers a reboot.
 ABSENT_LEVEL_S: Final = 600.0
 
-_Message = TypeVar("_Message")
-
 
 @value()
 class _ReceivedReport:
@@ -77,22 +75,22 @@ class ApplyBacklog:
         return since is not None and self._clock.monotonic() - since > REPORT_S
 
 
-class _LatestByPeer(Generic[_Message]):
+class _LatestByPeer[Message]:
     """The latest message of one kind from each peer. A message expires after ``fresh_s``."""
 
     def __init__(self, clock: Clock, fresh_s: float = _FRESH_S, *, slowdown: Slowdown) -> None:
         self._clock = clock
         self._slowdown = slowdown
         self._fresh_s = fresh_s
-        self._messages: dict[NodeId, tuple[float, _Message]] = {}
+        self._messages: dict[NodeId, tuple[float, Message]] = {}
 
-    def take(self, peer: NodeId, message: _Message) -> None:
+    def take(self, peer: NodeId, message: Message) -> None:
         self._messages[peer] = (self._clock.monotonic(), message)
 
     def forget(self, peer: NodeId) -> None:
         self._messages.pop(peer, None)
 
-    def fresh(self, peer: NodeId) -> _Message | None:
+    def fresh(self, peer: NodeId) -> Message | None:
         at, message = self._messages.get(peer, (0.0, None))
         return (
             message
@@ -100,7 +98,7 @@ class _LatestByPeer(Generic[_Message]):
             else None
         )
 
-    def all_fresh(self) -> dict[NodeId, _Message]:
+    def all_fresh(self) -> dict[NodeId, Message]:
         return {
             peer: message for peer in self._messages if (message := self.fresh(peer)) is not None
         }

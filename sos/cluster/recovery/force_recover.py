@@ -414,7 +414,7 @@ def recall(opened: OpenDirectory, disk: Disk, path: str, clock: Clock) -> OpenDi
     if directory.old is None:
         try:
             old = remake_identity(disk, path, clock).identity
-        except (StartRefused, FatalStop):
+        except StartRefused, FatalStop:
             return opened
         if old.name != directory.identity.name:
             raise StartRefused(
@@ -442,7 +442,7 @@ def member_list(
     """Return the same members as ``listed_members``, with their addresses."""
     try:
         return survey_directory(disk, path, clock, needs_blobs=needs_blobs).members
-    except (StartRefused, FatalStop):  # FatalStop means an unreadable sector.
+    except StartRefused, FatalStop:  # FatalStop means an unreadable sector.
         return None
 
 

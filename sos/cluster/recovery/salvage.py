@@ -346,7 +346,7 @@ def _try_catalog_repair(
     path = Path(directory.part("catalog"))
     try:
         generation = read_pointer(path)
-    except (Corruption, FileNotFoundError):
+    except Corruption, FileNotFoundError:
         return None
     if not (generation_directory(path, generation) / DATA_FILE).exists():
         return None  # The pointer may be corrupt, and the next generation may be the one in use.

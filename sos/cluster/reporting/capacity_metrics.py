@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from sos.base.reporting.metrics import Metrics
 from sos.cluster.local_member import LocalMember
@@ -12,14 +12,13 @@ from sos.cluster.reporting.status import CapacitySummary, capacity_summary, lead
 from sos.status.capacity_types import BlobDisk, MoveProgress, StorageReport
 
 _Samples = list[tuple[tuple[str, ...], float]]
-_Source = TypeVar("_Source")
 
 
-class _Gauge(NamedTuple, Generic[_Source]):
+class _Gauge[Source](NamedTuple):
     name: str
     help: str
     labels: tuple[str, ...]
-    read: Callable[[_Source], float | None]
+    read: Callable[[Source], float | None]
 
 
 _CLUSTER: Final[tuple[_Gauge[CapacitySummary], ...]] = (

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, Generic
+from typing import Any
 
 from msgspec import msgpack
 
-from sos.link.jobs import Job, JobFailed, Progress, Report, Result
+from sos.link.jobs import Job, JobFailed, Report
 from sos.link.protocol import CancelJob, JobDone, JobReport, StartJob
 from sos.link.server import GatewayConnection, LinkServer
 
@@ -53,7 +53,7 @@ class Jobs:
             self.receive(connection, JobDone(job_id, error="gateway lost"))
 
 
-class JobSlot(Generic[Progress, Result]):
+class JobSlot[Progress, Result]:
     """Runs at most one job at a time for its owner."""
 
     def __init__(self, jobs: Jobs) -> None:

@@ -56,7 +56,7 @@ def installed_at(boundary: Callable[[], bytes | None]) -> SnapshotPoint | None:
     try:
         data = boundary()
         return None if data is None else decode_point(data)
-    except (Corruption, PackingError):
+    except Corruption, PackingError:
         return None
 
 

@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import is_shortage
 from sos.base.reporting.telemetry import log
@@ -31,7 +31,6 @@ _SAVE_S: Final = 10.0
 _SAMPLE_WAIT_S: Final = 2.0  # Later figures are left to the next save.
 _LOAD_S_MAX: Final = 60.0
 _STOP_S_MAX: Final = 2.0  # A disk that hangs must not block a stop.
-_Result = TypeVar("_Result")
 Sampler = Callable[[int], Awaitable[None]]
 
 
@@ -195,9 +194,9 @@ class UsageRecorder:
         self._last_problem = problem
 
 
-async def _in_thread(call: Callable[[], _Result]) -> _Result:
+async def _in_thread[Result](call: Callable[[], Result]) -> Result:
     """Run ``call`` in a thread of its own, which blocks neither other work nor the exit."""
-    result: Future[_Result] = Future()
+    result: Future[Result] = Future()
     result.set_running_or_notify_cancel()
 
     def run() -> None:

@@ -5,14 +5,12 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 if sys.platform == "win32":
     from sos.host.windows.windows_loop import WindowsLoop as _Loop
 else:
     from uvloop import Loop as _Loop
-
-T = TypeVar("T")
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
@@ -20,7 +18,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     return _Loop()
 
 
-def run(main: Coroutine[Any, Any, T]) -> T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Like ``asyncio.run``, on a loop from ``new_event_loop``."""
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(main)

@@ -13,9 +13,9 @@ from typing import Final
 _BELOW_NORMAL_PRIORITY_CLASS: Final = 0x4000
 
 if sys.platform == "linux":
-    # ``os.sched_yield`` holds the GIL in Python 3.11. A thread with a low nice priority would also
-    # hold the GIL while it waits for a core.
-    sched_yield: Final = ctypes.CDLL(None).sched_yield
+    # This releases the GIL. A thread with a low nice priority would hold it while it waits for a
+    # core.
+    sched_yield: Final = os.sched_yield
 else:
     sched_yield: Final = partial(time.sleep, 0)
 

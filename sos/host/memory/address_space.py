@@ -54,7 +54,7 @@ def can_map(size_bytes: int, *, replaced_bytes: int = 0) -> bool:
         # An inaccessible mapping takes addresses, but no memory and no swap.
         if sys.platform != "win32":  # There the disk is the limit.
             mmap.mmap(-1, size_bytes, flags=mmap.MAP_PRIVATE, prot=0).close()
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False
     return True
 

@@ -50,6 +50,6 @@ def stop_detached(process: subprocess.Popen[bytes], timeout_s: float) -> None:
         else:
             process.terminate()
         process.wait(timeout_s)
-    except (OSError, SystemError, subprocess.TimeoutExpired, KeyboardInterrupt):
+    except OSError, SystemError, subprocess.TimeoutExpired, KeyboardInterrupt:
         process.kill()
         process.wait()

@@ -117,9 +117,6 @@ def share_heap() -> None:
     gc.collect()  # Leave no garbage for the child to finalize.
     gc.freeze()  # Keep the child's collections from writing to shared pages.
     fill_heap_gaps()
-    if sys.version_info < (3, 12):
-        # Evicting an entry writes to the reference count of its name, which copies a shared page.
-        sys._clear_type_cache()  # noqa: SLF001 - documented
 
 
 def fork_call(

@@ -60,7 +60,7 @@ def read_file(disk: Disk, path: str) -> bytes | None:
     """The content of the file, or None if it does not exist. Raises: OSError."""
     try:  # ``exists`` would also report an inaccessible file as missing.
         file = disk.open(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     try:
         return file.pread(file.size(), 0)

@@ -12,7 +12,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import (
     is_shortage,
@@ -35,7 +35,6 @@ if sys.platform == "linux":
     _LIBC: Final = ctypes.CDLL(None)
 
 _Bytes = bytes | bytearray | memoryview
-_Target = TypeVar("_Target")
 
 
 def preallocate(descriptor: int, offset: int, count: int) -> None:
@@ -58,8 +57,8 @@ def preallocate(descriptor: int, offset: int, count: int) -> None:
         write_all(files.pwrite, descriptor, bytes(min(_ZEROS_BYTES, stop - start)), start)
 
 
-def write_all(
-    pwrite: Callable[[_Target, _Bytes, int], int], target: _Target, data: _Bytes, offset: int
+def write_all[Target](
+    pwrite: Callable[[Target, _Bytes, int], int], target: Target, data: _Bytes, offset: int
 ) -> None:
     """Write all of ``data`` with a function that may write only a part, like ``os.pwrite``.
 
@@ -122,7 +121,7 @@ class SystemFile:
         if sys.platform == "linux" and hasattr(os, "RWF_NOWAIT"):
             try:
                 return os.preadv(self._fd, [buffer], offset, os.RWF_NOWAIT) == len(buffer)
-            except (OSError, NotImplementedError):
+            except OSError, NotImplementedError:
                 return False
         return False
 
@@ -399,7 +398,7 @@ def give_all_to_owner(path: str) -> None:
             _give_to_owner(name)
 
 
-# Python 3.11's os.stat has no birth time on Linux, so statx(2) is called through ctypes.
+# os.stat has no birth time on Linux, and builds of Python for an old libc lack os.statx.
 class _Timestamp(ctypes.Structure):
     _fields_ = (
         ("seconds", ctypes.c_int64),

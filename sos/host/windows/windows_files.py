@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from ctypes import byref
 from ctypes.wintypes import BOOLEAN, DWORD, HANDLE, LPVOID, LPWSTR
 from pathlib import PurePath
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.host.storage.disk_interface import Space
 
@@ -60,7 +60,6 @@ _ILLEGAL_NAME: Final = re.compile(
 )
 
 _Path = str | os.PathLike[str]
-_T = TypeVar("_T")
 
 _create = declare(
     "kernel32.CreateFileW", LPWSTR, DWORD, DWORD, LPVOID, DWORD, DWORD, HANDLE, result=HANDLE
@@ -254,7 +253,7 @@ def _at(offset: int) -> ctypes.Array[ctypes.c_char]:
     return ctypes.create_string_buffer(struct.pack("PPQP", 0, 0, offset, 0))
 
 
-def _retry(call: Callable[[], _T], *codes: int) -> _T:
+def _retry[T](call: Callable[[], T], *codes: int) -> T:
     """Repeat a call for 2 s, because virus scanners and indexers hold new files for a moment."""
     for pause_s in _RETRY_PAUSES_S:
         try:

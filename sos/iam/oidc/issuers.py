@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 import msgspec
@@ -21,8 +21,6 @@ from sos.base.timing.clock import Clock
 from sos.catalog.schema.security.identities import ProviderRecord
 from sos.net.trust import context_trusting
 from sos.shared.oidc import DISCOVERY_PATH, KEYS_MAX, Jwk, KeySet, parse_keys
-
-Document = TypeVar("Document")
 
 FRESH_S: Final = 300.0  # A key that its issuer has withdrawn is accepted for at most this long.
 STALE_S_MAX: Final = 24 * 3600.0  # While an issuer is down, its last keys are used for this long.
@@ -198,7 +196,7 @@ def sign_in_page(issuer: Issuer, discovery: Discovery) -> str:
     return discovery.authorization_endpoint
 
 
-async def request(
+async def request[Document](
     issuer: Issuer,
     url: str,
     kind: type[Document],

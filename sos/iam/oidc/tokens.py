@@ -13,7 +13,7 @@ import msgspec
 
 from sos.base.errors import SosError
 from sos.base.timing.clock import Clock
-from sos.iam.oidc.issuers import CHOOSE_A_KEY, Document, Issuer, Issuers
+from sos.iam.oidc.issuers import CHOOSE_A_KEY, Issuer, Issuers
 from sos.shared.oidc import TOKEN_CHARS_MAX, Jwk, parse_keys
 
 CLOCK_SKEW_S_MAX: Final = 60  # by which an issuer's clock may be ahead
@@ -180,7 +180,7 @@ def identity_for(token: UnverifiedToken, issuer: Issuer, audiences: Collection[s
     return WebIdentity(subject=token.standard.sub, audiences=matched, claims=token.claims)
 
 
-def _decode(part: str, kind: type[Document], name: str) -> Document:
+def _decode[Document](part: str, kind: type[Document], name: str) -> Document:
     try:
         return msgspec.json.decode(base64.urlsafe_b64decode(part + "=="), type=kind)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from enum import Enum
 from functools import cache
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import inspect
@@ -19,12 +19,10 @@ from sos.base.text.validation import readable
 from sos.iam.errors import ValidationError, excerpt
 from sos.shared.xml_text import escape
 
-T = TypeVar("T")
-
 _type_info: Final[Callable[[type], inspect.Type]] = cache(inspect.type_info)
 
 
-def decode_arguments(parameters: dict[str, str], shape: type[T]) -> T:
+def decode_arguments[T](parameters: dict[str, str], shape: type[T]) -> T:
     """Build a struct from all of ``parameters``. Raises: ValidationError."""
     unread = dict(parameters)
     tree = _take(unread, "", _type_info(shape))

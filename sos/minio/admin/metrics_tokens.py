@@ -72,7 +72,7 @@ class MetricsTokens:
         try:
             async with asyncio.timeout(_BARRIER_S_MAX):
                 await self._catalog.read(check)
-        except (TimeoutError, Unavailable):
+        except TimeoutError, Unavailable:
             await self._catalog.peek_or_repair(check)
 
     def _authenticate(self, view: View, token: UnverifiedToken) -> Caller:

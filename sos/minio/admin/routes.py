@@ -9,7 +9,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import NODEFAULT, Struct, defstruct, structs
 
@@ -19,7 +19,6 @@ from sos.iam.scope import Scope
 from sos.s3.access.decisions import decide
 from sos.s3.errors import AccessDenied
 
-Function = TypeVar("Function", bound=Callable[..., object])
 # A further check of access, which runs after the permission is granted. It receives the caller's
 # own scope and the arguments. Raises: AccessDenied.
 Check = Callable[[Scope, dict[str, Any]], None]
@@ -65,7 +64,7 @@ class Route(Action):
 ROUTES: Final[dict[tuple[str, str], Route]] = {}
 
 
-def route(
+def route[Function: Callable[..., object]](
     call: str,
     permission: str = "",
     *,

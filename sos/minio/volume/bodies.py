@@ -42,7 +42,7 @@ class _Piece(NamedTuple):
     data: bytes
 
 
-def read_body(version: Version) -> Generator[bytes, None, None]:
+def read_body(version: Version) -> Generator[bytes]:
     """Yield the blocks of a body. Raises: VolumeError.
 
     The last block is withheld until the whole body is verified, so that the caller never receives

@@ -88,7 +88,7 @@ class Volume:
             distinct.setdefault(version.version_id, version)
         return list(distinct.values())
 
-    def read(self, version: Version) -> Generator[bytes, None, None]:
+    def read(self, version: Version) -> Generator[bytes]:
         """Yield a body in blocks that never span parts. Raises: as ``read_body`` does."""
         return read_body(version)
 

@@ -158,7 +158,7 @@ def _describe(bucket: str, key: str, entry: Entry, holders: list[Replica]) -> Ve
     etag = headers.pop("etag", "")
     tags = headers.pop("x-amz-tagging", "")
     checksum = (entry.internal or {}).get(f"{_INTERNAL}crc") or b""
-    parts = tuple(map(Part, entry.part_numbers or (), entry.part_sizes or ()))
+    parts = tuple(map(Part, entry.part_numbers or (), entry.part_sizes or (), strict=False))
     shards = {
         held.shard_position: Shard(held.shard_position - 1, drive.path, offset)
         for drive, held, offset in holders

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.s3.errors import S3Error
@@ -27,7 +27,6 @@ from sos.service.objects.server_side_copy import one_piece
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall
 
-_Message = TypeVar("_Message", bound=NewVersion | Revision | ImportedVersion)
 
 # The changes of one request that run at once. With ``WHOLE_BYTES_MAX``, they hold at most 16 MiB.
 _CONCURRENT_MAX: Final = 64
@@ -45,12 +44,12 @@ class Changes:
         self._running: set[asyncio.Task[Outcome]] = set()
         self._last_of_key: dict[str, asyncio.Task[Outcome]] = {}
 
-    def validate(
+    def validate[Message: NewVersion | Revision | ImportedVersion](
         self,
-        kind: type[_Message],
+        kind: type[Message],
         data: Any,  # noqa: ANN401 - from the client
-        check: Callable[[_Message], None],
-    ) -> _Message | None:
+        check: Callable[[Message], None],
+    ) -> Message | None:
         """Decode and check the next change. If it is invalid, record that and return None.
 
         Raises: ValueError, if the request has too many changes.

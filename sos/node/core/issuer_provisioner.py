@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
@@ -23,8 +23,6 @@ from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, request
 from sos.iam.scope import Scope
 from sos.s3.access.sign_on_groups import EVERYONE
 from sos.s3.errors import S3Error
-
-T = TypeVar("T")
 
 _RETRY_S_MAX: Final = 30.0
 
@@ -78,7 +76,7 @@ class IssuerProvisioner:
         text = f"MINIO_IDENTITY_OPENID_* of the client {issuer.client_id}: {cause}"
         self._seldom.warning("config.warning", text, text=text)
 
-    async def _change(self, change: Callable[[Scope], T]) -> T:
+    async def _change[T](self, change: Callable[[Scope], T]) -> T:
         operator = Operator(AccountId(""))
         with await OperatorCatalog(self._member).view() as view:
             scope = Scope(

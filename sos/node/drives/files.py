@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -65,7 +65,6 @@ _RUNNING_STATE: Final = (
 _RUNNING_STATE_BYTES_MAX: Final = 1 << 20
 _NO_ANSWER: Final = Finding(problem="does not respond (see `dmesg`)", state=DriveState.HUNG)
 _IO_ERRORS: Final = (*DISK_FAULT_ERRNOS, errno.ENOTCONN)
-_Answer = TypeVar("_Answer")
 
 
 class Inspector:
@@ -80,9 +79,9 @@ class Inspector:
         """Call ``first`` with each path, and then report what is there. Raises: OSError."""
         return self.ask(paths, partial(_find, first), _NO_ANSWER)
 
-    def ask(
-        self, paths: Iterable[str], read: Callable[[str], _Answer], default: _Answer
-    ) -> dict[str, _Answer]:
+    def ask[Answer](
+        self, paths: Iterable[str], read: Callable[[str], Answer], default: Answer
+    ) -> dict[str, Answer]:
         """Return ``read(path)`` for each path, or ``default`` if that hangs. Raises: OSError."""
         if not can_fork():  # A process with threads cannot fork, so it risks hanging on the drive.
             return {path: read(path) for path in paths}

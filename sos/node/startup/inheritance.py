@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -34,8 +34,6 @@ from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import PrivateAddress, descriptor_path
 from sos.node.drives.health import DriveHealth
 from sos.status.drive_types import DriveStatus
-
-T = TypeVar("T")
 
 # Every drive's node logs these at a start. The banner and the supervisor's events sum them up.
 _ROUTINE_DRIVE_EVENTS: Final = (
@@ -185,14 +183,14 @@ def receive(arguments: list[str]) -> Inheritance:
     )
 
 
-async def until_signal(serve: Callable[[asyncio.Event], Awaitable[T]]) -> T:
+async def until_signal[T](serve: Callable[[asyncio.Event], Awaitable[T]]) -> T:
     """Run a gateway with an event that SIGTERM sets."""
     stop = asyncio.Event()
     on_stop_signal(lambda _: stop.set())
     return await serve(stop)
 
 
-async def until_stop_order(serve: Callable[[asyncio.Event], Awaitable[T]]) -> T:
+async def until_stop_order[T](serve: Callable[[asyncio.Event], Awaitable[T]]) -> T:
     """Run a component that must outlive the gateways, with an event that the supervisor sets."""
     stop = asyncio.Event()
     on_stop_order(stop.set, wait_s=GATEWAY_STOP_S_MAX)

@@ -113,5 +113,5 @@ def _read(note: Path) -> list[int]:
         inode = note.stat().st_ino
         is_valid = document["version"] == _VERSION and document.get("inode", inode) == inode
         return [int(at) for at in document["times_ms"]] if is_valid else []
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return []

@@ -76,7 +76,7 @@ def open_fallback(config: Config) -> FallbackServer | None:
         )
         listener = open_listener(admin.listen, purpose="administration", flag="--admin")
         return FallbackServer(listener, waiting_for_space(reason), tls)
-    except (StartRefused, OSError):
+    except StartRefused, OSError:
         return None
 
 

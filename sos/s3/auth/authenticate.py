@@ -84,7 +84,7 @@ class Authenticator:
         try:
             caller = self._find_locally(claim)
             return self._verify(claim, caller, head), caller
-        except (S3Error, MasterKeyUnavailable):  # A stale catalog may name a retired master key.
+        except S3Error, MasterKeyUnavailable:  # A stale catalog may name a retired master key.
             self._cache.pop((claim.access_key, claim.token), None)
         caller = await self._catalog.read(self._lookup(claim))
         return self._verify(claim, caller, head), caller

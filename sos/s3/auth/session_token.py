@@ -108,7 +108,7 @@ def open_token(sealed: bytes, access_key: str, seal: bytes) -> tuple[SessionClai
     associated = [sealed[:1], access_key.encode(errors="replace")]
     try:
         packed = _cipher(seal).decrypt(sealed[1:], associated)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         return None
     claims = msgspec.msgpack.decode(zlib.decompress(packed), type=SessionClaims)
     return claims, _secret_key(seal, sealed)

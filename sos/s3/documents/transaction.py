@@ -12,7 +12,7 @@ import re
 from datetime import datetime
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import (
     INLINE_BYTES_MAX,
@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import StoredHeaders
     from sos.service.objects.transaction_requests import Step
 
-_Item = TypeVar("_Item")
 # A write that has this header gets the id of its change under the same name, for the op "undo".
 CHANGE_HEADER: Final = "x-sos-change"
 _CHANGE_ID: Final = re.compile(r"[1-9][0-9]{0,14}")
@@ -86,12 +85,12 @@ async def parse_transaction(
     return TransactionRequest(steps, conditions, token)
 
 
-async def _parse_items(
+async def _parse_items[Item](
     nodes: list[object],
     kind: str,
-    parse: Callable[[dict[str, object]], _Item],
+    parse: Callable[[dict[str, object]], Item],
     pause: Callable[[], Awaitable[None]],
-) -> tuple[_Item, ...]:
+) -> tuple[Item, ...]:
     if len(nodes) > TRANSACTION_OPERATIONS_MAX:
         message = f"A transaction has at most {TRANSACTION_OPERATIONS_MAX} {kind.lower()}s."
         raise _located(InvalidRequest(message=message), kind, TRANSACTION_OPERATIONS_MAX, "")

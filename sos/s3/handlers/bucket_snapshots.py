@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind, TaskOptions, TaskPhase
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from sos.s3.settings import S3Settings
     from sos.service.buckets.snapshots import SnapshotService
 
-T = TypeVar("T")
 _HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))
 
 
@@ -200,7 +199,7 @@ class SnapshotHandlers:
         return BucketCall(exchange.session, exchange.access_key, operation.bucket, invocation)
 
 
-def _accepted(result: T | Rejection, exchange: Exchange, bucket: str, *names: str | None) -> T:
+def _accepted[T](result: T | Rejection, exchange: Exchange, bucket: str, *names: str | None) -> T:
     """Raise the error for a rejection. ``names`` are the snapshots that the request names."""
     if result is Rejection.NO_SUCH_SNAPSHOT:
         missing = ", or none named ".join(filter(None, names))

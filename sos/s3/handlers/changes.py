@@ -106,7 +106,7 @@ class ChangeHandlers:
         page: FeedPage,
         ping_s: float,
         interrupt: asyncio.Future[None],
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yield a line for each event, and a keep-alive line after ``ping_s`` without one.
 
         An error ends the stream, because the protocol cannot carry it. The clients then reconnect,

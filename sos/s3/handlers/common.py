@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.undo import change_id
@@ -27,20 +27,18 @@ if TYPE_CHECKING:
 
 DELETE_MARKER_HEADER: Final = ("x-amz-delete-marker", "true")
 
-_Owner = TypeVar("_Owner")
-_Operation = TypeVar("_Operation")
-_Method = Callable[[_Owner, Exchange, _Operation], Coroutine[Any, Any, Response]]
+type _Method[Owner, Op] = Callable[[Owner, Exchange, Op], Coroutine[Any, Any, Response]]
 Handler = Callable[[Exchange, Any], Coroutine[Any, Any, Response]]
 
 _METHODS: Final[dict[type, _Method[Any, Any]]] = {}  # Filled while the handlers are imported.
 
 
-def handles(
-    operation: type[_Operation],
-) -> Callable[[_Method[_Owner, _Operation]], _Method[_Owner, _Operation]]:
+def handles[Owner, Operation](
+    operation: type[Operation],
+) -> Callable[[_Method[Owner, Operation]], _Method[Owner, Operation]]:
     """Mark a method as the only handler of ``operation``. The method is not wrapped."""
 
-    def register(method: _Method[_Owner, _Operation]) -> _Method[_Owner, _Operation]:
+    def register(method: _Method[Owner, Operation]) -> _Method[Owner, Operation]:
         assert operation not in _METHODS, f"{operation.__name__} has two handlers"
         _METHODS[operation] = method
         return method

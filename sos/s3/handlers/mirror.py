@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from sos.service.objects.parts import Segment
     from sos.service.services import Services
 
-T = TypeVar("T")
 _HEADERS: Final = (("Content-Type", CONTENT_TYPE), ("Cache-Control", "no-store"))
 
 
@@ -151,7 +150,7 @@ class MirrorHandlers:
         )
 
 
-async def _accepted(running: Awaitable[T | Rejection], exchange: Exchange, key: str = "") -> T:
+async def _accepted[T](running: Awaitable[T | Rejection], exchange: Exchange, key: str = "") -> T:
     try:
         result = await running
     except SourceChanged as error:

@@ -319,7 +319,7 @@ class _FormFile:
         self._size_min, self._size_max = length or (0, OBJECT_BYTES_MAX)
         self._digests: UploadDigests | None = None
 
-    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+    async def __aiter__(self) -> AsyncGenerator[bytes]:
         """Yield the bytes of the file.
 
         Raises: EntityTooLarge, EntityTooSmall, MalformedPOSTRequest, BadDigest, IncompleteBody,

@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 from contextlib import nullcontext
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.limits import KIB
@@ -49,8 +49,6 @@ if TYPE_CHECKING:
     from sos.service.objects.transaction_requests import Step
     from sos.service.objects.transactions import Call, TransactionService
 
-_Part = TypeVar("_Part")
-_Answer = TypeVar("_Answer")
 _JSON: Final = (("Content-Type", "application/json"),)
 # The command of a smaller document fits into a log entry, unless authorization adds to it.
 _SMALL_DOCUMENT_BYTES: Final = 256 * KIB
@@ -234,16 +232,16 @@ class TransactionHandlers:
         )
         return request._replace(steps=tuple(steps), conditions=tuple(conditions))
 
-    async def _authorize_each(
+    async def _authorize_each[Part, Answer](
         self,
         exchange: Exchange,
-        parts: Sequence[_Part],
-        authorize: Callable[[View, _Part], _Answer],
-        name_part: Callable[[S3Error, int, _Part], S3Error] | None,
-    ) -> list[_Answer]:
+        parts: Sequence[Part],
+        authorize: Callable[[View, Part], Answer],
+        name_part: Callable[[S3Error, int, Part], S3Error] | None,
+    ) -> list[Answer]:
         """Authorize the parts in time slices, because a long policy takes milliseconds for each."""
         slicer = TimeSlicer(self._clock)
-        answers: list[_Answer] = []
+        answers: list[Answer] = []
 
         def authorize_slice(view: View) -> None:
             for part in parts[len(answers) :]:

@@ -283,7 +283,7 @@ class RequestBody:
         while dropped <= DRAIN_BYTES_MAX:
             try:
                 piece = await self.read()
-            except (BodyTruncated, ClientTimeout, ClientGone):
+            except BodyTruncated, ClientTimeout, ClientGone:
                 return False
             if not piece:
                 return True

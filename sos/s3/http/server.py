@@ -306,7 +306,7 @@ class HttpServer:
         """
         try:
             return self._admit(handler)
-        except (MemoryError, OSError):
+        except MemoryError, OSError:
             return _Refusal(self._refused)
 
     def _admit(self, handler: RequestHandler) -> _Client | _Refusal:

@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.limits import KIB
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 
 # A connection is charged this amount plus the bytes that it has sent, so that a burst of small
 # requests is not evicted.
@@ -34,7 +33,7 @@ class _Entry:
     size_bytes: int = 0
 
 
-class UnauthenticatedConnections(Generic[T]):
+class UnauthenticatedConnections[T]:
     """The unauthenticated connections and TLS handshakes of a server.
 
     While their estimated memory exceeds ``bytes_max``, the oldest is passed to ``evict``.

@@ -93,7 +93,7 @@ class Upload:
         assert self._digests is not None, "the body was not read to its end"
         return self._digests
 
-    async def __aiter__(self) -> AsyncGenerator[Buffer, None]:
+    async def __aiter__(self) -> AsyncGenerator[Buffer]:
         """Yield the body in blocks of BLOCK_BYTES.
 
         Blocks are smaller for a small body, for a slow client, and during many concurrent uploads.
@@ -147,7 +147,7 @@ class Upload:
         verified = self._running.finish(trailer)
         self._digests = UploadDigests(verified.md5, verified.checksum, verified.also)
 
-    async def _blocks(self) -> AsyncGenerator[Buffer, None]:
+    async def _blocks(self) -> AsyncGenerator[Buffer]:
         """Yield the decoded bytes in blocks. Each block costs one thread hand-off and one write."""
         raw = self._raw
         admission = self._admission

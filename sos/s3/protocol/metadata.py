@@ -134,7 +134,7 @@ def normalise_value(value: str) -> str:
             piece if isinstance(piece, str) else piece.decode(charset or "ascii")
             for piece, charset in pieces
         )
-    except (HeaderParseError, LookupError, ValueError):
+    except HeaderParseError, LookupError, ValueError:
         return value  # an unknown charset or a malformed word is stored as plain text
     return text if text.isascii() and text.isprintable() else encode_words(text)
 

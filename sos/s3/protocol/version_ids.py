@@ -93,7 +93,7 @@ def _open(secret: bytes, domain: bytes, text: str) -> int | None:
         return None
     try:
         raw = urlsafe_b64decode(text)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     mac = raw[:_MAC_BYTES]
     body = raw[_MAC_BYTES:]

@@ -12,7 +12,7 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable
 from sos.base.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from lxml import etree
 
 
-XmlNode: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
+type XmlNode = etree._Element  # noqa: SLF001 - the stubs have no public name
 _TAGS_OF_ENTRY_MAX: Final = 24  # per key to delete, or per part; twice what clients send
 _TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
 _ATTRIBUTE: Final = re.compile(rb"=\s*+[\"']")

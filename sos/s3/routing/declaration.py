@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.values import value
 from sos.s3.errors import NoSuchBucket, S3Error
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from sos.s3.auth.sigv4 import Payload
     from sos.s3.http.head import RequestHead
     from sos.s3.settings import S3Settings
-
-_Operation = TypeVar("_Operation")
 
 
 class Resource(Enum):
@@ -74,10 +72,10 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Declaration(Generic[_Operation]):
+class Declaration[Operation]:
     """One route to an operation. No field that grants access has a default."""
 
-    operation: type[_Operation]
+    operation: type[Operation]
 
     # Routing.
     method: str
@@ -95,7 +93,7 @@ class Declaration(Generic[_Operation]):
     headers: frozenset[str] = frozenset()  # accepted here, although refused with 501 by default
     streams: bool = False  # accepts an aws-chunked body
     invalid_name_error: type[S3Error] = NoSuchBucket  # for a name that no bucket can have
-    parse: Callable[[Request], _Operation] | None
+    parse: Callable[[Request], Operation] | None
 
     # Authorization. The caller needs every action; the names are in lower case.
     actions: tuple[str, ...]
@@ -122,6 +120,6 @@ class Declaration(Generic[_Operation]):
 DECLARED: Final[list[Declaration[Any]]] = []
 
 
-def declare(declaration: Declaration[_Operation]) -> None:
+def declare[Operation](declaration: Declaration[Operation]) -> None:
     """Add an operation to the registry."""
     DECLARED.append(declaration)

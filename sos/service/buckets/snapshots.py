@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from sos.service.objects.bodies import BodyStore
     from sos.service.objects.requests import Invocation
 
-T = TypeVar("T")
 _Start = bucket_tasks.StartRollback | bucket_tasks.StartFork
 _FIRST_STEPS: Final = 3  # These finish a small task within its request. The leader does the rest.
 _POLL_S: Final = 0.1
@@ -58,7 +57,7 @@ class BucketCall(NamedTuple):
     bucket: str
     invocation: Invocation | None
 
-    async def read(self, query: Callable[[View, BucketRecord], T]) -> T | Rejection:
+    async def read[T](self, query: Callable[[View, BucketRecord], T]) -> T | Rejection:
         def on_bucket(view: View) -> T | Rejection:
             if not self.session.lookups.is_valid_key(view, self.access_key):
                 return Rejection.INVALID_ACCESS_KEY

@@ -10,7 +10,7 @@ import asyncio
 from contextlib import contextmanager, suppress
 from functools import partial
 from traceback import clear_frames
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption, CorruptRow, FatalStop, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
@@ -35,7 +35,6 @@ if TYPE_CHECKING:
     from sos.catalog.schema.results import Result
     from sos.link import Barrier, NodeState
 
-T = TypeVar("T")
 # The core has already applied the barrier's index, so a reopened environment shows it at once.
 _BEHIND_RETRY_S: Final = 0.002
 # A report of corruption ends the gateway, which should send the error response first.
@@ -127,7 +126,7 @@ class CatalogClient:
         hit("ack.before_send")
         return result
 
-    async def read(self, query: Callable[[View], T]) -> T:
+    async def read[T](self, query: Callable[[View], T]) -> T:
         """Run ``query`` in a view that shows every write acknowledged before this call.
 
         A corrupt inline body is repaired first. Any other corruption is reported to the core, which
@@ -138,7 +137,7 @@ class CatalogClient:
         barrier = await self._barrier()
         return await self._retry(partial(self._query_after, barrier, query))
 
-    def peek(self, query: Callable[[View], T]) -> T:
+    def peek[T](self, query: Callable[[View], T]) -> T:
         """Run ``query`` in the local view, without a barrier.
 
         The view may be stale, so its answer may let a request proceed but must never reject one.
@@ -149,7 +148,7 @@ class CatalogClient:
         except Corruption as error:
             raise self.report_corruption(error) from error
 
-    async def peek_or_repair(
+    async def peek_or_repair[T](
         self, query: Callable[[View], T], *, on_restored: Callable[[], None] = lambda: None
     ) -> T:
         """Like ``peek``, but handle corruption as ``read`` does.
@@ -256,7 +255,7 @@ class CatalogClient:
                 self.peek(lambda _: None)
             self.feeds.notify_all()
 
-    async def _retry(
+    async def _retry[T](
         self, attempt: Callable[[], T], on_restored: Callable[[], None] = lambda: None
     ) -> T:
         """Run ``attempt``. Repeat it while its view is behind, and after each repaired row."""
@@ -299,7 +298,7 @@ class CatalogClient:
         await self.link.barrier()
         return bad.row_key
 
-    def _query_after(self, barrier: Barrier, query: Callable[[View], T]) -> T:
+    def _query_after[T](self, barrier: Barrier, query: Callable[[View], T]) -> T:
         with self._view_after(barrier) as view:
             hit("read.in_view")
             return query(view)
@@ -316,7 +315,7 @@ class CatalogClient:
             asyncio.get_running_loop().call_soon(shared.close)
         return shared
 
-    def _query_now(self, query: Callable[[View], T]) -> T:
+    def _query_now[T](self, query: Callable[[View], T]) -> T:
         try:
             # Ask for the core's newest generation, because a replaced catalog never advances.
             with self._reader.view(generation=self.link.state.generation) as view:

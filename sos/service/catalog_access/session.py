@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
 
 from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, QueueFull
@@ -51,7 +51,6 @@ if TYPE_CHECKING:
     from sos.service.catalog_access.lookups import Lookups
     from sos.service.encryption.keys import DataKeys
 
-T = TypeVar("T")
 _FENCED_BUCKETS_MAX: Final = 4096
 _ObjectWrite = PutObject | CopyObject | CompleteUpload
 
@@ -177,18 +176,18 @@ class CatalogSession:
         return self._catalog.link.slowdown
 
     # --- reads ----------------------------------------------------------------------------------
-    def read(self, query: Callable[[View], T]) -> Awaitable[T]:
+    def read[T](self, query: Callable[[View], T]) -> Awaitable[T]:
         """Pass a read barrier, then authorize the request and run ``query`` in the same view.
 
         Raises: Unavailable, NotAllowed.
         """
         return self._catalog.read(self._authorized(self._authorization, query))
 
-    def read_again(self, query: Callable[[View], T]) -> Awaitable[T]:
+    def read_again[T](self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``read``, but without a barrier, for a request that has waited since a ``read``."""
         return self._catalog.peek_or_repair(self._authorized(self._authorization, query))
 
-    def read_unauthorized(self, query: Callable[[View], T]) -> Awaitable[T]:
+    def read_unauthorized[T](self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``read``, but do not authorize the request in the view."""
         return self._catalog.read(self._authorized(None, query))
 
@@ -212,18 +211,18 @@ class CatalogSession:
 
         return None if self._catalog.peek(passes_without_barrier) else await self.read(query)
 
-    def peek(self, query: Callable[[View], T]) -> T:
+    def peek[T](self, query: Callable[[View], T]) -> T:
         """Run ``query`` in the local view, without a barrier and without authorization.
 
         Use it for a hint, or for immutable data that an authorized read has already led to.
         """
         return self._catalog.peek(query)
 
-    def peek_or_repair(self, query: Callable[[View], T]) -> Awaitable[T]:
+    def peek_or_repair[T](self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``peek``, but handle corruption as ``read`` does."""
         return self._catalog.peek_or_repair(query)
 
-    def _authorized(
+    def _authorized[T](
         self, authorization: Authorization | None, query: Callable[[View], T]
     ) -> Callable[[View], T]:
         def authorized_query(view: View) -> T:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Final, Self
 
 from sos.base.errors import Corruption
 from sos.base.limits import KIB
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from sos.service.encryption.keys import DataKey
     from sos.service.objects.requests import UploadBody, UploadDigests
 
-T = TypeVar("T")
 _ON_LOOP_BYTES_MAX: Final = 256 * KIB  # A thread would cost more than the cipher.
 # The blob writer sends everything up to a multiple of this size at once, and may keep the rest.
 _UNIT_BYTES: Final = 128 * KIB
@@ -72,7 +71,7 @@ class EncryptedBody:
         self._cipher = cipher
         self._executor = executor
 
-    async def __aiter__(self) -> AsyncGenerator[Buffer, None]:
+    async def __aiter__(self) -> AsyncGenerator[Buffer]:
         encryptor = Encryptor(self._cipher, self._plain.expected_bytes)
         offset = 0
         async with aclosing(aiter(self._plain)) as chunks:
@@ -158,7 +157,7 @@ class DecryptedStream:
         await self.aclose()
 
 
-async def _run(executor: Executor | None, update: Callable[[Buffer], T], chunk: Buffer) -> T:
+async def _run[T](executor: Executor | None, update: Callable[[Buffer], T], chunk: Buffer) -> T:
     if len(chunk) <= _ON_LOOP_BYTES_MAX:
         return update(chunk)
     return await asyncio.get_running_loop().run_in_executor(executor, update, chunk)

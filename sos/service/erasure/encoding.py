@@ -15,7 +15,7 @@ from sos.catalog.schema.model import Fragment
 from sos.shared.redundancy import Scheme
 
 # Each item has the next block of each of several files. The block of a shorter file may be empty.
-Rows = AsyncGenerator[Sequence[memoryview], None]
+Rows = AsyncGenerator[Sequence[memoryview]]
 
 
 async def encode(read: Callable[[int, int], Blocks], size_bytes: int, scheme: Scheme) -> Rows:

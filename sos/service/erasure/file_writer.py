@@ -75,7 +75,7 @@ class FileWriter:
                 # Yield to client requests. With cached blocks and a high rate limit, nothing else
                 # in this loop waits.
                 await asyncio.sleep(0)
-            commits = map(_commit, targets, new, sizes, crcs)
+            commits = map(_commit, targets, new, sizes, crcs, strict=True)
             outcomes = await asyncio.gather(*commits, return_exceptions=True)
         written = []
         for outcome in outcomes:

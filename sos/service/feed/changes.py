@@ -132,7 +132,7 @@ class ChangeService:
         self._renewing.add(bucket.bucket_id)
         try:
             await self._renew(bucket)
-        except (Unavailable, OutcomeUnknown):
+        except Unavailable, OutcomeUnknown:
             if self._lease_age_s(bucket) >= LEASE_S:
                 raise
         finally:

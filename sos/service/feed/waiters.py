@@ -164,7 +164,7 @@ class FeedWaiters:
                     view, _same_bucket(view, group.bucket), group.position, limit=SCAN_ROWS_MAX
                 )
             )
-        except (NotRecording, CursorExpired, Unavailable):  # Each waiter's own read reports it.
+        except NotRecording, CursorExpired, Unavailable:  # Each waiter's own read reports it.
             self._wake(
                 group, [waiter for waiters in group.by_prefix.values() for waiter in waiters]
             )

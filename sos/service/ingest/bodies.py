@@ -56,7 +56,7 @@ class VerifiedBody:
         self._body = body
         self._version = version
 
-    async def __aiter__(self) -> AsyncGenerator[bytes | memoryview, None]:
+    async def __aiter__(self) -> AsyncGenerator[bytes | memoryview]:
         async with aclosing(aiter(self._body)) as chunks:
             async for chunk in chunks:
                 yield chunk
@@ -79,7 +79,7 @@ class CiphertextBody:
         self._chunks = chunks
         self._digests = digests
 
-    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+    async def __aiter__(self) -> AsyncGenerator[bytes]:
         async for view in self._chunks:
             yield bytes(view)
 
@@ -98,7 +98,7 @@ class Splitter:
         self._left_bytes = size_bytes
         self._rest = memoryview(b"")
 
-    async def take(self, size_bytes: int) -> AsyncGenerator[memoryview, None]:
+    async def take(self, size_bytes: int) -> AsyncGenerator[memoryview]:
         """Yield the next ``size_bytes``. The last piece ends only after the stream has ended.
 
         Raises: ChangeRefused if the stream is too short or too long, and the stream's errors.

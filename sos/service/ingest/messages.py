@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum
 from functools import cache
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import KIB
@@ -28,8 +28,6 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.security.encryption import encryption_fields, encryption_from
 from sos.shared.since import Since
-
-_Message = TypeVar("_Message")
 
 CHANGES_MAX: Final = 1000  # The limit of versions, revisions or removals in one request.
 # A body up to this size travels with its version, and the gateway stores many of them at once. A
@@ -230,11 +228,11 @@ def encode(message: object) -> bytes:
     return pack(to_array(message))
 
 
-def decode(kind: type[_Message], data: bytes) -> _Message:
+def decode[Message](kind: type[Message], data: bytes) -> Message:
     """Return the message in ``data``. Raises: PackingError."""
     declared: type = kind
     try:
-        message: _Message = _codec(declared).decode(unpack(data))
+        message: Message = _codec(declared).decode(unpack(data))
     except PackingError:
         raise
     except (ValueError, TypeError, LookupError) as error:

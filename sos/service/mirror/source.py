@@ -39,7 +39,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
@@ -72,7 +72,6 @@ if TYPE_CHECKING:
     from sos.service.buckets.snapshots import BucketCall
     from sos.service.encryption.keys import DataKeys
 
-T = TypeVar("T")
 _POLL_S: Final = 0.1
 _POLLS_PER_REVISION: Final = 10  # One poll in this many checks the protection, not the objects.
 _RENEWALS: Final = 24  # A lease is renewed at least this often within its duration.
@@ -234,14 +233,14 @@ class MirrorSource:
             with suppress(Unavailable, OutcomeUnknown):  # The next request tries again.
                 await self.set_lease(lease_s)
 
-    async def _read(self, query: Callable[[View, BucketRecord], T]) -> T | Rejection:
+    async def _read[T](self, query: Callable[[View, BucketRecord], T]) -> T | Rejection:
         def checked(view: View, bucket: BucketRecord) -> T:
             self._check_lineage(view, bucket)
             return query(view, bucket)
 
         return await self.call.read(checked)
 
-    async def _read_snapshot(
+    async def _read_snapshot[T](
         self, snapshot: int, query: Callable[[View, BucketRecord], T | Rejection]
     ) -> T | Rejection:
         def if_held(view: View, bucket: BucketRecord) -> T | Rejection:

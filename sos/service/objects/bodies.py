@@ -136,7 +136,7 @@ class StagedBlob:
             if result is Rejection.HOLDERS_TOO_FEW:
                 # The rejection can arrive before the entry that changed the policy or the members.
                 self._policy = await session.read_unauthorized(placement_policy)
-        except (Unavailable, NotAllowed):
+        except Unavailable, NotAllowed:
             await self._store.drop(self.written)
             raise
         if isinstance(result, Rejection) and result not in _KEEP_BLOB:

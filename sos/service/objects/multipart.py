@@ -6,7 +6,7 @@ import asyncio
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import Corruption
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
@@ -54,7 +54,6 @@ if TYPE_CHECKING:
     )
     from sos.service.objects.server_side_copy import Copier
 
-T = TypeVar("T")
 _PARTS_PER_BATCH: Final = 256  # Parts looked up between two yields to the event loop.
 
 
@@ -361,7 +360,7 @@ class UploadService:
 
         return await self._read(session, access_key, bucket, query)
 
-    async def _read(
+    async def _read[T](
         self,
         session: CatalogSession,
         access_key: AccessKeyId,

@@ -297,7 +297,7 @@ class ObjectReader:
 
     async def read(
         self, session: CatalogSession, found: FoundObject, start: int, stop: int
-    ) -> AsyncGenerator[memoryview, None]:
+    ) -> AsyncGenerator[memoryview]:
         """Yield bytes ``[start, stop)`` of any unlocked object. Raises: as ``open``."""
         if found.data is not None:
             yield memoryview(found.data)[start:stop]

@@ -80,7 +80,7 @@ class CopiedBody:
         self._md5 = hashlib.md5(usedforsecurity=False)  # Only for the ETag.
         self._executor = executor
 
-    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+    async def __aiter__(self) -> AsyncGenerator[bytes]:
         loop = asyncio.get_running_loop()
         async for view in self._chunks:
             chunk = bytes(view)
@@ -104,6 +104,6 @@ class CopiedBody:
         self._running.update(chunk)
 
 
-async def one_piece(data: bytes) -> AsyncGenerator[memoryview, None]:
+async def one_piece(data: bytes) -> AsyncGenerator[memoryview]:
     """Yield ``data`` as a stream of one chunk."""
     yield memoryview(data)

@@ -161,7 +161,7 @@ class TransactionService:
                 raise TransactionTooLarge
             attempt = call and Attempt(commit.access_key, call.fingerprint, command.modified_ms)
             result = await session.propose(command, attempt)
-        except (Unavailable, NotAllowed, TransactionTooLarge):
+        except Unavailable, NotAllowed, TransactionTooLarge:
             await self._drop(blobs)
             raise
         if not isinstance(result, Transacted) and result is not Rejection.BLOB_ALREADY_NAMED:
@@ -227,7 +227,7 @@ class _Data:
         self._data = data
         self.expected_bytes = len(data)
 
-    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+    async def __aiter__(self) -> AsyncGenerator[bytes]:
         yield self._data
 
     async def read_whole(self) -> bytes:

@@ -102,7 +102,7 @@ class MissingBlobs:
                 crc64=record.crc64,
                 holders=holders,
             )
-        except (Corruption, ReplicasUnreachable):
+        except Corruption, ReplicasUnreachable:
             return False
         await stream.aclose()
         return True

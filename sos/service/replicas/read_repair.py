@@ -92,7 +92,7 @@ async def _serve_row(catalog: CatalogClient, exchange: PeerExchange) -> None:
             return
     try:
         (row_key,) = unpack(bytes(received))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         row_key = None
     if type(row_key) is bytes and row_key.startswith(INLINE):
         await exchange.answer_body(one_piece(pack([await _stored_row(catalog, row_key)])))

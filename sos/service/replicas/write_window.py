@@ -19,12 +19,9 @@ from contextlib import aclosing
 from heapq import nsmallest
 from itertools import count
 from math import exp
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import SlowDisk
-
-_Chunk = TypeVar("_Chunk")
-_Written = TypeVar("_Written")
 
 WRITES_MIN: Final = 4
 WAIT_S_MAX: Final = 20.0  # This leaves two thirds of an AWS SDK's timeout for syncs and the commit.
@@ -45,11 +42,11 @@ class WriteWindow:
         self._finished_at = 0.0
         self._review_timer: asyncio.TimerHandle | None = None
 
-    async def run(
+    async def run[Chunk, Written](
         self,
-        write: Callable[[AsyncIterator[_Chunk]], Awaitable[_Written]],
-        chunks: AsyncIterator[_Chunk],
-    ) -> _Written:
+        write: Callable[[AsyncIterator[Chunk]], Awaitable[Written]],
+        chunks: AsyncIterator[Chunk],
+    ) -> Written:
         """Pass ``chunks`` to ``write``, but delay their end until it is admitted.
 
         Raises: SlowDisk, and the errors of ``write``.
@@ -66,9 +63,9 @@ class WriteWindow:
             if self._waiting:
                 self._admit(self._free_slots())
 
-    async def _delay_end(
-        self, chunks: AsyncIterator[_Chunk], ticket: int
-    ) -> AsyncGenerator[_Chunk, None]:
+    async def _delay_end[Chunk](
+        self, chunks: AsyncIterator[Chunk], ticket: int
+    ) -> AsyncGenerator[Chunk]:
         async for chunk in chunks:
             yield chunk
             del chunk  # The chunk would count as upload memory during the next wait.

@@ -9,7 +9,7 @@ import secrets
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from sos.admin.bulk.frames import (
     BUFFER_BYTES,
@@ -43,8 +43,6 @@ from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.packing import pack
 from sos.base.timing.backoff import Backoff
 from sos.net.address import Address
-
-T = TypeVar("T")
 
 RETRY_S_MAX: Final = 60.0  # covers an election, or the restart of a node
 _PAUSE_S_MIN: Final = 0.05
@@ -195,7 +193,7 @@ class BulkClient:
             await call.receive()
             return message
 
-    async def retrying(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def retrying[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeat ``attempt`` while it raises BulkInterrupted, for a bounded time."""
         backoff = self.backoff()
         while True:

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 from yarl import URL
 
@@ -16,8 +16,6 @@ from sos.host.background_call import BackgroundCall
 from sos.net.http_connection import ConnectFailed, HttpConnection, ResponseHead
 from sos.net.trust import verifying_context
 from sos.tools.transfer.s3_proxy import Proxy
-
-_T = TypeVar("_T")
 
 
 class DirectTransport:
@@ -81,7 +79,7 @@ class _Response:
             connection.close()
 
 
-async def _run(connection: HttpConnection, call: Callable[[], _T]) -> _T:
+async def _run[T](connection: HttpConnection, call: Callable[[], T]) -> T:
     """Run a call of ``connection``. A failure or a cancellation closes the connection."""
     loop = asyncio.get_running_loop()
     done = asyncio.Event()

@@ -45,14 +45,14 @@ class _DownloadedExport:
         self._client = client
         self._reader = reader
 
-    async def rows(self) -> AsyncGenerator[list[Row], None]:
+    async def rows(self) -> AsyncGenerator[list[Row]]:
         with _reporting_damage():
             async for batch in self._reader.rows():
                 yield [row_of(*row) for row in batch.rows]
 
     async def bodies(
         self, blobs: Sequence[bytes], offset: int = 0
-    ) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
+    ) -> AsyncGenerator[list[BodyPiece | MissingBody]]:
         ids = [BlobId(blob) for blob in blobs]
         remaining = iter(ids)
         with _reporting_damage():
@@ -76,7 +76,7 @@ class _DownloadedExport:
 
     def _files(
         self, rows: dict[bytes, bytes], offset: int
-    ) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
+    ) -> AsyncGenerator[list[BodyPiece | MissingBody]]:
         return receive_bodies(
             self._client,
             "export.files",

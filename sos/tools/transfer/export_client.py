@@ -86,12 +86,12 @@ class Export(Protocol):
 
     info: ExportInfo
 
-    def rows(self) -> AsyncGenerator[list[Row], None]:
+    def rows(self) -> AsyncGenerator[list[Row]]:
         """Yield all rows in key order, in batches. The end confirms that none is missing."""
 
     def bodies(
         self, blobs: Sequence[bytes], offset: int = 0
-    ) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
+    ) -> AsyncGenerator[list[BodyPiece | MissingBody]]:
         """Yield one body after another, in batches. The first of ``blobs`` starts at ``offset``."""
 
 
@@ -103,7 +103,7 @@ class _NodeExport:
         self._client = client
         self._token = token
 
-    async def rows(self) -> AsyncGenerator[list[Row], None]:
+    async def rows(self) -> AsyncGenerator[list[Row]]:
         position: Message = [b"", bytes(16)]  # the last key, and the record sum up to it
         backoff = self._client.backoff()
         while True:
@@ -121,7 +121,7 @@ class _NodeExport:
 
     def bodies(
         self, blobs: Sequence[bytes], offset: int = 0
-    ) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
+    ) -> AsyncGenerator[list[BodyPiece | MissingBody]]:
         return receive_bodies(
             self._client, "export.bodies", lambda ids: [self._token, ids], blobs, offset
         )
@@ -133,7 +133,7 @@ async def receive_bodies(
     arguments_for: Callable[[list[bytes]], Message],
     blobs: Sequence[bytes],
     offset: int,
-) -> AsyncGenerator[list[BodyPiece | MissingBody], None]:
+) -> AsyncGenerator[list[BodyPiece | MissingBody]]:
     """Call ``route`` until it has supplied all of ``blobs``, in their order."""
     cursor = _BodyCursor(blobs, offset)
     backoff = client.backoff()

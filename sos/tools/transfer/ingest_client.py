@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import SosError
 from sos.base.limits import BLOCK_BYTES
@@ -37,12 +37,11 @@ from sos.tools.transfer.bulk_client import BulkRefused
 if TYPE_CHECKING:
     from sos.tools.transfer.bulk_client import BulkClient, ClientCall
 
-_Change = TypeVar("_Change")
 
 # The bytes of a version, or a function that opens them. The function is called again for a retry.
 # If the generator raises SosError or OSError, even after its last byte, the version is not stored
 # and gets BODY_FAILED. Any other exception ends the call.
-Body = bytes | Callable[[], AsyncGenerator[bytes, None]]
+Body = bytes | Callable[[], AsyncGenerator[bytes]]
 
 _BODY_ERRORS: Final = (SosError, OSError)
 
@@ -180,10 +179,10 @@ class IngestClient:
         """Permanently delete imported versions, unless they are locked or a client changed them."""
         return await self._in_batches(partial(self._change, "ingest.delete", bucket), versions)
 
-    async def _in_batches(
+    async def _in_batches[Change](
         self,
-        send: Callable[[Sequence[_Change]], Awaitable[list[Outcome]]],
-        changes: Sequence[_Change],
+        send: Callable[[Sequence[Change]], Awaitable[list[Outcome]]],
+        changes: Sequence[Change],
     ) -> list[Outcome]:
         outcomes: list[Outcome] = []
         for at in range(0, len(changes), CHANGES_MAX):
@@ -242,7 +241,7 @@ async def _send_version(call: ClientCall, version: NewVersion, body: Body) -> Ex
     return failure
 
 
-async def _one_chunk(data: bytes) -> AsyncGenerator[bytes, None]:
+async def _one_chunk(data: bytes) -> AsyncGenerator[bytes]:
     yield data
 
 
@@ -250,7 +249,7 @@ def _encoded(change: object) -> bytes:
     """Encode a change. If that is impossible, return bytes that the gateway reports as INVALID."""
     try:
         return encode(change)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return b""
 
 

@@ -143,7 +143,7 @@ async def hold_lock(
     try:
         try:
             lock = Lock(destination, await contender.acquire(wait_s, on_wait))
-        except (DestinationDenied, DestinationFull):
+        except DestinationDenied, DestinationFull:
             if kind is not LockKind.READ:
                 raise
             lock = Lock(destination, None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from sos.base import failpoints
 from sos.base.errors import StartRefused
@@ -13,8 +13,6 @@ from sos.base.limits import MIB
 from sos.host.memory.allocator import reuse_large_buffers, use_one_arena
 from sos.host.memory.memory_budget import spare_memory_bytes
 from sos.host.process.signals import on_stop_signal
-
-_Result = TypeVar("_Result")
 
 _ITEMS_PER_YIELD: Final = 100
 _REUSE_SPARE_BYTES_MIN: Final = 256 * MIB  # The heap may keep this much when it reuses buffers.
@@ -29,18 +27,18 @@ def arm_failpoints() -> None:
     failpoints.arm(os.environ.get("SOS_FAILPOINTS"), test_mode=is_test)
 
 
-def run_until_signal(
-    work: Coroutine[Any, Any, _Result],
+def run_until_signal[Result](
+    work: Coroutine[Any, Any, Result],
     interrupted: str = "interrupted",
     loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,
-) -> _Result:
+) -> Result:
     """Run ``work``. SIGINT and SIGTERM cancel it, so that it can clean up.
 
     A second signal cancels the cleanup too. Raises: Interrupted, with the message ``interrupted``.
     """
     received: list[int] = []
 
-    async def run() -> _Result:
+    async def run() -> Result:
         task = asyncio.current_task()
         assert task is not None
 
@@ -71,7 +69,7 @@ def _tune_allocator() -> None:
         reuse_large_buffers(buffer_bytes_max=2 * MIB, kept_bytes=4 * MIB)
 
 
-async def yield_to_signals(items: Iterable[_Result]) -> AsyncIterator[_Result]:
+async def yield_to_signals[Result](items: Iterable[Result]) -> AsyncIterator[Result]:
     """Iterate on the event loop, and let a signal through now and then."""
     for count, item in enumerate(items):
         if count % _ITEMS_PER_YIELD == 0:

@@ -167,7 +167,7 @@ class S3Client:
             await chunks.aclose()
             response.release()
 
-    async def _stream(self, request: _Request, response: Response) -> AsyncGenerator[bytes, None]:
+    async def _stream(self, request: _Request, response: Response) -> AsyncGenerator[bytes]:
         """Yield the body. After a broken connection, request the rest of the same object."""
         etag = response.headers.get("etag")
         offset, last = _range_of(response)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import html
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import SosError
 from sos.base.reporting.log_text import printable
@@ -14,7 +14,7 @@ from sos.base.values import value
 if TYPE_CHECKING:
     from lxml import etree
 
-XmlElement: TypeAlias = "etree._Element"  # noqa: SLF001 - the stubs have no public name
+type XmlElement = etree._Element  # noqa: SLF001 - the stubs have no public name
 
 _QUOTED_CHARS_MAX: Final = 300
 # Cloudflare sends 520 to 524 if the store behind it fails.

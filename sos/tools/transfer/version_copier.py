@@ -9,13 +9,11 @@ import asyncio
 from collections.abc import AsyncIterable, Awaitable, Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.concurrency import Batcher, task_group
 from sos.service.ingest.messages import NewVersion, Outcome
 from sos.tools.transfer.ingest_client import Body, IngestClient
-
-_Key = TypeVar("_Key")
 
 # Keys in progress. Most wait for their batch, each with a body of up to ``WHOLE_BYTES_MAX``.
 _KEYS_MAX: Final = 256
@@ -62,10 +60,10 @@ class VersionCopier:
         self._on_stored = on_stored
         self._batcher: Batcher[tuple[NewVersion, Body], Outcome] = Batcher()
 
-    async def run(
+    async def run[Key](
         self,
-        keys: AsyncIterable[_Key],
-        copy_key: Callable[[_Key], Awaitable[None]],
+        keys: AsyncIterable[Key],
+        copy_key: Callable[[Key], Awaitable[None]],
         *,
         batches_max: int,
     ) -> None:
@@ -75,7 +73,7 @@ class VersionCopier:
         """
         slots = asyncio.Semaphore(_KEYS_MAX)
 
-        async def copy(key: _Key) -> None:
+        async def copy(key: Key) -> None:
             await copy_key(key)
             slots.release()
 

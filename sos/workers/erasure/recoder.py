@@ -142,7 +142,7 @@ class Recoder:
         try:
             async with self._discarding_if_cancelled([*files]):
                 await self._writer.write_whole(files)
-        except (Unavailable, Corruption, DiskFull):
+        except Unavailable, Corruption, DiskFull:
             await self._writer.discard([*files])
             return set()
         async with task_group() as tasks:
@@ -298,7 +298,7 @@ class Recoder:
         new = [NewFile(self._ids.of_fragment(index), node, claims[node]) for node in claims]
         try:
             yield new
-        except (Unavailable, Corruption, DiskFull):
+        except Unavailable, Corruption, DiskFull:
             await self._writer.discard(new)
             raise
 

@@ -21,7 +21,7 @@ def load_position(path: Path, node: NodeId) -> Position | None:
     """Return the saved position, or None if it is missing, torn or from another incarnation."""
     try:
         position = json.decode(path.read_bytes(), type=Position)
-    except (OSError, DecodeError, UnicodeError):
+    except OSError, DecodeError, UnicodeError:
         return None
     return position if position.node == node else None
 

@@ -36,7 +36,7 @@ _PAUSE_S: Final = 0.002  # Client requests run between the pages.
 _BATCH_PAGES: Final = 64  # The differences found in up to this many pages share a replica report.
 
 # Verifies a member's files of some blobs, and corrects the catalog.
-Verify = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]]
+Verify = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes]]
 
 
 class Incomplete(Unavailable):
@@ -84,7 +84,7 @@ class InventoryWalk:
             raise Unreported("a replica report did not commit")
 
     @asynccontextmanager
-    async def _step(self) -> AsyncGenerator[None, None]:
+    async def _step(self) -> AsyncGenerator[None]:
         """Run the block within ``step``, then count it as progress and pause for clients."""
         async with self.step():
             yield

@@ -90,7 +90,7 @@ class Orders:
             raise Unavailable(f"{name_of(node)} could not {order.task}: {error}") from error
         return counts
 
-    async def _replies(self, node: NodeId, order: Order) -> AsyncGenerator[_Reply, None]:
+    async def _replies(self, node: NodeId, order: Order) -> AsyncGenerator[_Reply]:
         if not (found := self.members.of(frozenset((node,)))):
             raise Unavailable("it is not a member")
         member = self._own_files()
@@ -124,7 +124,7 @@ class Orders:
             pieces = (msgpack.encode(reply) async for reply in replies)
             await exchange.answer_body((piece, crc64nvme(piece)) async for piece in pieces)
 
-    async def _carry_out(self, order: Order, member: MemberFiles) -> AsyncGenerator[_Reply, None]:
+    async def _carry_out(self, order: Order, member: MemberFiles) -> AsyncGenerator[_Reply]:
         counts = Counts()
 
         async def walk() -> str | None:

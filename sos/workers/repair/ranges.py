@@ -33,7 +33,7 @@ PAGE_PAUSE_S: Final = 0.001  # Leaves half of the gateway's time to clients.
 # Batches in flight. The second keeps the member busy while the first waits for its last blobs.
 _BATCHES_MAX: Final = 2
 
-_Pull = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]]
+_Pull = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,7 +137,7 @@ class RangeWalk:
             raise first_error(group_error) from group_error
 
     # --- finding the member's share ---------------------------------------------------------------
-    async def _batches(self) -> AsyncGenerator[list[BlobRecord], None]:
+    async def _batches(self) -> AsyncGenerator[list[BlobRecord]]:
         batch: list[BlobRecord] = []
         batch_bytes = 0
         async for page in self._share():

@@ -48,7 +48,7 @@ class LocalPuller(Protocol):
 
     def pull(
         self, blobs: Sequence[BlobId], *, download: bool = True
-    ) -> AsyncGenerator[Outcomes, None]: ...
+    ) -> AsyncGenerator[Outcomes]: ...
 
 
 async def request_outcomes(
@@ -59,7 +59,7 @@ async def request_outcomes(
     puller: LocalPuller,
     self_id: NodeId,
     download: bool = True,
-) -> AsyncGenerator[Outcomes, None]:
+) -> AsyncGenerator[Outcomes]:
     """Run ``Puller.pull`` on ``member``, which may be this node. Raises: Unavailable."""
     if member.node == self_id:
         async with aclosing(puller.pull(blobs, download=download)) as pages:
@@ -76,8 +76,8 @@ async def request_outcomes(
 
 
 async def as_pieces(
-    pages: AsyncGenerator[Outcomes, None],
-) -> AsyncGenerator[tuple[bytes, int], None]:
+    pages: AsyncGenerator[Outcomes],
+) -> AsyncGenerator[tuple[bytes, int]]:
     """Encode each page of results, and yield it with its checksum."""
     async with aclosing(pages):
         async for page in pages:

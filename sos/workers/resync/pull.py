@@ -156,7 +156,7 @@ class Puller:
 
     async def pull(
         self, blobs: Sequence[BlobId], *, download: bool = True
-    ) -> AsyncGenerator[Outcomes, None]:
+    ) -> AsyncGenerator[Outcomes]:
         """Pull ``blobs``, yielding results as they commit and progress at least once a second.
 
         If a report fails to commit, the iteration ends early with a page that says so. The state of

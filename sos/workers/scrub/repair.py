@@ -67,7 +67,7 @@ class ScrubRepairer:
         checker: Checker,
         progress: ScrubProgress,
         on_lost: Callable[[BlobId], None],
-        pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]],
+        pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes]],
         self_id: NodeId,
         clock: Clock,
         version_id: VersionId,

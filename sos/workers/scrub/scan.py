@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption, DiskFull, first_error
 from sos.base.limits import (
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
 
 from sos.workers.scrub.repair import PAGE_ROWS, ScrubRepairer
 
-T = TypeVar("T")
 # Small rows cost CPU time rather than disk time. Counted by their size alone, the rows of empty
 # objects would take a quarter of the gateway's time at the default rate.
 _PAGE_BYTES_MIN: Final = PAGE_ROWS * KIB
@@ -153,7 +152,7 @@ class ScrubScanner:
             position.table_end = await self._query(position, lambda view: view.last_key_of(table))
         return key if key < position.table_end else keys.behind(table)
 
-    async def _query(self, position: Position, query: Callable[[View], T]) -> T:
+    async def _query[T](self, position: Position, query: Callable[[View], T]) -> T:
         """Run ``query``, restoring and counting any corrupt inline body. Raises: Unavailable."""
 
         def count() -> None:
@@ -195,7 +194,6 @@ class ScrubScanner:
             async with asyncio.TaskGroup() as tasks:
                 for _ in range(SCRUB_PARALLEL):
                     tasks.create_task(work())
-        # ``except*`` is not used, because Python 3.11.2 would wrap the error raised from it.
         except ExceptionGroup as errors:
             raise first_error(errors) from errors
 

@@ -79,7 +79,7 @@ class ScrubStateFile:
             last_pass_ms = None if last is None else int(last)
             paced_s = int(document.get("paced_s", 0))
             return SavedScrubState(position, last_pass_ms, unreadable, paced_s)
-        except (OSError, ValueError, KeyError, TypeError, AttributeError):
+        except OSError, ValueError, KeyError, TypeError, AttributeError:
             return SavedScrubState(Position())
 
     def save(

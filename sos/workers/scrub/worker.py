@@ -92,7 +92,7 @@ class Scrub:
         files: BlobFiles,
         checker: Checker,
         on_lost: Callable[[BlobId], None],
-        pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes, None]],
+        pull: Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes]],
         scan_catalog: Callable[[], Awaitable[None]],
         self_id: NodeId,
         clock: Clock,

@@ -36,7 +36,7 @@ class Client:
             key = f"filler-{next(self._numbers)}"
             try:
                 self.s3.put_object(Bucket=BUCKET, Key=key, Body=self._body(key, _FILLER_BYTES))
-            except (BotoCoreError, ClientError):
+            except BotoCoreError, ClientError:
                 self.delete([key])  # The outcome may be unknown.
                 return
             self.sizes[key] = _FILLER_BYTES

@@ -35,7 +35,7 @@ def overwriting(cluster):
                     return
                 try:
                     acknowledged.append(s3.put_object(Bucket=BUCKET, Key=key)["VersionId"])
-                except (BotoCoreError, ClientError):
+                except BotoCoreError, ClientError:
                     continue  # The node is down, or there is no leader.
 
     with ThreadPoolExecutor(len(cluster.nodes)) as pool:

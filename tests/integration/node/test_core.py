@@ -139,7 +139,7 @@ async def _put_with_retries(link: CoreLink, key: str) -> object:
     while True:
         try:
             return await _put(link, key)
-        except (Unavailable, OutcomeUnknown):
+        except Unavailable, OutcomeUnknown:
             continue
 
 

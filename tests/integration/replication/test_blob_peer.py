@@ -505,7 +505,7 @@ def test_flood_of_empty_frames_is_not_parsed() -> None:
 async def _reaches(node: Node, other: Node) -> bool:
     try:
         await node.peers.ping(other.address)
-    except (PeerUnreachable, PeerRefused):
+    except PeerUnreachable, PeerRefused:
         return False
     return True
 

@@ -140,7 +140,7 @@ def test_leader_crash_loses_no_acknowledged_write(tmp_path: Path) -> None:
             body = b"%d " % number * (1 if number % 2 else 40_000)
             try:
                 answer = send(node, "PUT", f"/{BUCKET}/k{number}", body=body)
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 return False
             if answer.status == 200:
                 acknowledged[f"k{number}"] = body

@@ -136,7 +136,7 @@ def test_dead_member_is_removed_before_replace_gives_up_on_a_low_disk(
     run.asked = leader
     pull = Puller.pull
 
-    async def late(*arguments: Any, **options: Any) -> AsyncGenerator[Outcomes, None]:
+    async def late(*arguments: Any, **options: Any) -> AsyncGenerator[Outcomes]:
         await asyncio.sleep(2.0)  # the replica is still missing when the disk fills
         async for outcomes in pull(*arguments, **options):
             yield outcomes

@@ -71,7 +71,7 @@ class WriteProbe:
                 began, timer = monotonic(), loop.call_later(_OVERDUE_S, is_overdue.set)
                 try:
                     answer = await connection.request("PUT", path, body=b"x", timeout_s=_TIMEOUT_S)
-                except (ConnectionLost, TimeoutError):
+                except ConnectionLost, TimeoutError:
                     connection.close()
                 else:
                     if answer.status == 200:

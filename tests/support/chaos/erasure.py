@@ -121,7 +121,7 @@ class LargeObjects:
         with closing(Connection(node.host, node.s3_port, CREDENTIALS)) as connection:
             try:
                 answer = await connection.request("GET", path, headers=headers)
-            except (ConnectionLost, TimeoutError):
+            except ConnectionLost, TimeoutError:
                 return False
         what = f"{path} [{start}, {stop}) through {node.name}"
         if answer.status == 206 and answer.body != expected:
@@ -156,7 +156,7 @@ async def _wait_for_blobs(
         async with bed.claimed("any") as node:
             try:
                 records = referenced_blobs(node)
-            except (OSError, SosError):  # The node is still fetching its catalog.
+            except OSError, SosError:  # The node is still fetching its catalog.
                 return False
         large = [one for one in records if one.parent is None and one.size_bytes >= MIB]
         found = {one.blob for one in large if not is_done(one)}

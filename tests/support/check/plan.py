@@ -71,7 +71,7 @@ def share_of_commit(repository: Path = ROOT) -> int:
     command = ["git", "rev-list", "--count", "HEAD"]
     try:
         counted = subprocess.run(command, cwd=repository, capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return 1
     return int(counted.stdout) % SHARES + 1
 

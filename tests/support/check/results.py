@@ -40,7 +40,7 @@ def read_results(paths: Iterable[Path]) -> dict[str, Result]:
         for line in path.read_bytes().splitlines():
             try:
                 result = Result(**json.loads(line))
-            except (ValueError, TypeError):
+            except ValueError, TypeError:
                 continue
             results[result.test] = result
     return results

@@ -61,4 +61,4 @@ def _possible_versions(changes: Sequence[Change], index: int) -> Iterator[tuple[
 
 
 def _match(expected: Sequence[Version], found: Sequence[Version]) -> bool:
-    return len(expected) == len(found) and all(map(Version.matches, expected, found))
+    return len(expected) == len(found) and all(map(Version.matches, expected, found, strict=True))

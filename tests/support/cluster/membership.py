@@ -166,7 +166,7 @@ class Load:
             connection = Connection("127.0.0.1", ports[attempt % len(ports)], ROOT)
             try:
                 response = await connection.request(method, f"/{BUCKET}/{key}", body=body)
-            except (ConnectionLost, TimeoutError):
+            except ConnectionLost, TimeoutError:
                 response = None
             finally:
                 connection.close()

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 from types import TracebackType
-from typing import Final, TypeVar
+from typing import Final
 
 from sos import testing
 from sos.host.platform import can_supervise
@@ -44,7 +44,6 @@ __all__ = [
     "poll_intervals_s",
 ]
 
-Found = TypeVar("Found")
 REPOSITORY: Final = Path(__file__).parents[3]
 CLUSTER_KEY: Final = "test-cluster-key-0123456789"
 MASTER_KEY: Final = bytes(range(100, 132)).hex()  # A node has it only if a test passes it.
@@ -299,7 +298,7 @@ class Cluster(testing.Cluster):
             deadline_s=deadline_s,
         )
 
-    def wait(
+    def wait[Found](
         self, condition: Callable[[], Found | None], what: str, *, deadline_s: float = 20.0
     ) -> Found:
         """Poll ``condition`` and return its first true value.

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import Corruption
 from sos.blob.store.layout import FAN_OUT, blob_id_of_name, blob_path
@@ -37,7 +37,6 @@ from tests.support.s3.load_client import Credentials, signed_head
 from tests.support.s3.raw_client import VERSIONING_ENABLED
 from tests.support.unreached import Unreached
 
-Found = TypeVar("Found")
 ROOT: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 BUCKET: Final = "return"
 KIB: Final = 1024
@@ -208,7 +207,7 @@ def has_intact_replica(node: TestNode, key: str) -> bool:
     blob = blob_of(node, key)
     try:
         verify_replica(node, blob)
-    except (FileNotFoundError, Corruption):
+    except FileNotFoundError, Corruption:
         return False
     return True
 
@@ -322,7 +321,7 @@ def wait_in_sync(cluster: Cluster, node: TestNode, *, deadline_s: float = 60.0) 
     cluster.wait(is_in_sync, f"{node.name} is in sync", deadline_s=deadline_s)
 
 
-def until(condition: Callable[[], Found | None], what: str, deadline_s: float) -> Found:
+def until[Found](condition: Callable[[], Found | None], what: str, deadline_s: float) -> Found:
     """Poll ``condition`` and return its first true value. An OSError counts as false."""
     end, intervals = time.monotonic() + deadline_s, poll_intervals_s()
     while True:

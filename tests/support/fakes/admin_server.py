@@ -7,7 +7,7 @@ import errno
 import socket
 from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from sos.admin.http_server import HttpServer
 from sos.admin.messages import Request, RequestHandler, Response
@@ -22,7 +22,6 @@ from sos.catalog.schema.model import AccessKeyRecord
 from sos.net.address import Address
 from tests.support.clock import ManualClock
 
-T = TypeVar("T")
 ROOT_SECRET: Final = "the root secret key"
 NEW_SECRET: Final = "a new secret key"
 HOSTILE_TEXT: Final = "x\x1bc[/tmp]\nall is fine"
@@ -131,7 +130,7 @@ class Node:
         return asyncio.run(self.serve(request))
 
 
-def run_against(handler: RequestHandler, client: Callable[[Address], T]) -> T:
+def run_against[T](handler: RequestHandler, client: Callable[[Address], T]) -> T:
     """Run ``client`` against a port that ``handler`` serves, and return its result."""
 
     async def scenario() -> T:

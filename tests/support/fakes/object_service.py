@@ -125,7 +125,7 @@ class Body:
         self._failure = failure
         self.expected_bytes = len(data) if announced else None
 
-    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+    async def __aiter__(self) -> AsyncGenerator[bytes]:
         middle = len(self._data) // 2
         for piece in (self._data[:middle], self._data[middle:]):
             if piece:

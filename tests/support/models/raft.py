@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from sos.base.features import LEVEL
 from sos.base.names.roles import Role
@@ -296,10 +296,7 @@ class Searchable(Protocol):
     def committed(self) -> tuple[Entry, ...]: ...
 
 
-S = TypeVar("S", bound=Searchable)
-
-
-def explore(
+def explore[S: Searchable](
     start: S,
     steps: Callable[[S], Iterable[tuple[str, S, str]]],
     makes_progress: Callable[[S], bool] | None,

@@ -140,7 +140,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         asyncio._set_running_loop(self)
         try:
             coroutine.close()
-        except (Exception, Death):  # noqa: BLE001 - errors of a dead process are ignored
+        except Exception, Death:  # noqa: BLE001 - errors of a dead process are ignored
             return
         finally:
             asyncio._set_running_loop(before)

@@ -80,7 +80,7 @@ class Recorder:
             try:
                 async with asyncio.timeout(_DEADLINE_S):
                     answers = await work()
-            except (OutcomeUnknown, TimeoutError):
+            except OutcomeUnknown, TimeoutError:
                 over("unknown")
             except (Unavailable, Refused) as refused:
                 self._world.count(f"refused_{type(refused).__name__}")

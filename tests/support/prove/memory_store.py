@@ -303,7 +303,7 @@ class Server:
                 if request.method != "HEAD":
                     writer.write(response.body)
                 await writer.drain()
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass  # the client disconnected, or the server is stopping
         finally:
             self._open.pop(writer, None)

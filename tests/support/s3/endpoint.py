@@ -17,7 +17,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import COMMIT_S_MAX
@@ -56,7 +56,6 @@ from tests.support.s3.raw_client import Credentials, RawClient
 from tests.support.unreached import Unreached
 
 __all__ = ["ACCESS_KEY", "SECRET_KEY", "DirectLink", "Endpoint", "serve"]
-T = TypeVar("T")
 ACCESS_KEY = "AKIDEXAMPLE0"
 SECRET_KEY = "secret-of-the-tests/+0"
 NODE = NodeId("n1@0123456789abcdef")
@@ -205,7 +204,7 @@ class Endpoint:
 
         self.loop.call_soon_threadsafe(expire)
 
-    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Start ``work`` on the endpoint's loop."""
         return asyncio.run_coroutine_threadsafe(work, self.loop)
 

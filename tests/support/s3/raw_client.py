@@ -406,7 +406,7 @@ class RawClient:
             return True
         try:
             return self._socket.recv(1) == b""
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             return True
 
     def _fill(self) -> None:

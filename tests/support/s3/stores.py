@@ -100,5 +100,5 @@ def _answers(s3):
         if not s3.list_buckets()["Buckets"]:
             s3.create_bucket(Bucket="ready")
         return s3.put_object(Bucket="ready", Key="k", Body=bytes(100_000))
-    except (BotoCoreError, ClientError):
+    except BotoCoreError, ClientError:
         return None

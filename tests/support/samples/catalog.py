@@ -6,7 +6,6 @@ import cProfile
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TypeVar
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema.backups import CompletedBackup, LifecyclePause, PauseReason
@@ -140,8 +139,6 @@ from sos.catalog.schema.transaction import (
     Transact,
 )
 from sos.catalog.store.catalog_store import CatalogStore
-
-T = TypeVar("T")
 
 ROOT = AccessKeyId("ROOTKEY")
 MD5 = bytes(range(16))
@@ -792,7 +789,7 @@ def run(store: CatalogStore, log: Log, *commands: Command) -> list[Result]:
     return [decode_result(result) for result in results]
 
 
-def with_calls(work: Callable[[], T]) -> tuple[T, int]:
+def with_calls[T](work: Callable[[], T]) -> tuple[T, int]:
     """Return the result and the number of function calls, a cost that machine load cannot
     affect.
     """

@@ -45,7 +45,9 @@ def test_parity_follows_the_documented_formula(k, m, size):
     for number, piece in enumerate(_parity(data, m), k):
         factors = [_inverse(number ^ column) for column in range(k)]
         columns = zip(*data, strict=True)
-        assert piece == bytes(reduce(xor, map(_multiply, factors, one)) for one in columns)
+        assert piece == bytes(
+            reduce(xor, map(_multiply, factors, one, strict=True)) for one in columns
+        )
 
 
 @pytest.mark.parametrize(("k", "m"), [(2, 1), (2, 3), (4, 2), (6, 3)])

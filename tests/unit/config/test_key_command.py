@@ -45,7 +45,7 @@ def refusal(tmp_path, command, **environment):
 def is_running(pid_file):
     try:
         return Path(f"/proc/{pid_file.read_text().strip()}/stat").read_text().split()[2] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

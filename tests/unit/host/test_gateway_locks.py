@@ -56,7 +56,7 @@ def test_one_gateway_at_a_time_writes_a_snapshot(tmp_path: Path, pair: Pair) -> 
 
     async def scenario() -> list[FakeExchange]:
         asked = [FakeExchange(N2, "0" * 32, cut_after=0) for _ in gateways]
-        await asyncio.gather(*map(Served.ask, gateways, asked), return_exceptions=True)
+        await asyncio.gather(*map(Served.ask, gateways, asked, strict=True), return_exceptions=True)
         return asked
 
     assert [one.size_bytes for one in asyncio.run(scenario())] == [len(COPY)] * 2

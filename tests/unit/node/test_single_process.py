@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import select
-import socket
 
 import pytest
 
 from sos.base.errors import StartRefused
 from sos.cluster.bootstrap import single_node
 from sos.config.loader import load
-from sos.net.in_process import InProcessListener, private_pair
+from sos.net.in_process import InProcessListener
 from sos.node.core.lifecycle import is_core_error
 from sos.s3.tracer import Tracer
 
@@ -27,18 +26,6 @@ def test_listener_accepts_each_dialled_connection_and_refuses_once_closed():
             listener.accept()
     with pytest.raises(ConnectionRefusedError):
         listener.dial()
-
-
-def test_loopback_pair_that_another_client_reached_first_is_refused(monkeypatch):
-    with (
-        socket.create_server(("127.0.0.1", 0)) as port,
-        socket.create_connection(port.getsockname()) as other_client,
-    ):
-        pair = port.accept()[0], socket.create_connection(port.getsockname())
-        monkeypatch.setattr(socket, "socketpair", lambda: pair)
-        with pytest.raises(OSError, match="another program"):
-            private_pair()
-        assert other_client.recv(1) == b""
 
 
 @pytest.mark.parametrize(

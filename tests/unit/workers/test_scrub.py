@@ -64,7 +64,7 @@ def _die(error: FatalStop) -> None:
     raise AssertionError(error)
 
 
-async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+async def _pull_nothing(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes]:
     """A pull that finds no replica anywhere."""
     yield Outcomes([Pulled(name, is_here=False) for name in blobs])
 
@@ -295,7 +295,7 @@ def test_pass_finds_lost_blobs_before_they_are_listed_as_missing(bed: Bed) -> No
     """P7: after ``sos recover`` on a new member, ``sos scrub --now`` must report lost objects."""
     gone = (REMOVED,)
 
-    async def pull(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes, None]:
+    async def pull(blobs: Sequence[BlobId]) -> AsyncGenerator[Outcomes]:
         if blob(2) in blobs:
             await bed.store(2, KIB)  # The file is present but was never reported.
         yield Outcomes([Pulled(name, is_here=name == blob(2)) for name in blobs])
@@ -719,7 +719,7 @@ def test_descriptor_shortage_is_not_corruption(bed: Bed) -> None:
 
 
 def test_manual_pass_raises_the_original_error(bed: Bed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """On Python 3.11.2 (Debian 12), the error must not be wrapped in an ExceptionGroup."""
+    """The error must not be wrapped in an ExceptionGroup."""
     bed.run(bed.store(1, 20 * KIB))
 
     monkeypatch.setattr(os, "pread", failing(errno.ENOMEM))

@@ -39,13 +39,13 @@ from sos.catalog.schema.snapshots.history_tables import (
     TIME_MARKS,
     packed,
 )
-from sos.catalog.schema.tables import Record, Table
+from sos.catalog.schema.tables import Table
 
 CURSOR_BYTES: Final = 8 + NODE_BYTES
 SCAN_ROWS_MAX: Final = 1000  # A page of a diff ends after about this many changes, even if empty.
 
 
-def bucket_rows(
+def bucket_rows[Record](
     view: Rows, table: Table[Any, Record], bucket_id: int, start: bytes = b""
 ) -> Iterator[Record]:
     """Yield a bucket's records in ``table``, from the key that continues with ``start``."""

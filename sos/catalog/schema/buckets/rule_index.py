@@ -10,25 +10,23 @@ from collections import defaultdict
 from collections.abc import Hashable, Sequence
 from itertools import accumulate
 from operator import or_, xor
-from typing import Generic, TypeVar
 
 RuleSet = int  # Bit n stands for the rule at index n.
-_Value = TypeVar("_Value", bytes, float)
 
 
-class Spans(Generic[_Value]):
+class Spans[Value: (bytes, float)]:
     """An index of rules that each match a half-open range of values."""
 
-    def __init__(self, spans: Sequence[tuple[_Value, _Value]]) -> None:
-        changes: defaultdict[_Value, RuleSet] = defaultdict(int)
+    def __init__(self, spans: Sequence[tuple[Value, Value]]) -> None:
+        changes: defaultdict[Value, RuleSet] = defaultdict(int)
         for place, (low, high) in enumerate(spans):
             if low < high:
                 changes[low] |= 1 << place
                 changes[high] |= 1 << place
-        self._edges: list[_Value] = sorted(changes)
+        self._edges: list[Value] = sorted(changes)
         self._between = list(accumulate((changes[edge] for edge in self._edges), xor, initial=0))
 
-    def around(self, value: _Value) -> RuleSet:
+    def around(self, value: Value) -> RuleSet:
         return self._between[bisect_right(self._edges, value)]
 
 

@@ -95,7 +95,7 @@ def unpack_notifications(stored: bytes) -> tuple[NotificationRule, ...]:
     """Decode a stored configuration. An invalid one has no rules, which keeps apply total."""
     try:
         rules: tuple[NotificationRule, ...] = _RULES.decode(unpack(stored))
-    except (ValueError, TypeError, LookupError):
+    except ValueError, TypeError, LookupError:
         return ()
     return rules
 

@@ -11,15 +11,12 @@ import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from sos.base.packing import pack
 from sos.catalog.schema.fields import refuse
 from sos.catalog.schema.layout import Computed, Layout, decode_versioned
 from sos.shared.since import field_levels
-
-_Value = TypeVar("_Value")
-_Class = TypeVar("_Class", bound=type)
 
 
 class Version(NamedTuple):
@@ -38,26 +35,26 @@ class Version(NamedTuple):
     check: Callable[[dict[str, Any]], object] | None = None
 
 
-class Registry(Generic[_Value]):
+class Registry[Value]:
     """The encoders, decoders and feature levels of the base forms of tagged values."""
 
     def __init__(self, noun: str) -> None:
         self._noun = noun
         self.encoders: dict[type, Callable[[Any], list[object]]] = {}
-        self.decoders: dict[tuple[int, int], Callable[[list[Any]], _Value]] = {}
+        self.decoders: dict[tuple[int, int], Callable[[list[Any]], Value]] = {}
         self.levels: dict[tuple[int, int], int] = {}
         self.classes: dict[tuple[int, int], tuple[type, ...]] = {}  # What each decoder can return.
         self.fenced: set[type] = set()
 
-    def encode(self, value: _Value) -> bytes:
+    def encode(self, value: Value) -> bytes:
         """Return the canonical bytes of ``value``."""
         return pack(self.encoders[type(value)](value))
 
-    def decode(self, data: bytes) -> _Value:
+    def decode(self, data: bytes) -> Value:
         """Return the value in ``data``. Raises: PackingError."""
         return decode_versioned(self.decoders, data, self._noun)
 
-    def declare(
+    def declare[Class: type](
         self,
         tag: int,
         *versions: Version,
@@ -66,7 +63,7 @@ class Registry(Generic[_Value]):
         computed: Mapping[str, Computed] | None = None,
         finish: Callable[[dict[str, Any]], None] | None = None,
         indirect: str = "",
-    ) -> Callable[[_Class], _Class]:
+    ) -> Callable[[Class], Class]:
         """Return a decorator that registers a dataclass under ``tag``.
 
         ``versions`` are in ascending order. ``finish`` validates or converts the decoded fields in
@@ -78,7 +75,7 @@ class Registry(Generic[_Value]):
         """
         assert versions, "a declaration needs a version and its feature level"
 
-        def register(cls: _Class) -> _Class:
+        def register(cls: Class) -> Class:
             parsed = Layout(cls, layout, computed)
             defaults = {field.name: field.default for field in dataclasses.fields(cls)}
             implied = [version.implies[0] for version in versions if version.implies]
@@ -102,7 +99,7 @@ class Registry(Generic[_Value]):
         classes: tuple[type, ...],
         *,
         split: Callable[[Any], tuple[Any, ...]],
-        join: Callable[..., _Value],
+        join: Callable[..., Value],
     ) -> None:
         """Register ``[tag, version, bytes of another value, items...]`` for ``classes``.
 
@@ -118,7 +115,7 @@ class Registry(Generic[_Value]):
             inner, *rest = split(value)
             return [tag, version.number, pack(encode_inner(inner)), *rest]
 
-        def decode(array: list[Any]) -> _Value:
+        def decode(array: list[Any]) -> Value:
             data, *rest = array
             inner = self.decode(data)
             if not isinstance(inner, classes):
@@ -134,7 +131,7 @@ class Registry(Generic[_Value]):
         tag: int,
         version: Version,
         classes: tuple[type, ...],
-        decode: Callable[[list[Any]], _Value],
+        decode: Callable[[list[Any]], Value],
     ) -> None:
         assert (tag, version.number) not in self.decoders, f"tag {tag} is already in use"
         assert max(tag, version.number) < 128, "the tag and the version must each pack to one byte"

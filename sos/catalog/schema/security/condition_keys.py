@@ -168,7 +168,7 @@ def policy_level(stored: str | bytes) -> int:
     """Return the highest level among a policy's ``LATER_KEYS``, actions and bindings."""
     try:
         return max(_levels(json.loads(stored)), default=LEVEL_BASE)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return LEVEL_BASE  # Gateways validate policies, but a command can hold any bytes.
 
 

@@ -71,7 +71,7 @@ def ineffective_denies(text: str | bytes, kind: PolicyKind, *, bucket: str = "")
         if kind is PolicyKind.BUCKET and split_bindings(data)[0] is None:
             data = with_bindings(data, {})  # The author's text may exceed the basic grammar.
         return list(_describe_mistakes(parse_policy(data, kind, bucket=bucket), data))
-    except (MalformedPolicy, PolicyTooLarge):
+    except MalformedPolicy, PolicyTooLarge:
         return []
 
 

@@ -198,7 +198,7 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             self._take(data)
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             self._fail(
                 InvalidResponse(f"the response is not HTTP: {bytes(data[:40])!r}", sent=True)
             )

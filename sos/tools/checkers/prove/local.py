@@ -65,7 +65,7 @@ class LocalNode:
         )
         try:
             answer = await connection.request("GET", path, timeout_s=timeout_s)
-        except (ConnectionLost, TimeoutError):
+        except ConnectionLost, TimeoutError:
             return 0, ""
         finally:
             connection.close()

@@ -32,7 +32,7 @@ from sos.admin.operations.backups import (
     NewHold,
 )
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Body, Operation, Reply
+from sos.admin.operations.declaration import Operation
 from sos.base.errors import SosError
 from sos.net.address import Address
 
@@ -59,7 +59,7 @@ class _Nodes:
         self._admins = deque(admins)
         self._secret = root_secret_key
 
-    async def post(
+    async def post[Body, Reply](
         self,
         operation: Operation[Body, Reply],
         body: Body,
@@ -87,7 +87,7 @@ class _Nodes:
                 raise failure
             await asyncio.sleep(_RETRY_S)
 
-    def _post(
+    def _post[Body, Reply](
         self, admin: Address, operation: Operation[Body, Reply], body: Body, timeout_s: float
     ) -> Reply:
         response = attempt(admin, self._secret, operation, body, timeout_s)

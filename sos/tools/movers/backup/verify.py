@@ -97,7 +97,7 @@ async def _record(repository: Repository, result: Verification) -> None:
             # Only packs need a marker. A backup itself reads the other files that it reuses.
             if name.startswith(PACKS):
                 await repository.mark_damaged(name)
-    except (DestinationDenied, DestinationFull):
+    except DestinationDenied, DestinationFull:
         result.is_recorded = False
 
 

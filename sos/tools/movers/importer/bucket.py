@@ -11,7 +11,7 @@ from typing import Final, Protocol, assert_never
 
 from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE, Pause, Resumption
 from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota
-from sos.admin.operations.declaration import Body, NoArguments, Operation, Reply
+from sos.admin.operations.declaration import NoArguments, Operation
 from sos.admin.operations.webhooks import LIST_WEBHOOKS
 from sos.base import failpoints
 from sos.base.concurrency import for_each
@@ -48,7 +48,9 @@ from sos.tools.transfer.settings_order import LateStep, SettingsOrder
 class AdminRequest(Protocol):
     """Performs an admin operation with a signed request."""
 
-    async def __call__(self, operation: Operation[Body, Reply], body: Body) -> Reply: ...
+    async def __call__[Body, Reply](
+        self, operation: Operation[Body, Reply], body: Body
+    ) -> Reply: ...
 
 
 _STEPS_PER_YIELD: Final = 1000

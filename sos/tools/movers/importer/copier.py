@@ -226,7 +226,7 @@ class VersionImport:
 
     async def _chunks(
         self, version: SourceVersion, download: Download, checked: Digests | None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         size_bytes = 0
         sha256 = hashlib.sha256()
         async for chunk in download.chunks:
@@ -245,7 +245,7 @@ class VersionImport:
     ) -> Outcome:
         unread = [download]
 
-        async def body() -> AsyncGenerator[bytes, None]:
+        async def body() -> AsyncGenerator[bytes]:
             if unread:
                 async for chunk in self._chunks(version, unread.pop(), checked):
                     yield chunk

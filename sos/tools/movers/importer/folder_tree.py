@@ -175,7 +175,7 @@ class FolderTree:
                     with folder_below(self._root, path) as folder, os.scandir(folder) as entries:
                         return None if any(entries) else os.stat(folder)
                 status = status_below(self._root, path)
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 return None
         if stat.S_ISDIR(status.st_mode):
             return None
@@ -183,7 +183,7 @@ class FolderTree:
             raise SosError(_LINK if stat.S_ISLNK(status.st_mode) else _SPECIAL)
         return status
 
-    def _read(self, path: str, status: os.stat_result) -> Generator[bytes, None, None]:
+    def _read(self, path: str, status: os.stat_result) -> Generator[bytes]:
         if path.endswith("/"):
             return
         with _explained(), open_below(self._root, path) as file:

@@ -104,7 +104,7 @@ def header_time_ms(headers: Mapping[str, str], name: str) -> int | None:
     """Return the time in a header, or None if it is absent or invalid."""
     try:
         return int(parsedate_to_datetime(headers.get(name, "")).timestamp()) * 1000
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 
@@ -134,7 +134,7 @@ async def list_pages(
     prefix: str = "",
     delimiter: str = "",
     page_size: int = PAGE_SIZE,
-) -> AsyncGenerator[Page, None]:
+) -> AsyncGenerator[Page]:
     """Yield the pages of a listing, in the source's order.
 
     Raises: NoSuchListing before the first page, S3ClientError.

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, M
 from contextlib import asynccontextmanager
 from functools import lru_cache
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from sos.base.errors import SosError
 from sos.catalog.schema.fields import Tags
@@ -24,8 +24,6 @@ from sos.tools.movers.importer.settings import SourceSettings
 from sos.tools.movers.importer.source import SourceBucket, merge_headers
 from sos.tools.transfer.s3_client import Download
 from sos.tools.transfer.s3_replies import S3ClientError
-
-_Result = TypeVar("_Result")
 
 _ANY_ETAG: Final = "0" * 32  # Stands for the ETag that a plain file gets when it is read.
 _HISTORIES_MAX: Final = 512  # More than the keys that are copied at once.
@@ -82,14 +80,14 @@ class LocalBucket(SourceBucket):
             return False
         return True
 
-    async def version_pages(self, page_size: int) -> AsyncGenerator[Page, None]:
+    async def version_pages(self, page_size: int) -> AsyncGenerator[Page]:
         self._history.cache_clear()
         walk = self._tree.walk(self.name)
         while found := await _in_thread(lambda: list(islice(walk, page_size))):
             versions = [entry.listed for entry in found if isinstance(entry, LocalVersion)]
             yield Page(versions, [], [entry for entry in found if isinstance(entry, Unlisted)])
 
-    async def versions_of(self, key: str) -> AsyncGenerator[SourceVersion, None]:
+    async def versions_of(self, key: str) -> AsyncGenerator[SourceVersion]:
         for found in await _in_thread(lambda: self._tree.versions(self.name, key)):
             if found.obstacle:  # MinIO lists it differently, so its copy would look deleted.
                 raise S3ClientError(found.obstacle)
@@ -170,7 +168,7 @@ class LocalBucket(SourceBucket):
         return found
 
 
-async def _in_thread(call: Callable[[], _Result]) -> _Result:
+async def _in_thread[Result](call: Callable[[], Result]) -> Result:
     try:
         return await asyncio.to_thread(call)
     except SosError as error:

@@ -24,7 +24,7 @@ class LocalVersion:
     tags: Mapping[str, str]
     part_sizes: tuple[int, ...]
     obstacle: str  # Why it cannot be read and the remedy, if its metadata shows that.
-    read: Callable[[], Generator[bytes, None, None]]
+    read: Callable[[], Generator[bytes]]
     encrypted: LocalVersion | None = None  # Set if a KMS key has opened the version.
 
     @property

@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -41,8 +41,6 @@ from sos.tools.movers.importer.silo_history import (
     take_history,
     token_standing,
 )
-
-_T = TypeVar("_T")
 
 _FOLDER: Final = "config/iam/"
 _REMEDY: Final = (
@@ -249,7 +247,7 @@ class _Reader:
                 self._withhold(noun, name, reason)
         return mappings
 
-    def _entries(self, noun: str, pattern: str, shape: type[_T]) -> dict[str, _T]:
+    def _entries[T](self, noun: str, pattern: str, shape: type[T]) -> dict[str, T]:
         """Return the readable entries whose paths match, and keep the history of each."""
         found = {}
         for name, path in self._take(pattern).items():
@@ -258,7 +256,7 @@ class _Reader:
                 found[name] = file
         return found
 
-    def _load(self, noun: str, name: str, path: str, shape: type[_T]) -> tuple[History, _T | None]:
+    def _load[T](self, noun: str, name: str, path: str, shape: type[T]) -> tuple[History, T | None]:
         """Decode a file, and withhold its entry if the file is unreadable or Silo restricts it.
 
         The content is None for an unreadable file, and for a deletion record.

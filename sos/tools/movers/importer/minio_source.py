@@ -6,7 +6,7 @@ import io
 import re
 import zipfile
 import zlib
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -17,8 +17,6 @@ from sos.config.minio_settings import LDAP, Authority
 from sos.shared.signer import Query
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3Refused
-
-_T = TypeVar("_T")
 
 EXTERNAL_CLAIMS: Final = frozenset({"ldapUser", "sub", "iss", "roleArn", "policy"})
 _EXPORT_BYTES_MAX: Final = 64 * MIB
@@ -154,7 +152,7 @@ async def read_quota(source: S3Client, bucket: str) -> int:
     return found.size or found.quota
 
 
-def _decode(data: bytes, shape: type[_T]) -> _T:
+def _decode[T](data: bytes, shape: type[T]) -> T:
     try:
         return msgspec.json.decode(data, type=shape)
     except msgspec.DecodeError as error:

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -16,8 +16,6 @@ from sos.base.crypto.minio_encryption import decrypt_file
 from sos.base.errors import SosError
 from sos.config.minio_settings import NO_VARIABLES, MinioSettings, Target
 from sos.tools.movers.importer.minio_source import Quota
-
-_T = TypeVar("_T")
 
 _BUCKET_HEADER: Final = b"\x01\x00\x01\x00"  # The format and its version.
 _SELECTORS: Final = {
@@ -70,7 +68,7 @@ class SystemFiles:
         data = self.read(path)
         return data and decrypt_file(path, data, kms_key=self.kms_key, root_login=self.root_login)
 
-    def decode(self, path: str, shape: type[_T]) -> _T | None:
+    def decode[T](self, path: str, shape: type[T]) -> T | None:
         """Return a JSON file, or None if it is absent. Errors show no values of the file."""
         if (data := self.decrypt(path)) is None:
             return None

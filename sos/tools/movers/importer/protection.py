@@ -60,7 +60,7 @@ def describe_protection(
             try:
                 data = source.documents[setting]
                 documents[setting] = stored_setting(setting, data, bucket, is_stored=False)
-            except (S3Error, ValueError):
+            except S3Error, ValueError:
                 unknown.add(aspect.name)
                 report.differs(aspect.name, aspect.if_missing, "SOS refuses the source's document.")
         elif source.needs_removal_of(setting):

@@ -12,7 +12,7 @@ from dataclasses import replace
 from sos.admin.client import AdminUnreachable, Answer, perform
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import LIST_BUCKETS
-from sos.admin.operations.declaration import Body, Operation, Page, Reply
+from sos.admin.operations.declaration import Operation, Page
 from sos.base.errors import SosError, StartRefused
 from sos.base.features import LEVEL_TEAMS
 from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
@@ -49,7 +49,7 @@ async def run_import(
     owner = _find_owner(accounts, options.account)
     async with store as source, BulkClient(admin, root_secret) as bulk, AsyncExitStack() as stack:
 
-        async def request(operation: Operation[Body, Reply], body: Body) -> Reply:
+        async def request[Body, Reply](operation: Operation[Body, Reply], body: Body) -> Reply:
             async def attempt() -> Answer[Reply]:
                 try:
                     return await asyncio.to_thread(perform, admin, root_secret, operation, body)

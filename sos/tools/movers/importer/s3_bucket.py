@@ -67,10 +67,10 @@ class S3Bucket(SourceBucket):
         self._has_checked_permissions = False
 
     # --- listings ---------------------------------------------------------------------------------
-    def version_pages(self, page_size: int) -> AsyncGenerator[Page, None]:
+    def version_pages(self, page_size: int) -> AsyncGenerator[Page]:
         return self.pages(self.listing, page_size=page_size)
 
-    async def versions_of(self, key: str) -> AsyncGenerator[SourceVersion, None]:
+    async def versions_of(self, key: str) -> AsyncGenerator[SourceVersion]:
         """List one key again. It sorts before all other keys that have it as their prefix."""
         # A store with directories may list everything below ``key/`` first.
         delimiter = "" if key.endswith("/") else "/"

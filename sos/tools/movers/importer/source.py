@@ -87,11 +87,11 @@ class SourceBucket(ABC):
         self.has_clear_objects = self.has_decrypted_objects = False  # Among those read so far.
 
     @abstractmethod
-    def version_pages(self, page_size: int) -> AsyncGenerator[Page, None]:
+    def version_pages(self, page_size: int) -> AsyncGenerator[Page]:
         """List all versions, those of one key newest first."""
 
     @abstractmethod
-    def versions_of(self, key: str) -> AsyncGenerator[SourceVersion, None]:
+    def versions_of(self, key: str) -> AsyncGenerator[SourceVersion]:
         """List one key again."""
 
     @abstractmethod

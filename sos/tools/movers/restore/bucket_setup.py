@@ -20,7 +20,7 @@ from sos.admin.operations.buckets import (
     NewFeed,
     NewQuota,
 )
-from sos.admin.operations.declaration import Body, Operation, Page
+from sos.admin.operations.declaration import Operation, Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
@@ -217,7 +217,7 @@ class BucketSetup:
     async def _describe(self) -> JsonObject:
         return await self._request(DESCRIBE_BUCKET, ExistingBucket(self._name))
 
-    async def _request(self, operation: Operation[Body, Any], body: Body) -> JsonObject:
+    async def _request[Body](self, operation: Operation[Body, Any], body: Body) -> JsonObject:
         answer = await asyncio.to_thread(perform, self._admin, self._root_secret, operation, body)
         return answer.document
 

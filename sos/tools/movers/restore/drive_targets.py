@@ -54,7 +54,7 @@ class Plan:
 def read_plan(path: str) -> Plan | None:
     try:
         return msgspec.json.decode(Path(path, RESTORING_NAME).read_bytes(), type=Plan)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

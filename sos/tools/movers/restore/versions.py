@@ -249,7 +249,7 @@ class VersionRestore:
                     bodies.append(b"")
         return bodies
 
-    async def _stream(self, record: ObjectRecord) -> AsyncGenerator[bytes, None]:
+    async def _stream(self, record: ObjectRecord) -> AsyncGenerator[bytes]:
         try:
             async with aclosing(self._read_bodies(blobs_of(self._rows, record))) as items:
                 async for item in items:

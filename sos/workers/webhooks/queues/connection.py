@@ -59,7 +59,7 @@ class QueueConnection:
         assert not self._end.done(), "`serves` comes first"
         try:
             loop = self._loop or self._start_thread()
-        except (OSError, RuntimeError, MemoryError):
+        except OSError, RuntimeError, MemoryError:
             return self._fail(Failure("the node has no thread or file descriptor left"))
         running = asyncio.run_coroutine_threadsafe(self._attempt(message, headers), loop)
         attempt = asyncio.wrap_future(running)

@@ -84,7 +84,7 @@ class Body:
         self._data = data
         self._pause_s = pause_s
 
-    async def __aiter__(self) -> AsyncGenerator[bytes, None]:
+    async def __aiter__(self) -> AsyncGenerator[bytes]:
         for start in range(0, len(self._data), 16_000):
             if self._pause_s:
                 await asyncio.sleep(self._pause_s)

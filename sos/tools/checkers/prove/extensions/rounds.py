@@ -131,10 +131,8 @@ class ExtensionCheck:
         for number in count():
             with self._session_at(source) as session, self._session_at(source) as rival:
                 await session.resolve(lambda store: store.create_bucket(self._region))
-                try:
+                with suppress(RoundAbandoned):  # The evidence has the reason.
                     await SnapshotRound(f"r{number}", session, rival, self._evidence).run(fork)
-                except* RoundAbandoned:
-                    pass  # the evidence has the reason
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._stopping.wait(), _ROUND_S)
                 return

@@ -110,7 +110,7 @@ def json_field(outcome: Outcome, name: str) -> object:
     """Return a field of a successful JSON response, or None."""
     try:
         document = json.loads(outcome.text) if outcome.is_ok else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return document.get(name) if isinstance(document, dict) else None
 
