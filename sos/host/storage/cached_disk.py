@@ -15,6 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sos.host.storage.disk import SystemDisk, SystemFile
+from sos.host.storage.nowait_read import has_nowait_reads
 
 _OPENAT2: Final = 437
 _CACHESTAT: Final = 451
@@ -39,8 +40,8 @@ def cached_read_obstacle(directory: str) -> str | None:
     """Return why ``CachedDisk`` cannot serve ``directory``, or None. This call may block."""
     if sys.platform != "linux":
         return "only Linux offers such reads"
-    if not hasattr(os, "RWF_NOWAIT"):
-        return "this build of Python lacks os.RWF_NOWAIT"
+    if not has_nowait_reads():
+        return "the C library lacks preadv2"
     libc = ctypes.CDLL(None, use_errno=True)
     status = (ctypes.c_ulong * 32)()  # struct statfs, which starts with the type
     if libc.statfs(os.fsencode(directory), status) != 0 or status[0] not in _LOCAL_TYPES:

@@ -21,6 +21,7 @@ from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
 from sos.host.storage.disk_interface import FileIdentity
 from sos.host.storage.io_errors import as_disk_full, lock_is_held, sync_failed
+from sos.host.storage.nowait_read import read_nowait
 from sos.host.storage.volumes import Volume, location_if_inodes_change
 
 _ZEROS_BYTES: Final = 1 << 20
@@ -117,13 +118,7 @@ class SystemFile:
 
         The result is also False after any error, and on file systems without ``RWF_NOWAIT``.
         """
-        # Python builds for old Linux versions lack the flag.
-        if sys.platform == "linux" and hasattr(os, "RWF_NOWAIT"):
-            try:
-                return os.preadv(self._fd, [buffer], offset, os.RWF_NOWAIT) == len(buffer)
-            except OSError, NotImplementedError:
-                return False
-        return False
+        return read_nowait(self._fd, buffer, offset)
 
     def pread_direct(self, buffer: memoryview, offset: int) -> int:
         """Like ``pread_into``, but bypass the page cache if everything is aligned to 4 KiB.

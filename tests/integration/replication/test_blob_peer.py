@@ -48,7 +48,7 @@ from sos.blob.rpc.messages import Frame, RequestHead, Status, encode_request
 from sos.blob.rpc.server import receive_ids
 from sos.blob.store.layout import BEGUN, PINS, TEMPORARY
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.net.tls_state import TlsState
 from sos.peer.compat.blob import Hello, Kind, encode_hello
 from sos.peer.credentials import NodeCredentials
@@ -1081,6 +1081,7 @@ def test_replica_is_recovered_after_a_transient_disk_error(
         written = await node.write(blob(1), data, made, quorum=1)
         with monkeypatch.context() as patch:
             patch.setattr(os, "preadv", failing)
+            patch.setattr(SystemFile, "pread_cached", lambda *_: False)
             with pytest.raises(Corruption):
                 await node.read(written, made)
             # The loss is reported twice if the read retries after the quarantine.

@@ -38,9 +38,10 @@ run(pathlib.Path(sys.argv[1]), 2, read_everywhere)
         ("", []),
         (FILTER.format("ENOSYS"), ["RestrictSUIDSGID"]),
         (FILTER.format("EPERM"), ["EPERM"]),
-        ("import os; del os.RWF_NOWAIT", ["RWF_NOWAIT"]),
+        ("import os; vars(os).pop('RWF_NOWAIT', None)", []),
+        ("from sos.host.storage import nowait_read; nowait_read._preadv2 = None", ["preadv2"]),
     ],
-    ids=["on", "systemd", "container", "python"],
+    ids=["on", "systemd", "container", "conda", "musl"],
 )
 def test_reason_is_logged_once(tmp_path, pytestconfig, setup, reasons):
     if obstacle := cached_read_obstacle(str(tmp_path)):

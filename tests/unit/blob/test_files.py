@@ -26,7 +26,7 @@ from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import QUARANTINE, TEMPORARY
 from sos.blob.store.writer import StoredBlob
 from sos.catalog.schema.model import BlobId
-from sos.host.storage.disk import SystemDisk
+from sos.host.storage.disk import SystemDisk, SystemFile
 from tests.support.blob_directory import Bed, blob
 from tests.support.clock import ManualClock
 from tests.support.faults.calls import failing
@@ -787,6 +787,7 @@ def test_only_disk_faults_count_as_corruption(
 
     with monkeypatch.context() as patch:
         patch.setattr(os, call, failing)
+        patch.setattr(SystemFile, "pread_cached", lambda *_: False)
         with pytest.raises(Corruption if speaks_against_it else Unavailable):
             bed.run(bed.get(blob(1)))
         if not speaks_against_it:

@@ -9,6 +9,7 @@ import pytest
 
 from sos.base.errors import StartRefused
 from sos.cli.trials.prove import client_tls_context
+from sos.host.storage import nowait_read
 from sos.host.storage.disk import SystemDisk, preallocate
 from sos.host.storage.disk_interface import FileIdentity
 from sos.node.startup.launcher import prepare_directory
@@ -28,8 +29,8 @@ def test_preallocation_without_fallocate_appends_zeros_and_keeps_the_content(tmp
     assert path.read_bytes() == b"content".ljust(3_000_000, b"\0")
 
 
-def test_python_without_rwf_nowait_reports_a_cache_miss(tmp_path, monkeypatch):
-    monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+def test_libc_without_preadv2_reports_a_cache_miss(tmp_path, monkeypatch):
+    monkeypatch.setattr(nowait_read, "_preadv2", None)
     path = tmp_path / "file"
     path.write_bytes(b"content")
 
