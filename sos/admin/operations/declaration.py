@@ -98,7 +98,7 @@ class Operation[Body, Reply]:
         if not isinstance(document, dict):
             raise ValueError("the body is not a JSON object with UTF-8 strings")
         body = self.body
-        if issubclass(body, msgspec.Struct) and body.__struct_config__.forbid_unknown_fields:
+        if isinstance(body, msgspec.StructMeta) and body.__struct_config__.forbid_unknown_fields:
             unknown = sorted(document.keys() - body.__struct_fields__)
             if unknown:
                 # Clients up to 0.7.0 read this wording.
