@@ -14,6 +14,7 @@ import os
 import shutil
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager, suppress
@@ -373,6 +374,7 @@ def copy_environment(environment: Environment, file: Path) -> None:
             copying.result()
         files.sync(descriptor)
     except LmdbError as error:
+        traceback.clear_frames(error.__traceback__)  # The pool's frames hold the environment too.
         _raise_numbered(error, file, *DISK_FAULT_ERRNOS)
         raise
     finally:
