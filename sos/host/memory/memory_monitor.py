@@ -104,9 +104,9 @@ class MemoryMonitor:
             this_process = ctypes.c_void_p(-1)
             ctypes.windll.kernel32.K32GetProcessMemoryInfo(this_process, usage, len(usage))
             _, resident, *_, private, _ = _WINDOWS_USAGE.unpack(usage)
-            self._last_bytes = min(resident, private)
+            self._last_bytes = int(min(resident, private))
         elif sys.platform == "darwin" and self._read_usage is not None:
             usage = ctypes.create_string_buffer(_MACOS_USAGE.size)
             self._read_usage(os.getpid(), 0, usage)
-            (self._last_bytes,) = _MACOS_USAGE.unpack(usage)
+            self._last_bytes = int(_MACOS_USAGE.unpack(usage)[0])
         return self._last_bytes

@@ -115,8 +115,9 @@ def test_every_wrapped_key_of_a_record_is_declared():
             assert wrapped_fields(type(record)) == expected, table.name
     rewrapped = {table.decode for table in TABLES_BY_PREFIX.values() if table.secret}
     for name, decode in (vars(records) | vars(upload_records)).items():
-        if name.startswith("decode_") and wrapped_fields(get_type_hints(decode)["return"]):
-            assert decode in rewrapped, name
+        if name.startswith("decode_"):
+            hints = get_type_hints(decode, localns={"Record": object})  # a type parameter
+            assert not wrapped_fields(hints["return"]) or decode in rewrapped, name
 
 
 def test_rotation_watches_every_write_class_with_a_wrapped_key():
