@@ -2,9 +2,10 @@
 
     sudo python3 scripts/image.py [-k EXPRESSION]
 
-The base image is made from Debian's packages. The containers can reach only each other. The script
-needs root, and the packages buildah, podman, runc, mmdebstrap and iproute2. It keeps the base and
-the layers in build/image; delete that directory to start afresh. Other arguments go to pytest.
+The base image is made from Debian's packages and conda-forge's Python. The containers can reach
+only each other. The script needs root, micromamba, and the packages buildah, podman, runc,
+mmdebstrap and iproute2. It keeps the base and the layers in build/image; delete that directory to
+start afresh. Other arguments go to pytest.
 """
 
 from __future__ import annotations
@@ -16,16 +17,20 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 from _environment import ROOT, fail, run_inside, say
 
 _CACHE = ROOT / "build" / "image"
-BASE = "localhost/sos-base"
+PYTHON_VERSION = "3.15"
+BASE = f"localhost/sos-base:python{PYTHON_VERSION}"
+# In /usr/local itself, conda-forge's libraries and programs would replace Debian's, as for curl.
+_PYTHON_PREFIX = "/usr/local/python"
 _CHECKS = ("tests/integration/admin/image_checks.py", "tests/integration/minio/image_checks.py")
 PROGRAMS = ("buildah", "podman", "runc", "mmdebstrap")
 TARGETS = {"sos": "node", "sos-minio": "minio"}  # each image's stage in the Dockerfile
-NEEDS = f"root on Linux, and `apt-get install {' '.join(PROGRAMS)}`"
+NEEDS = f"root on Linux, `apt-get install {' '.join(PROGRAMS)}`, and micromamba or --base"
 # Podman limits the length of the run root's path.
 _STORAGE = (f"--root={_CACHE / 'storage'}", "--runroot=/run/sos-image", "--cgroup-manager=cgroupfs")
 PODMAN = ("podman", *_STORAGE, "--runtime=runc", "--events-backend=none")
@@ -33,8 +38,9 @@ PODMAN = ("podman", *_STORAGE, "--runtime=runc", "--events-backend=none")
 _AUTHORITIES = "/run/authorities.crt"
 
 
-def can_build() -> bool:
-    return sys.platform == "linux" and os.geteuid() == 0 and all(map(shutil.which, PROGRAMS))
+def can_build(pulled_base: str | None = None) -> bool:
+    programs = PROGRAMS if pulled_base else (*PROGRAMS, "micromamba")
+    return sys.platform == "linux" and os.geteuid() == 0 and all(map(shutil.which, programs))
 
 
 def call(*command: str | Path, **variables: str) -> int:
@@ -60,16 +66,40 @@ def _run(*command: str | Path) -> None:
         fail(f"{command[0]} failed; see its output above")
 
 
+def _install_python(home: Path) -> None:
+    """Install a Python that runs once ``home`` is copied to ``_PYTHON_PREFIX``.
+
+    As in the Dockerfile's default base, it trusts the system's authorities and has no bytecode.
+    """
+    _run(
+        *("micromamba", "create", "--yes", "--quiet", "--no-pyc", "--always-copy"),
+        *("--override-channels", "--channel=conda-forge", f"python={PYTHON_VERSION}"),
+        *("--prefix", home, "--relocate-prefix", _PYTHON_PREFIX),
+    )
+    for bytecode in list(home.rglob("__pycache__")):
+        shutil.rmtree(bytecode)
+    (home / "ssl/cert.pem").unlink()
+    (home / "ssl/cert.pem").symlink_to("/etc/ssl/certs/ca-certificates.crt")
+    _run("chmod", "-R", "a+rX,go-w", home)
+
+
 def _make_base() -> None:
     if subprocess.run([*PODMAN, "image", "exists", BASE]).returncode == 0:
         return
-    archive = _CACHE / "debian.tar"
-    if not archive.exists():
-        say("making the base image from Debian's packages")
-        partial = _CACHE / "partial.tar"
-        _run("mmdebstrap", "--variant=apt", "--dpkgopt=force-unsafe-io", "bookworm", partial)
-        partial.rename(archive)
-    _run(*PODMAN, "import", f"--change=ENV=PIP_CERT={_AUTHORITIES}", archive, BASE)
+    say("making the base image from Debian's packages and conda-forge's Python")
+    with tempfile.TemporaryDirectory(dir=_CACHE) as scratch:
+        python = Path(scratch, "python")
+        archive = Path(scratch, "base.tar")
+        _install_python(python)
+        _run(
+            *("mmdebstrap", "--variant=apt", "--dpkgopt=force-unsafe-io"),
+            f'--customize-hook=cp -a {shlex.quote(str(python))} "$1{_PYTHON_PREFIX}"',
+            f'--customize-hook=ln -s {_PYTHON_PREFIX}/bin/python3 "$1/usr/local/bin/"',
+            *("bookworm", archive),
+        )
+        # The default base has this command, which the images must not inherit.
+        changes = (f"--change=ENV=PIP_CERT={_AUTHORITIES}", '--change=CMD=["python3"]')
+        _run(*PODMAN, "import", *changes, archive, BASE)
 
 
 def build(base: str, *options: str) -> None:
@@ -111,7 +141,7 @@ def main() -> int:
     source.add_argument("--no-build", action="store_true", help="test the last images again")
     source.add_argument("--base", metavar="IMAGE", help="pull this base image from its registry")
     options, pytest_arguments = parser.parse_known_args()
-    if not can_build():
+    if not can_build(options.base):
         fail(f"this needs {NEEDS}")
     run_inside("dev")
     if not options.no_build:

@@ -7,8 +7,9 @@
     chart    the Helm chart
     images   both images, for this machine's processor; see scripts/image.py
 
-The script needs Linux, Git and a package index. Helm and the newest Python need micromamba. Each
-part replaces dist/PART, and leaves no files there if it fails. The summary names what was skipped.
+The script needs Linux, Git and a package index. Helm, the newest Python, and images without --base
+need micromamba. Each part replaces dist/PART, and leaves no files there if it fails. The summary
+names what was skipped.
 """
 
 from __future__ import annotations
@@ -182,7 +183,7 @@ def build_chart(build: Build) -> None:
 
 
 def build_images(build: Build) -> None:
-    if not image.can_build():
+    if not image.can_build(build.options.base):
         raise Skipped(f"the images need {image.NEEDS}")
     architecture = _ARCHITECTURES.get(platform.machine())
     if architecture is None:

@@ -4,14 +4,18 @@
 #   docker exec sos cat /var/lib/sos/root-keys
 # The image that replaces MinIO's is the target `minio`. See docs/guides/minio.md.
 #   docker build --target minio -t sos-minio .
-ARG BASE=docker.io/library/debian:12-slim
+# Another BASE must be Debian with Python 3.15 as `python3`, built with profile-guided optimization.
+ARG BASE=docker.io/library/python:3.15-slim-bookworm
 FROM $BASE AS runtime
 
-# Debian builds its Python with profile-guided optimization.
+# The base has no bytecode for the standard library, and a node may be unable to write any.
+# Each process and each health check would then compile the modules that it imports.
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-        ca-certificates curl python3-venv \
+        ca-certificates curl \
     && rm -rf /var/lib/apt/lists/* \
+    && python3 -m compileall -q -x '/(site-packages|test)/' \
+        "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')" \
     && python3 -m venv /opt/sos
 ENV PATH=/opt/sos/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 

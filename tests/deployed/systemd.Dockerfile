@@ -1,4 +1,5 @@
 # A Debian system that boots with systemd, and has SOS where the units expect it.
+# BASE must have the Python that /opt/sos links to.
 ARG BASE
 FROM $BASE
 RUN apt-get update \

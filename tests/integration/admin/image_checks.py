@@ -1,6 +1,7 @@
 """The built image, under Podman. `scripts/image.py` runs this file, also for test_image.py."""
 
 import os
+import re
 import secrets
 import shlex
 import subprocess
@@ -60,6 +61,36 @@ def test_default_command_serves_as_user_999(volume):
         assert "n1" in run("sos", "status").stdout
         run("python", "-c", "import sos")  # The three-node Compose file needs `python`.
         run("python", "-c", "import aio_pika, aiokafka, nats")  # The extra `queues`.
+
+
+def test_python_is_optimized_and_compiles_no_module():
+    code = "import sos.cli.serve, sysconfig; print(sysconfig.get_config_var('CONFIG_ARGS'))"
+
+    done = podman(*RUN, "--rm", "--entrypoint=python", IMAGE, "-v", "-c", code)
+
+    assert "--enable-optimizations" in done.stdout
+    loaded = re.findall(r"^# code object from '?([^'\n]+)", done.stderr, re.MULTILINE)
+    assert {Path(file).suffix for file in loaded} == {".pyc"}
+
+
+def test_authority_that_is_added_to_the_system_is_trusted(tmp_path):
+    certificate, key = make_certificate(tmp_path)
+    options = ("--user=0", "--read-only=false", f"--volume={tmp_path}:{tmp_path}:ro")
+    tls = (f"--env=SOS_S3_TLS_CERT={certificate}", f"--env=SOS_S3_TLS_KEY={key}")
+    url = "https://127.0.0.1:9000/_sos/readyz"
+    code = (
+        "import sos.net.trust, urllib.request;"
+        f"urllib.request.urlopen('{url}', context=sos.net.trust.verifying_context())"
+    )
+
+    with container(*options, *tls, IMAGE) as run:
+        run(*CURL, "--insecure", "--retry", "150", "--retry-delay", "1", "--retry-all-errors", url)
+        assert "CERTIFICATE_VERIFY_FAILED" in run("python", "-c", code, check=False).stderr
+
+        run("cp", certificate, "/usr/local/share/ca-certificates/own.crt")
+        run("update-ca-certificates")
+
+        run("python", "-c", code)
 
 
 def test_compose_service_keeps_its_objects_under_any_user(volume):

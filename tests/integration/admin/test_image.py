@@ -1,7 +1,5 @@
 """Builds the container image, and runs the tests of ``image_checks.py`` on it."""
 
-import os
-import shutil
 import subprocess
 import sys
 
@@ -12,14 +10,11 @@ from tests.support.faults.capabilities import needs
 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(REPOSITORY / "scripts")
-    from image import PROGRAMS
+    from image import NEEDS, can_build
 
 
 @needs("jail")
-@pytest.mark.skipif(
-    os.geteuid() != 0 or not all(map(shutil.which, PROGRAMS)),
-    reason=f"needs root and {', '.join(PROGRAMS)}",
-)
+@pytest.mark.skipif(not can_build(), reason=f"needs {NEEDS}")
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_image_builds_and_serves():
