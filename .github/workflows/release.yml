@@ -14,17 +14,20 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: >-
           python3 scripts/release.py --strict --tag "$GITHUB_REF_NAME"
           --repository-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
           --image-repository "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/sos" python chart
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           path: dist
@@ -38,17 +41,21 @@ jobs:
       matrix:
         system: [ubuntu-24.04, ubuntu-24.04-arm]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - name: Install the tools
         run: |
           sudo apt-get update
-          sudo apt-get install --yes buildah mmdebstrap podman python3-venv runc
+          sudo apt-get install --yes buildah mmdebstrap podman runc
+      # sudo's own PATH has the system's Python.
       - run: >-
-          sudo python3 scripts/release.py --strict --tag "$GITHUB_REF_NAME"
-          --base docker.io/library/debian:12-slim images
-      - uses: actions/upload-artifact@v4
+          sudo "$(command -v python3)" scripts/release.py --strict --tag "$GITHUB_REF_NAME"
+          --base docker.io/library/python:3.15-slim-bookworm images
+      - uses: actions/upload-artifact@v7
         with:
           name: images-${{ matrix.system }}
           path: dist
@@ -66,7 +73,7 @@ jobs:
     permissions:
       packages: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true
@@ -103,7 +110,7 @@ jobs:
     permissions:
       id-token: write # for trusted publishing, which needs no stored secret
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: dist

@@ -48,6 +48,14 @@ def test_versions_agree():
     assert release.agreed_version(ROOT, None) == __version__
 
 
+def test_images_and_workflows_use_the_python_of_the_project():
+    version = (ROOT / ".python-version").read_text().strip()
+
+    assert version == release.image.PYTHON_VERSION
+    for file in ("Dockerfile", ".github/workflows/ci.yml", ".github/workflows/release.yml"):
+        assert set(re.findall(r"python:([\d.]+)-", (ROOT / file).read_text())) == {version}, file
+
+
 @pytest.mark.parametrize("file", dict(release.VERSION_LINES))
 def test_file_with_another_version_is_named(released, file, capsys):
     (released / file).write_text((released / file).read_text().replace(__version__, "0.0.1"))
