@@ -3,11 +3,14 @@
   <groupId>deployed</groupId>
   <artifactId>deployed</artifactId>
   <version>1</version>
+  <properties>
+    <maven.compiler.release>25</maven.compiler.release>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.testcontainers</groupId>
-      <artifactId>minio</artifactId>
-      <version>1.21.3</version>
+      <artifactId>testcontainers-minio</artifactId>
+      <version>2.0.5</version>
     </dependency>
   </dependencies>
 </project>
