@@ -11,6 +11,17 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 _LOOPBACK = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
+_SIGNING = x509.KeyUsage(
+    key_cert_sign=True,
+    crl_sign=True,
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    encipher_only=False,
+    decipher_only=False,
+)
 
 
 def make_certificate(directory: Path, *, days_left: float = 1) -> tuple[Path, Path]:
@@ -22,15 +33,21 @@ def make_certificate(directory: Path, *, days_left: float = 1) -> tuple[Path, Pa
     return _write(directory, builder.sign(key, hashes.SHA256()), key)
 
 
-def make_signed_certificate(directory: Path, domain: str) -> tuple[Path, Path, Path]:
+def make_signed_certificate(
+    directory: Path, domain: str, *, is_strict: bool = True
+) -> tuple[Path, Path, Path]:
     """Return the paths of a new CA certificate, a server certificate signed by it, and its key.
 
     The server certificate is valid for 127.0.0.1, ``domain`` and ``*.domain``. Some clients reject
-    a CA certificate as a server certificate.
+    a CA certificate as a server certificate. Without ``is_strict``, both certificates lack the
+    extensions that Python's clients require by default.
     """
     authority_key = ec.generate_private_key(ec.SECP256R1())
     authority = _name("SOS tests")
     root = _builder(authority, authority, authority_key.public_key(), is_authority=True)
+    key_id = x509.SubjectKeyIdentifier.from_public_key(authority_key.public_key())
+    if is_strict:
+        root = root.add_extension(key_id, critical=False).add_extension(_SIGNING, critical=True)
     root_path = directory / "authority.pem"
     signed_root = root.sign(authority_key, hashes.SHA256())
     root_path.write_bytes(signed_root.public_bytes(serialization.Encoding.PEM))
@@ -38,6 +55,9 @@ def make_signed_certificate(directory: Path, domain: str) -> tuple[Path, Path, P
     names = [_LOOPBACK, x509.DNSName(domain), x509.DNSName(f"*.{domain}")]
     builder = _builder(_name(domain), authority, key.public_key(), is_authority=False)
     builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    if is_strict:
+        issuer_id = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(key_id)
+        builder = builder.add_extension(issuer_id, critical=False)
     return root_path, *_write(directory, builder.sign(authority_key, hashes.SHA256()), key)
 
 

@@ -227,14 +227,8 @@ def test_store_that_stops_reading_an_upload_times_out():
         asyncio.run(run())
 
 
-def test_private_authority_needs_the_bundle(tmp_path, monkeypatch):
-    def as_since_python_3_13(*arguments, create=ssl.create_default_context, **options):
-        context = create(*arguments, **options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", as_since_python_3_13)
-    authority, certificate, key = make_signed_certificate(tmp_path, "store.test")
+def test_private_authority_needs_the_bundle(tmp_path):
+    authority, certificate, key = make_signed_certificate(tmp_path, "store.test", is_strict=False)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain(certificate, key)
     with pytest.raises(S3Unreachable, match="set AWS_CA_BUNDLE"):
