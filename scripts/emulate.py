@@ -8,7 +8,9 @@ The script needs x86-64 Linux, micromamba and a package index. As root on Debian
 QEMU. conda-forge's Python and the locked packages, with boto3 and pytest, go into `.clients/`.
 Under Wine, drive Z: is this machine's root directory, and drive C: is deleted after each run.
 
-Wine is not NTFS, and QEMU does not reorder memory accesses as an ARM processor does.
+Wine is not NTFS, and QEMU does not reorder memory accesses as an ARM processor does. Wine runs
+Python 3.14, which is older than SOS requires. pip ignores that requirement there, and Python runs
+in UTF-8 mode, as 3.15 does by default.
 """
 
 from __future__ import annotations
@@ -42,13 +44,18 @@ from clients import NotInstalled, install
 # What the tests need of the development lock: pip, pytest and boto3, with their dependencies.
 _TEST_PACKAGES = (
     *("pip", "wheel", "pytest", "pytest-timeout", "colorama", "iniconfig", "packaging", "pluggy"),
-    *("boto3", "botocore", "jmespath", "python-dateutil", "s3transfer", "six", "urllib3"),
+    *("boto3", "botocore", "jmespath", "python-dateutil", "s3transfer", "tzdata", "urllib3"),
 )
 _LOCK_ENTRY = re.compile(
     r"^(?P<name>[\w.-]+)(?:\[.*\])?==(?P<version>\S+)(?: ; (?P<marker>.*))? \\\n"
     r"(?P<hashes>(?: +--hash.*\n)+)",
     re.MULTILINE,
 )
+# The versions that win-64.txt and linux-aarch64.txt pin.
+WINDOWS_PYTHON = "3.14"
+_ARM64_PYTHON = "3.15"
+# Remove these variables when Wine runs the Python that SOS requires.
+_AS_REQUIRED_PYTHON = {"PIP_IGNORE_REQUIRES_PYTHON": "1", "PYTHONUTF8": "1"}
 _WINDOWS_MARKERS = {"sys_platform": "win32", "platform_system": "Windows", "os_name": "nt"}
 _ARM64_TAGS = ("manylinux2014_aarch64", *(f"manylinux_2_{n}_aarch64" for n in range(17, 37)))
 _ARM64_LIBRARIES = "/usr/aarch64-linux-gnu"
@@ -96,7 +103,7 @@ def _require(programs: tuple[str, ...], packages: list[str]) -> None:
         raise NotInstalled(f"apt-get cannot install {', '.join(packages)}")
 
 
-def _lock_for(markers: dict[str, str]) -> str:
+def _lock_for(version: str, markers: dict[str, str]) -> str:
     """Return another system's lock file. pip would evaluate the markers for this machine."""
     from packaging.markers import Marker
 
@@ -104,7 +111,7 @@ def _lock_for(markers: dict[str, str]) -> str:
         found = _LOCK_ENTRY.finditer(LOCKS[kind].read_text())
         return [one for one in found if not one["marker"] or Marker(one["marker"]).evaluate(system)]
 
-    system = markers | {"python_version": "3.11", "python_full_version": "3.11.0"}
+    system = markers | {"python_version": version, "python_full_version": f"{version}.0"}
     entries = {one["name"]: one for one in locked("dev") if one["name"] in _TEST_PACKAGES}
     entries |= {one["name"]: one for one in locked("run")}
     return "".join(
@@ -113,8 +120,11 @@ def _lock_for(markers: dict[str, str]) -> str:
     )
 
 
-def _install_packages(wheels: Path, target: Path, lock: str, tags: tuple[str, ...]) -> None:
-    """Download the packages of ``lock`` into ``wheels``, and unpack them into ``target``."""
+def _install_packages(
+    wheels: Path, target: Path, version: str, markers: dict[str, str], tags: tuple[str, ...]
+) -> None:
+    """Download a system's locked packages into ``wheels``, and unpack them into ``target``."""
+    lock = _lock_for(version, markers)
     installed, pending = wheels / "installed.lock", wheels / "pending.lock"
     if installed.exists() and installed.read_text() == lock:
         return
@@ -125,7 +135,7 @@ def _install_packages(wheels: Path, target: Path, lock: str, tags: tuple[str, ..
     pending.write_text(lock)
     pip = (sys.executable, "-m", "pip", "-q", "--disable-pip-version-check")
     wanted = (
-        *("-r", pending, "--no-deps", "--no-build-isolation", "--python-version=3.11"),
+        *("-r", pending, "--no-deps", "--no-build-isolation", f"--python-version={version}"),
         *(f"--platform={tag}" for tag in tags),
     )
     _run(*pip, "download", *wanted, "--dest", wheels)
@@ -148,6 +158,17 @@ def _supply_process_prng(prefix: Path) -> None:
     _run("ld", "-m", "i386pep", "--shared", "--entry=0", "-o", library, exports)
 
 
+def _avoid_missing_calls(home: Path) -> None:
+    """Make `platform` and `shutil` use their fallbacks. Wine 8 aborts in WMI and in CopyFile2."""
+    (home / "DLLs" / "_wmi.pyd").unlink(missing_ok=True)
+    # A `sitecustomize` module would not work in builds, where pip has its own.
+    module = home / "Lib" / "shutil.py"
+    source = module.read_bytes()
+    if (condition := b'hasattr(_winapi, "CopyFile2")') in source:
+        module.unlink()  # It is a hard link into micromamba's cache.
+        module.write_bytes(source.replace(condition, b"False"))
+
+
 @contextmanager
 def windows() -> Iterator[System]:
     """Boot a new Wine prefix, whose pip installs only the locked packages, from local files.
@@ -159,8 +180,9 @@ def windows() -> Iterator[System]:
     home = install("win-64")
     # micromamba unpacks pure packages as for Linux, and Wine would take `lib` for `Lib`.
     shutil.rmtree(home / "lib", ignore_errors=True)
+    _avoid_missing_calls(home)
     wheels, packages = home / "wheels", home / "Lib" / "site-packages"
-    _install_packages(wheels, packages, _lock_for(_WINDOWS_MARKERS), ("win_amd64",))
+    _install_packages(wheels, packages, WINDOWS_PYTHON, _WINDOWS_MARKERS, ("win_amd64",))
     # Windows' temporary files are below the user's name, which often has a space or an accent.
     with tempfile.TemporaryDirectory(prefix="sos-wine é-") as prefix:
         environment = _inherited_environment() | {
@@ -168,10 +190,12 @@ def windows() -> Iterator[System]:
             "TMPDIR": prefix,  # for Python's files, and for the socket of Wine's server
             "WINEDEBUG": "-all",
             # Without these parts, Wine downloads neither Mono nor Gecko, and adds no menu entries.
-            "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe=",
+            # Its debugger could keep a crashed program waiting.
+            "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe,winedbg.exe=",
             "LC_ALL": "C.UTF-8",  # the encoding of file names
             "PIP_NO_INDEX": "1",
             "PIP_FIND_LINKS": wheels.as_uri().replace("file://", "file:///Z:"),
+            **_AS_REQUIRED_PYTHON,
         }
 
         log = Path(prefix, "wine.log")
@@ -206,13 +230,13 @@ def arm64() -> Iterator[System]:
     loader = f"{_ARM64_LIBRARIES}/lib/ld-linux-aarch64.so.1"
     _require(("qemu-aarch64", loader), ["qemu-user", "libc6-arm64-cross"])
     home = install("linux-aarch64")
-    packages = home / "lib" / "python3.11" / "site-packages"
-    lock = _lock_for({"platform_machine": "aarch64"})
-    _install_packages(home / "wheels", packages, lock, _ARM64_TAGS)
+    packages = home / "lib" / f"python{_ARM64_PYTHON}" / "site-packages"
+    markers = {"platform_machine": "aarch64"}
+    _install_packages(home / "wheels", packages, _ARM64_PYTHON, markers, _ARM64_TAGS)
     # With -0, this script becomes `sys.executable`, so child interpreters are emulated too.
     python = home / "bin" / "emulated-python"
     python.write_text(
-        f'#!/bin/sh\nexec qemu-aarch64 -L {_ARM64_LIBRARIES} -0 "$0" "${{0%/*}}/python3.11" "$@"\n'
+        f'#!/bin/sh\nexec qemu-aarch64 -L {_ARM64_LIBRARIES} -0 "$0" "${{0%/*}}/python3" "$@"\n'
     )
     python.chmod(0o755)
     yield System(python=python, environment=_inherited_environment())

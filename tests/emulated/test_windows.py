@@ -28,6 +28,7 @@ from tests.support.platforms.installation import (
     Installation,
     address_flags,
     copy_checkout,
+    emulate,
     emulated,
 )
 
@@ -319,9 +320,20 @@ def test_directory_moves_between_the_systems(windows, linux, folder, creator):
     linux.sos("verify", folder)
 
 
+def accept_python_of_wine(checkout):
+    """Lower the version that the scripts of this copy require. See scripts/emulate.py."""
+    file = checkout / "scripts" / "_environment.py"
+    version = tuple(map(int, emulate.WINDOWS_PYTHON.split(".")))
+    text, found = re.subn(r"(?<=sys.version_info < )\(.*\)", str(version), file.read_text())
+    assert found == 1
+    file.write_text(text)
+
+
 def test_demo_script_runs_in_a_fresh_checkout(wine, folder, temporary_files, interpreters):
     """The demo kills its node, and cannot restart it if Wine keeps the port. That is retried."""
-    script = copy_checkout(folder / "checkout") / "scripts" / "demo.py"
+    checkout = copy_checkout(folder / "checkout")
+    accept_python_of_wine(checkout)
+    script = checkout / "scripts" / "demo.py"
     for _ in range(8):
         s3_port, admin_port = free_demo_ports()
         ports = (f"--s3-port={s3_port}", f"--admin-port={admin_port}")
