@@ -7,7 +7,6 @@ skipped if git or the commit is unavailable, as in a shallow clone.
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import threading
 import zlib
@@ -50,11 +49,6 @@ COMMITS = {
 NEXT = LEVEL + 1  # The level of the next release.
 SIZES = (200, 30 * KIB)  # An inline body and a blob.
 PERIOD_S = 0.08  # Each write is read through three nodes while the load continues.
-# Release 0.1.0 needs this function, which conda's Python lacks.
-MEMFD_SITE = """\
-import ctypes, os
-os.memfd_create = lambda name, flags: ctypes.CDLL(None).memfd_create(name.encode(), flags)
-"""
 
 
 @pytest.fixture
@@ -183,9 +177,6 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path, version: str
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:
             node.program = previous
-            if version == "0.1.0" and not hasattr(os, "memfd_create"):
-                (tmp_path / "sitecustomize.py").write_text(MEMFD_SITE)
-                node.prefix = ("env", f"PYTHONPATH={tmp_path}")
         cluster.start()
         make_bucket(cluster.nodes[0])
         load = Load(cluster.nodes)

@@ -5,6 +5,7 @@ import subprocess
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from zlib import crc32
 
 import pytest
 
@@ -18,7 +19,16 @@ RELEASE_0_5_0 = "6bad05ac"
 RELEASE_0_6_0 = "e08a5bfc"
 RELEASE_0_7_0 = "2cc16654"
 RELEASE_0_8_0 = "62dc7bf5"
-_UNPACKED = REPOSITORY / ".clients" / "releases"
+# Releases run on the Python of the tests. These calls of theirs fail there, and get an equivalent.
+_REPLACEMENTS = {
+    # Since Python 3.13, ``issubclass`` refuses ``dict[str, Any]``.
+    b"issubclass(body, msgspec.Struct)": b"isinstance(body, msgspec.StructMeta)",
+    # Conda's Python lacks this function.
+    b'os.memfd_create("sos-inheritance", 0)': (
+        b'__import__("ctypes").CDLL(None).memfd_create(b"sos-inheritance", 0)'
+    ),
+}
+_UNPACKED = REPOSITORY / ".clients" / f"releases-{crc32(repr(_REPLACEMENTS).encode()):08x}"
 
 
 def checkout(commit, tree):
@@ -31,10 +41,18 @@ def checkout(commit, tree):
         package.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
             unpack(commit, scratch, "sos")
+            _replace_failing_calls(Path(scratch))
             with suppress(OSError):  # A concurrent test run may have been first.
                 Path(scratch, "sos").rename(package)
     (tree / "sos").symlink_to(package.resolve(strict=True))
     return tree
+
+
+def _replace_failing_calls(tree):
+    for module in tree.rglob("*.py"):
+        for call, equivalent in _REPLACEMENTS.items():
+            if call in (source := module.read_bytes()):
+                module.write_bytes(source.replace(call, equivalent))
 
 
 def unpack(commit, tree, *paths):
