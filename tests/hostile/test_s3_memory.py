@@ -82,7 +82,7 @@ def test_refused_request_leaks_no_memory(tmp_path: Path, is_tls: bool) -> None:
 
 @pytest.fixture
 def small(tmp_path: Path) -> Iterator[TestNode]:
-    """A node whose gateway is low on memory once it uses 96 MiB."""
+    """A node whose gateway is low on memory once it uses 112 MiB."""
     with Cluster(tmp_path, count=1, flags=[_SMALL]) as cluster:
         cluster.start()
         make_bucket(cluster.nodes[0])
@@ -182,6 +182,7 @@ def test_concurrent_copies_are_limited(small: TestNode) -> None:
     """Each CopyObject holds 4 MiB, so 50 at once would exhaust the memory."""
     put_ok(small, "k", bytes(8 * MIB))
     headers = (("x-amz-copy-source", f"/{BUCKET}/k"), ("x-amz-checksum-algorithm", "SHA256"))
+    before = _peak_bytes(small)
 
     with ThreadPoolExecutor(40) as pool:
         replies = pool.map(
@@ -189,7 +190,7 @@ def test_concurrent_copies_are_limited(small: TestNode) -> None:
         )
         assert {reply.status for reply in replies} == {200}
 
-    assert _peak_bytes(small) < 100 * MIB
+    assert _peak_bytes(small) - before < _GROWN_BYTES_MAX
 
 
 def _peak_bytes(node: TestNode) -> int:
