@@ -11,9 +11,9 @@
 
 Each client gets one endpoint, which distributes connections round-robin over the nodes. Clients are
 installed in `.clients/` from the pins in `tests/compat/clients/` (PyPI, npm, conda-forge, Go and
-Java modules). OpenTofu and litestream are built from their Go modules; rclone, restic and s3cmd
-come from Debian. A client that cannot be installed is reported with the reason. A scenario stops at
-its first failed check.
+Java modules). litestream is built from its Go module; rclone, restic and s3cmd come from Debian.
+Terraform must be on the PATH. A client that cannot be installed is reported with the reason. A
+scenario stops at its first failed check.
 """
 
 from __future__ import annotations
@@ -301,7 +301,7 @@ def go_tool(script: str, tool: str, module: str, package: str) -> Callable[[], l
     """
 
     def prepare() -> list[str]:
-        home = HOME / "tools"
+        home = HOME / "tools" / Path(module).name  # The name includes the version.
         if not (home / tool).exists():
             if shutil.which("go") is None:
                 raise NotInstalled("go is not installed")
@@ -330,7 +330,8 @@ def java() -> list[str]:
     home = HOME / "java"
     if shutil.which("mvn") is None:
         raise NotInstalled("mvn is not installed")
-    shutil.copytree(SCENARIOS / "java", home, dirs_exist_ok=True)
+    shutil.rmtree(home, ignore_errors=True)  # Jars of another version would stay on the class path.
+    shutil.copytree(SCENARIOS / "java", home)
     say("building the Java client")
     _run(["mvn", "-q", "-B", "package", "dependency:copy-dependencies"], cwd=home)
     classes = f"{home / 'target' / 'classes'}:{home / 'target' / 'dependency'}/*"
@@ -342,7 +343,7 @@ CLIENTS = (
         name="boto3",
         what="parts, odd names, managed copy, conditional creation, delete many",
         is_virtual=True,
-        prepare=python_script("boto3_client.py"),
+        prepare=python_script("boto3_client.py", "small"),
     ),
     Client(
         name="aws-cli",
@@ -437,15 +438,13 @@ CLIENTS = (
     Client(
         name="OpenTofu",
         what="state with `use_lockfile`: init, apply, a second apply kept out, plan, destroy",
-        prepare=go_tool(
-            "opentofu_client.sh", "tofu", "github.com/opentofu/opentofu@v1.10.6", "./cmd/tofu"
-        ),
+        prepare=shell_script("opentofu_client.sh", "tofu", "curl", group="opentofu"),
     ),
     Client(
         name="Terraform",
         what="its AWS provider: buckets, policy, ACL, ownership, public access block, "
         "versions, lifecycle, CORS, tags; no change planned after; destroy",
-        prepare=shell_script("terraform_client.sh", "terraform", "curl"),
+        prepare=shell_script("terraform_client.sh", "terraform", "curl", group="opentofu"),
     ),
     Client(
         name="litestream",
@@ -453,7 +452,7 @@ CLIENTS = (
         prepare=go_tool(
             "litestream_client.sh",
             "litestream",
-            "github.com/benbjohnson/litestream@v0.5.18",
+            "github.com/benbjohnson/litestream@v0.5.22",
             "./cmd/litestream",
         ),
     ),

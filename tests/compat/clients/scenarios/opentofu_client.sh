@@ -36,6 +36,7 @@ grep -q "Error acquiring the state lock" second.log
 echo go > gate
 wait "$first"
 tofu plan -no-color -detailed-exitcode -var "wait=cat $PWD/gate" > plan.log
-tofu state pull | grep -q '"terraform_data"'
+tofu state pull > pulled.json # In a pipe, an early exit of grep would fail tofu with SIGPIPE.
+grep -q '"terraform_data"' pulled.json
 tofu destroy -no-color -auto-approve -var wait=true > destroy.log 2>&1
 tofu version | sed -n '1s/OpenTofu v//p'

@@ -6,17 +6,23 @@ cd "$SOS_WORK"
 export TF_IN_AUTOMATION=1 TF_INPUT=0 TF_VAR_endpoint="$SOS_ENDPOINT" TF_VAR_bucket="$SOS_BUCKET"
 cat > main.tf <<'TF'
 terraform {
-  required_providers { aws = { source = "hashicorp/aws", version = "~> 5.0" } }
+  required_providers { aws = { source = "hashicorp/aws", version = "~> 6.0" } }
 }
 variable "endpoint" {}
 variable "bucket" {}
 provider "aws" {
-  endpoints { s3 = var.endpoint }
+  endpoints {
+    iam = var.endpoint
+    sts = var.endpoint
+    s3  = var.endpoint
+    # The provider puts the account's number in front of this host, so these calls use the proxy.
+    s3control = "${split(":", var.endpoint)[0]}://s3.sos.test"
+  }
+  http_proxy                  = replace(var.endpoint, "https:", "http:")
+  https_proxy                 = replace(var.endpoint, "https:", "http:")
   s3_use_path_style           = true
-  skip_credentials_validation = true
   skip_metadata_api_check     = true
   skip_region_validation      = true
-  skip_requesting_account_id  = true
 }
 resource "aws_s3_bucket" "site" {
   bucket        = var.bucket
@@ -86,7 +92,8 @@ resource "aws_s3_bucket_acl" "old" {
   depends_on = [aws_s3_bucket_ownership_controls.old, aws_s3_bucket_public_access_block.old]
 }
 TF
-terraform init -no-color > init.log || { tail -5 init.log >&2; exit 1; }
+plugins=$(dirname "$(command -v tofu)")/../plugins # The pinned provider is installed with OpenTofu.
+terraform init -no-color -plugin-dir="$plugins" > init.log || { tail -5 init.log >&2; exit 1; }
 terraform apply -no-color -auto-approve > apply.log 2>&1 || { grep -A4 Error apply.log >&2; exit 1; }
 test "$(curl -sf --retry 9 --retry-all-errors "$SOS_ENDPOINT/$SOS_BUCKET/index.html")" = "for all"
 curl -sf --retry 9 --retry-all-errors "$SOS_ENDPOINT/$SOS_BUCKET-old" > /dev/null
