@@ -36,6 +36,7 @@ def _remove_names():
         for module, names in json.load(file).items():
             for name in names:
                 vars(importlib.import_module(module)).pop(name, None)
+    os.process_cpu_count = os.cpu_count  # Linux's version calls sched_getaffinity.
     sys.modules["pyeclib"] = None
 
 

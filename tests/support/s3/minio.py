@@ -9,6 +9,7 @@ from __future__ import annotations
 import http.client
 import os
 import subprocess
+import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
@@ -126,8 +127,12 @@ def serve_minio(
 
     def is_ready() -> bool:
         assert process.poll() is None, f"MinIO exited:\n{log_path.read_text()}"
-        with opener.open(f"{server.endpoint}/minio/health/cluster", timeout=5):
-            return True
+        try:
+            with opener.open(f"{server.endpoint}/minio/health/cluster", timeout=5):
+                return True
+        except urllib.error.HTTPError as error:
+            with error:
+                return False
 
     try:
         until(is_ready, "MinIO is ready", READY_S)
