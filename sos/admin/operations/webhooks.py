@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import re
 from dataclasses import field
 from typing import Annotated, Final
@@ -14,6 +13,7 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, NoArguments, Operation
 from sos.admin.operations.resources import PUT_NOTIFICATION, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
+from sos.base.text.base64_text import decode_base64
 from sos.base.values import value
 from sos.net.queue_urls import QUEUE_SCHEMES, broker_of, parse_queue_url, public_url
 from sos.shared.events import SECRET_PREFIX, WEBHOOK_NAME
@@ -89,7 +89,7 @@ def _check_name(name: str) -> None:
 
 def _check_secret(secret: str) -> None:
     try:
-        key = base64.b64decode(secret.removeprefix(SECRET_PREFIX), validate=True)
+        key = decode_base64(secret.removeprefix(SECRET_PREFIX))
     except ValueError:
         key = b""
     if not secret.startswith(SECRET_PREFIX) or not _KEY_BYTES_MIN <= len(key) <= _KEY_BYTES_MAX:

@@ -1,6 +1,6 @@
 """Formats times for people, and parses them in listed forms only. Pure.
 
-``datetime.fromisoformat`` alone reads "14.30" as 14:00, and "2027-01-05+02:00" as two o'clock.
+``parse_any_form`` alone reads "14.30" as 14:00, and "2027-01-05+02:00" as two o'clock.
 """
 
 from __future__ import annotations
@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 from typing import Final
+
+from sos.base.text.iso_8601 import parse_any_form
 
 _ISO: Final = re.compile(
     r"""\d{4}-?(?:\d\d-?\d\d|W\d\d(?:-?\d)?)
@@ -30,7 +32,7 @@ def parse_iso_time(text: str) -> datetime:
     """Parse an ISO 8601 date, with an optional time and offset. Raises: ValueError."""
     if not has_iso_time_form(text):
         raise ValueError("expected a time such as 2027-01-05T14:30:00Z")
-    return datetime.fromisoformat(text)
+    return parse_any_form(text)
 
 
 def format_time(time_ms: float) -> str:

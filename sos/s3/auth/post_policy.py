@@ -11,13 +11,13 @@ import binascii
 import hmac
 import json
 import re
-from base64 import b64decode
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any, Final, NamedTuple
 
+from sos.base.text.base64_text import decode_base64
+from sos.base.text.iso_8601 import parse_any_form
 from sos.s3.auth import sigv2
 from sos.s3.auth.redaction import shown_policy, shown_value
 from sos.s3.auth.sigv4 import parse_scope, wrong_region
@@ -66,7 +66,7 @@ class PostPolicy:
 def parse_policy(text: str) -> PostPolicy:
     """Parse the base64 ``policy`` field. Raises: InvalidPolicyDocument."""
     try:
-        data = b64decode("".join(text.split()), validate=True)  # Some encoders wrap lines.
+        data = decode_base64("".join(text.split()))  # Some encoders wrap lines.
         document = json.loads(_as_json(data.decode("utf-8-sig")), object_pairs_hook=_unique_names)
         # Reject lone surrogates, which no response could encode.
         json.dumps(document, ensure_ascii=False).encode()
@@ -112,7 +112,7 @@ def _unique_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def _parse_time(text: object) -> int:
     if isinstance(text, str) and _EXPIRATION.fullmatch(text):
         with suppress(ValueError):
-            return int(datetime.fromisoformat(text).timestamp() * 1000)
+            return int(parse_any_form(text).timestamp() * 1000)
     raise _invalid("Invalid 'expiration' value. Use the form 2030-01-31T12:00:00Z.")
 
 

@@ -6,7 +6,6 @@ its index, in the message and in the element ``Operation`` or ``Condition``.
 
 from __future__ import annotations
 
-import binascii
 import json
 import re
 from datetime import datetime
@@ -21,6 +20,7 @@ from sos.base.limits import (
     METADATA_BYTES_MAX,
     TRANSACTION_OPERATIONS_MAX,
 )
+from sos.base.text.base64_text import decode_base64
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import CopySourceCondition
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, UndoKey
@@ -162,7 +162,7 @@ def _parse_key(fields: dict[str, object], name: str) -> str:
 
 def _parse_data(fields: dict[str, object]) -> bytes:
     try:
-        data = binascii.a2b_base64(text_field(fields, "data"), strict_mode=True)
+        data = decode_base64(text_field(fields, "data"))
     except ValueError as error:
         raise MalformedJSON(message='The field "data" is not base64 with padding.') from error
     if len(data) > INLINE_BYTES_MAX:

@@ -9,11 +9,12 @@ import ipaddress
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Final
 
 from sos.base.names.kms_key import name_in_pattern, spellings_of
 from sos.base.names.leading_slash import merge_slashes, names_slash_key, without_leading_slash
+from sos.base.text.iso_8601 import parse_any_form
 from sos.catalog.schema.security.condition_keys import (
     COPY_SOURCE,
     GROUPS,
@@ -125,7 +126,7 @@ def _date(text: str) -> float:
     """Parse epoch seconds or an ISO 8601 date into seconds since the epoch."""
     if _NUMBER.fullmatch(text) and not re.fullmatch(r"\d{4}", text):
         return float(text)
-    moment = datetime.fromisoformat(text)
+    moment = parse_any_form(text)
     return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
 
 
