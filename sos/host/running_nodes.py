@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from sos.host.filesystem import lookup
 from sos.host.filesystem.user_files import read_file
 
 _DIRECTORY: Final = Path("/var/lib/sos-running")
@@ -19,7 +20,7 @@ _DIRECTORY: Final = Path("/var/lib/sos-running")
 
 def record_running_node(data: str, s3_url: str) -> None:
     """Record this process as a node. Does nothing outside the images. Raises: OSError."""
-    if not _DIRECTORY.is_symlink():
+    if not lookup.is_symlink(_DIRECTORY):
         return
     path = _DIRECTORY / f"{_name_prefix()}{os.getpid()}"
     path.unlink(missing_ok=True)
@@ -33,7 +34,7 @@ def running_directories() -> list[str]:
     found = []
     with suppress(OSError):
         prefix = _name_prefix()
-        for path in _DIRECTORY.glob(f"{prefix}*"):
+        for path in lookup.glob(_DIRECTORY, f"{prefix}*"):
             if os.path.exists(f"/proc/{path.name.removeprefix(prefix)}"):
                 with suppress(ValueError, KeyError, TypeError):
                     data = json.loads(read_file(str(path)))["data"]

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol
 
 from sos.admin.operations.public import LIVENESS_PATH, STATUS_PATH
+from sos.host.filesystem import lookup
 from sos.host.platform import can_supervise
 from sos.host.process.running import child_pids, is_alive, signal_tree
 
@@ -52,7 +53,7 @@ class Node:
         return self.data.with_suffix(".log")
 
     def log_tail(self, count: int = 30) -> str:
-        if not self.log_path.exists():
+        if not lookup.exists(self.log_path):
             return ""
         return "\n".join(self.log_path.read_text("utf-8", errors="replace").splitlines()[-count:])
 

@@ -33,6 +33,7 @@ from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.export import SnapshotFile, open_snapshot_file
 from sos.catalog.store.reader import ViewSource
 from sos.config.disk_sizes import DiskSizes
+from sos.host.filesystem import lookup
 from sos.host.filesystem.anchor import anchored, ensure_directory, remove_file
 from sos.host.gateway_locks import GatewayLocks
 from sos.host.storage.disk import free_bytes
@@ -78,7 +79,7 @@ class ExportSnapshots:
         """Copy the current catalog, unless the snapshot exists. Raises: NoSpace, Unavailable."""
         path = self._path(token)
         async with self._siblings.lock(_COPY_LOCK):
-            if path.exists():
+            if lookup.exists(path):
                 return
             part = path.with_suffix(".part")
             try:

@@ -24,6 +24,7 @@ from sos.base.checksum import crc32
 from sos.base.errors import NodeUnavailable
 from sos.base.limits import KIB, MIB
 from sos.blob.store.buffers import Buffer, aligned_buffer
+from sos.host.filesystem import lookup
 from sos.host.platform import can_supervise, needs_linux
 
 _TABLE_BYTES: Final = 32  # ISA-L expands each coefficient to a table of this size.
@@ -102,7 +103,7 @@ def load_library() -> ctypes.CDLL:
     bundled = (
         path
         for directory in package_directories
-        for path in Path(f"{directory}.libs").glob("libisal*.so*")
+        for path in lookup.glob(Path(f"{directory}.libs"), "libisal*.so*")
     )
     try:
         # A pyeclib that was built from source uses the system's library.

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from sos.host.filesystem import lookup
 from sos.host.filesystem.anchor import anchored, overwrite
 from sos.host.filesystem.files import open_file
 
@@ -37,7 +38,7 @@ def requests(catalog: Path) -> list[Path]:
     """Return the files that request a full check."""
     mark = catalog / MARK_NAME
     crash = catalog / _CRASH_NAME
-    found = [mark] if mark.exists() else []
+    found = [mark] if lookup.exists(mark) else []
     with suppress(OSError):
         if crash.stat().st_size:
             found.append(crash)
@@ -61,7 +62,7 @@ def note_corrupt_bodies(catalog: Path) -> None:
 
 
 def has_corrupt_bodies(catalog: Path) -> bool:
-    return (catalog / _CORRUPT_BODIES_NAME).exists()
+    return lookup.exists(catalog / _CORRUPT_BODIES_NAME)
 
 
 def clear_corrupt_bodies(catalog: Path) -> None:

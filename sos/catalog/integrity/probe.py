@@ -60,6 +60,7 @@ from sos.catalog.store.seek import is_inline_body
 from sos.catalog.store.views import View
 from sos.host.cpu.cpu_count import usable_cpus
 from sos.host.cpu.scheduling import lower_priority
+from sos.host.filesystem import lookup
 from sos.host.filesystem.anchor import anchor_to
 from sos.host.process.progress import ProgressSender
 from sos.host.storage.io_errors import misplaced_path_refusal
@@ -80,10 +81,10 @@ def probe(
     With ``will_serve``, the node is starting and can repair corrupt inline bodies from other
     members, so those only leave a marker.
 
-    Raises: Corruption, FileNotFoundError, NewerFormat, Shortage.
+    Raises: Corruption, NewerFormat, OSError, Shortage.
     """
     path = generation_directory(Path(directory), read_pointer(Path(directory)))
-    if not (path / DATA_FILE).exists():
+    if not lookup.exists(path / DATA_FILE):
         raise Corruption(f"{path / DATA_FILE} is missing")
     roll_back(path / DATA_FILE)
     is_suspect = check_markers.is_suspect(Path(directory))

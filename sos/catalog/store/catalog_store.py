@@ -68,7 +68,7 @@ from sos.catalog.store.environment import (
 from sos.catalog.store.idle_readers import IdleReaders
 from sos.catalog.store.views import View, open_view
 from sos.catalog.store.writer import RowWriter
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.filesystem.anchor import anchored, ensure_directory, overwrite, remove_file
 from sos.host.storage.io_errors import raising_disk_full
 
@@ -176,7 +176,7 @@ class CatalogStore:
         # Fail before the other generations are removed.
         (generation_directory(path, generation) / DATA_FILE).stat()
         remove_generations(path, lambda other: other != generation)
-        for copy in path.glob(f"{INCOMING}/*"):
+        for copy in lookup.glob(path, f"{INCOMING}/*"):
             remove_file(copy)
         try:
             return cls(path, generation, dedupe_entries=dedupe_entries)

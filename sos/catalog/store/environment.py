@@ -37,7 +37,7 @@ from sos.base.errors import (
 from sos.base.limits import COPY_SYNC_BYTES, MIB
 from sos.catalog.integrity.free_pages import highest_page, lacks_only_free_pages
 from sos.catalog.store.checkpoints import Record, pending_roll_back, read_records
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.filesystem.anchor import anchored
 from sos.host.filesystem.mapped_files import can_overlay, overlaying
 from sos.host.memory.address_space import (
@@ -46,7 +46,7 @@ from sos.host.memory.address_space import (
     can_map,
     describe_exhaustion,
 )
-from sos.host.storage.disk import name_exists, preallocate, write_all
+from sos.host.storage.disk import preallocate, write_all
 from sos.host.storage.io_errors import is_no_space, raising_disk_full, sync_failed
 
 Environment = lmdb.Environment
@@ -220,7 +220,7 @@ def _check_last_page(file: Path) -> None:
     LMDB maps as many pages as a meta page names, so a flipped high bit would look like a lack of
     memory.
     """
-    if file.exists():
+    if lookup.exists(file):
         last_page, page_bytes = highest_page(file)
         if last_page * page_bytes > file.stat().st_size and not lacks_only_free_pages(file):
             raise Corruption(f"{file} names page {last_page} as its last")
@@ -271,7 +271,7 @@ def open_copy(file: Path) -> Environment:
 
 
 def _pending_roll_back(file: Path) -> Record | None:
-    if not file.is_file():
+    if not lookup.is_file(file):
         return None  # LMDB reports this.
     with file.open("rb", buffering=0) as opened:
         return pending_roll_back(opened.fileno())
@@ -598,7 +598,7 @@ def generation_directory(directory: Path, generation: int) -> Path:
 
 def has_pointer(directory: Path) -> bool:
     """Return whether a catalog exists, even a damaged one. Raises: OSError for a shortage."""
-    return name_exists(directory / POINTER)
+    return lookup.name_exists(directory / POINTER)
 
 
 def read_pointer(directory: Path) -> int:
@@ -631,7 +631,7 @@ def write_pointer(directory: Path, generation: int) -> None:
 def make_generation(directory: Path, generation: int) -> Path:
     """Create an empty directory for ``generation``, removing what a crashed attempt left."""
     path = generation_directory(directory, generation)
-    if path.exists():
+    if lookup.exists(path):
         shutil.rmtree(anchored(path))
     with raising_disk_full(path):
         files.make_directory(anchored(path))

@@ -9,6 +9,7 @@ from typing import Final
 
 from sos.base.limits import KIB
 from sos.cli.minio_variables import Variables
+from sos.host.filesystem import lookup
 
 # Compose files mount certificates in root's home, because MinIO's image runs as root.
 _DEFAULTS: Final = ("~/.minio/certs", "/root/.minio/certs")
@@ -31,7 +32,7 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
         try:
             if pairs := _pairs_in(path, variables):
                 return pairs, ""
-            certbot_folders = path.glob("live/*")
+            certbot_folders = lookup.glob(path, "live/*")
             folders = (path, *_possible_subfolders(path), *certbot_folders)
             misnamed += [(path, file) for folder in folders for file in _tls_files(folder)]
         except OSError as error:
@@ -53,7 +54,7 @@ def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
 
     Ignored folders are added to the warnings of ``variables``. Raises: OSError.
     """
-    if any(directory.glob("CAs/*")):
+    if any(lookup.glob(directory, "CAs/*")):
         variables.drop(f"{directory}/CAs is ignored: set SSL_CERT_FILE instead")
     if set(_NAMES).isdisjoint(os.listdir(directory)):
         return []
@@ -75,7 +76,7 @@ def _possible_subfolders(directory: Path) -> list[Path]:
 
 def _tls_files(folder: Path) -> list[Path]:
     """Return the files that may be a server's certificate or key."""
-    paths = (path for path in folder.glob("*") if not _AUTHORITY.fullmatch(path.name))
+    paths = (path for path in lookup.glob(folder, "*") if not _AUTHORITY.fullmatch(path.name))
     return sorted(
         path for path in paths if path.suffix.lower() in _SUFFIXES or _has_pem_certificate(path)
     )

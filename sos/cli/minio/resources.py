@@ -16,6 +16,7 @@ from sos.cli.minio_variables import Variables
 from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.drive_paths import has_store
 from sos.config.model import DeclaredIssuer
+from sos.host.filesystem import lookup
 
 # The actions on the bucket and on its objects that `mc anonymous set` allows to everyone.
 _DOWNLOAD: Final = (["ListBucket"], ["GetObject"])
@@ -72,7 +73,9 @@ def reserved_folders(data: str) -> list[str]:
     """Return the empty folders that ask for a bucket, but that a new store will take over."""
     folders = [] if has_store(data) else [Path(data, name) for name in OWN_FOLDERS]
     return [
-        folder.name for folder in folders if os.path.isdir(folder) and not any(folder.glob("*"))
+        folder.name
+        for folder in folders
+        if os.path.isdir(folder) and not any(lookup.glob(folder, "*"))
     ]
 
 

@@ -22,6 +22,7 @@ from sos.config.addresses_file import NodeAddresses, read_addresses
 from sos.config.drive_paths import RECORD_NAME, expand_paths, store_of
 from sos.config.root_keys_file import FILE_NAME as ROOT_KEYS_NAME
 from sos.host.background_call import BackgroundCall
+from sos.host.filesystem import lookup
 from sos.host.filesystem.user_files import read_file
 from sos.host.running_nodes import running_directories
 from sos.host.storage.atomic_file import decode_document
@@ -165,7 +166,7 @@ def node_directory(data: str) -> str:
     """Return ``data``, one of a range of drives, or the first running node of `sos demo`."""
     if not os.path.exists(os.path.join(data, DEMO_STATE_FILE)):
         return _intact_drive(data)
-    nodes = sorted(map(str, Path(data).glob("n[1-9]")))
+    nodes = sorted(map(str, lookup.glob(Path(data), "n[1-9]")))
     return next(filter(is_listening, nodes), os.path.join(data, "n1"))
 
 

@@ -23,7 +23,7 @@ from sos.blob.disks.record import (
 )
 from sos.config.blob_dirs import home_directory, is_same_path, overlap, unusable_name
 from sos.config.model import NodeConfig
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.disk_usage import DiskState
 from sos.host.storage.volumes import missing_mount
@@ -123,7 +123,7 @@ def marker_if_readable(path: str) -> Marker | None:
 
 
 def _make_directories(path: Path) -> None:
-    if not path.exists() and path != path.parent:  # A drive letter may not exist.
+    if not lookup.exists(path) and path != path.parent:  # A drive letter may not exist.
         _make_directories(path.parent)
         files.make_directory(path)
         SystemDisk().fsync_directory(str(path.parent))

@@ -10,7 +10,7 @@ from typing import Final
 
 from sos.blob.store.layout import TEMPORARY
 from sos.cluster.disks.enrolment import marker_if_readable
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 
 IN_USE: Final = "is in use by a running node: stop that node, or use another directory"
 
@@ -66,7 +66,7 @@ def is_locked(path: str) -> bool:
     paths = [path]
     if marker is not None and not marker.owner:
         with suppress(OSError):  # In 0.5.0, only the gateways hold locks on a disk.
-            paths += map(str, Path(path, TEMPORARY).glob("*.lock"))
+            paths += map(str, lookup.glob(Path(path, TEMPORARY), "*.lock"))
     return any(map(_has_holder, paths))
 
 

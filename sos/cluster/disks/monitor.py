@@ -37,6 +37,7 @@ from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
 from sos.config.blob_dirs import home_directory
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
+from sos.host.filesystem import lookup
 from sos.host.filesystem.anchor import remove_file
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.disk_usage import DiskState, DiskUsage
@@ -403,7 +404,7 @@ class DiskMonitor:
 
 
 def _noted_failure(note: Path) -> str | None:
-    if not note.exists():
+    if not lookup.exists(note):
         return None
     return note.read_text("utf-8", errors="replace") or "a gateway met an error"
 

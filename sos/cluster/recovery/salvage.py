@@ -49,6 +49,7 @@ from sos.cluster.bootstrap.identity import (
     any_mark,
 )
 from sos.cluster.recovery.directory_checks import has_catalog, probe_catalog
+from sos.host.filesystem import lookup
 from sos.host.process.child import child_command
 from sos.host.process.signals import is_crash
 from sos.host.storage.atomic_file import remove_content, write_file
@@ -230,15 +231,15 @@ def _check_marks_are_there(directory: DataDirectory) -> None:
     """
     journal = Path(directory.part("journal"))
     blobs = Path(directory.part("blobs"))
-    if not blobs.exists():
+    if not lookup.exists(blobs):
         raise StartRefused(
             f"{blobs} is missing: put it back. To go on without it, and with an error for each "
             "object above 16 KiB: "
             f"`mkdir {quote(str(blobs))}` as the node's user; then repeat this"
         )
-    has_log = any(journal.glob(f"*{SEGMENT_SUFFIX}"))
+    has_log = any(lookup.glob(journal, f"*{SEGMENT_SUFFIX}"))
     for part in (blobs, journal) if has_log else (blobs,):
-        if not (mark := part / MARK_NAME).exists():
+        if not lookup.exists(mark := part / MARK_NAME):
             why = f"{mark} is gone. {_mark_advice(directory, mark)}; else move that directory away"
             raise StartRefused(f"{why}; then repeat this", exit_code=EXIT_DAMAGE)
 
@@ -249,10 +250,11 @@ def _catalog_advice(directory: DataDirectory) -> str | None:
     Return None if both are intact, or if there is no catalog.
     """
     path = Path(directory.part("catalog"))
-    found = [file.parent.name for file in path.glob(f"*/{DATA_FILE}") if file.parent.name.isdigit()]
+    data_files = lookup.glob(path, f"*/{DATA_FILE}")
+    found = [file.parent.name for file in data_files if file.parent.name.isdigit()]
     if not found:
         return None
-    if not (path / MARK_NAME).exists():
+    if not lookup.exists(path / MARK_NAME):
         return (
             f"{path / MARK_NAME} is gone. {_mark_advice(directory, path / MARK_NAME)}; then "
             "repeat this"
@@ -348,7 +350,7 @@ def _try_catalog_repair(
         generation = read_pointer(path)
     except Corruption, FileNotFoundError:
         return None
-    if not (generation_directory(path, generation) / DATA_FILE).exists():
+    if not lookup.exists(generation_directory(path, generation) / DATA_FILE):
         return None  # The pointer may be corrupt, and the next generation may be the one in use.
     try:
         repaired = _run_catalog_repair(path, bodies_from)

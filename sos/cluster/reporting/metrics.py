@@ -27,7 +27,7 @@ from sos.cluster.reporting.catalog_metrics import (
 )
 from sos.cluster.reporting.drive_metrics import DriveMetrics
 from sos.cluster.reporting.status import all_warnings, leader_rows, under_replication
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.link.protocol import MetricsRequest
 from sos.link.server import GatewayConnection
 from sos.net.tls import CertificateWarnings
@@ -390,7 +390,7 @@ def directory_bytes(directory: Path) -> float:
     """Return the disk usage of the files under ``directory``, or NaN if they cannot be listed."""
     total = 0
     try:
-        for path in directory.rglob("*"):
+        for path in lookup.glob(directory, "**/*"):
             with suppress(FileNotFoundError):
                 total += files.allocated_bytes(path.stat())
     except OSError:  # File descriptors may be exhausted. The other metrics are then needed most.

@@ -29,7 +29,7 @@ from sos.cluster.reporting.replication import (
     replication_from_rows,
 )
 from sos.cluster.reporting.stalls import leader_warnings, refused_upload_warnings
-from sos.host.storage.disk import name_exists
+from sos.host.filesystem.lookup import name_exists
 from sos.status.capacity import raw_space, usable_bytes
 from sos.status.capacity_types import FailureTolerance, ReplicationStatus
 from sos.status.clock_types import ClockStatus

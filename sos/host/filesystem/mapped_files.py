@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from sos.host.filesystem import lookup
+
 if sys.platform == "linux":
     import fcntl
 
@@ -21,7 +23,7 @@ _MAPS: Final = Path("/proc/self/maps")
 
 def can_overlay() -> bool:
     """Return whether this system supports the calls of this module."""
-    return sys.platform == "linux" and _MAPS.exists()
+    return sys.platform == "linux" and lookup.exists(_MAPS)
 
 
 def hold_writer_lock(descriptor: int) -> None:

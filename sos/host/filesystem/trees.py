@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 
 
 @contextmanager
@@ -33,7 +33,7 @@ def syncing_file_system(path: Path) -> Iterator[None]:
 def _sync_tree(path: Path) -> None:
     """Sync ``path`` and everything below it, except directories that this user cannot write."""
     for entry in path.iterdir():
-        if entry.is_dir() and not entry.is_symlink():
+        if lookup.is_dir(entry) and not lookup.is_symlink(entry):
             if os.access(entry, os.W_OK):  # The root of a volume also has system directories.
                 _sync_tree(entry)
         else:

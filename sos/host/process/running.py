@@ -9,6 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from sos.host.filesystem import lookup
+
 _TCP_LISTEN: Final = "0A"
 
 
@@ -54,7 +56,8 @@ class Program(NamedTuple):
             if os.readlink(process / "ns/net") != os.readlink("/proc/self/ns/net"):
                 return None
             sockets = {target for target in self._open_files() if target.startswith("socket:")}
-            tables = [path.read_text() for path in process.glob("net/tcp*")] if sockets else []
+            paths = lookup.glob(process, "net/tcp*")
+            tables = [path.read_text() for path in paths] if sockets else []
         except OSError:
             return None
         rows = (line.split() for table in tables for line in table.splitlines()[1:])
@@ -76,7 +79,7 @@ def own_context() -> object:
 
 def running_programs(prefix: str) -> Iterator[Program]:
     """Yield the processes whose program has a name that starts with ``prefix``."""
-    for process in Path("/proc").glob("[0-9]*"):
+    for process in lookup.glob(Path("/proc"), "[0-9]*"):
         try:
             program, *arguments = os.fsdecode((process / "cmdline").read_bytes()).split("\0")
         except OSError:

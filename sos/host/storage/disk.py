@@ -14,11 +14,9 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Final
 
-from sos.base.errors import (
-    is_shortage,
-)
 from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
+from sos.host.filesystem.lookup import name_exists
 from sos.host.storage.disk_interface import FileIdentity
 from sos.host.storage.io_errors import as_disk_full, lock_is_held, sync_failed
 from sos.host.storage.nowait_read import read_nowait
@@ -196,20 +194,6 @@ class SystemLock:
             fd = self._fd
             self._fd = -1
             os.close(fd)
-
-
-def name_exists(path: str | os.PathLike[str]) -> bool:
-    """Like ``os.path.lexists``, but raises OSError for a resource shortage.
-
-    ``lexists`` would report an existing file as missing when the kernel is out of memory.
-    """
-    try:
-        os.lstat(anchored(path))
-    except OSError as error:
-        if is_shortage(error):
-            raise
-        return False
-    return True
 
 
 def free_bytes(path: str | os.PathLike[str]) -> int:

@@ -16,6 +16,7 @@ from typing import Final
 
 from sos.base.reporting.log_text import printable
 from sos.base.values import value
+from sos.host.filesystem import lookup
 
 _MOUNTS: Final = Path("/proc/self/mountinfo")
 _SYS: Final = Path("/sys")
@@ -114,7 +115,8 @@ def _devices(source: str, number: str) -> list[Path]:
 
 def _btrfs_directory(devices: list[Path]) -> str:
     pools = _entries(_SYS / "fs/btrfs") if devices else []
-    return next((str(pool) for pool in pools if (pool / "devices" / devices[0].name).exists()), "")
+    matching = (pool for pool in pools if lookup.exists(pool / "devices" / devices[0].name))
+    return str(next(matching, ""))
 
 
 def _disks(devices: list[Path]) -> tuple[str, ...]:
@@ -125,7 +127,7 @@ def _disks(devices: list[Path]) -> tuple[str, ...]:
 def _disks_below(device: Path) -> set[str]:
     """Follow a partition to its disk, and LVM, LUKS or md to the devices that it consists of."""
     device = device.resolve()
-    if (device / "partition").exists():
+    if lookup.exists(device / "partition"):
         return _disks_below(device.parent)
     parts = _entries(device / "slaves")
     return {disk for part in parts for disk in _disks_below(part)} or {device.name}

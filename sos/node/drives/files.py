@@ -34,6 +34,7 @@ from sos.cluster.usage import layout as usage_layout
 from sos.config import addresses_file
 from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME, STORE_NAME, given_path
 from sos.config.https_files import HttpsFiles
+from sos.host.filesystem import lookup
 from sos.host.filesystem.files import access_advice, pread, space
 from sos.host.memory.memory_file import new_memory_file
 from sos.host.process.fork import Process, can_fork, fork_call
@@ -197,13 +198,13 @@ def _mount_of(volume: Volume) -> Mount:
 def _confirmations(path: str) -> list[Path]:
     """Return the confirmations in a data directory, and in the converted volume around it."""
     files = {Path(directory, CONFIRMATION_NAME) for directory in (path, given_path(path, ()))}
-    return [file for file in files if file.exists()]
+    return [file for file in files if lookup.exists(file)]
 
 
 def _is_data(entry: Path) -> bool:
     if entry.name in _NOT_DATA or _is_running_state(entry):
         return False
-    return not entry.is_dir() or any(entry.iterdir())
+    return not lookup.is_dir(entry) or any(entry.iterdir())
 
 
 def _is_running_state(entry: Path) -> bool:
@@ -212,7 +213,7 @@ def _is_running_state(entry: Path) -> bool:
     Such a file can appear after the drive was emptied under the node, so it does not count as data.
     The content is checked too, so that a user's file of the same name is never deleted.
     """
-    if entry.name.removesuffix(".tmp") not in _RUNNING_STATE or not entry.is_file():
+    if entry.name.removesuffix(".tmp") not in _RUNNING_STATE or not lookup.is_file(entry):
         return False
     with entry.open("rb") as file:
         content = file.read(_RUNNING_STATE_BYTES_MAX)

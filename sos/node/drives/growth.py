@@ -22,6 +22,7 @@ from sos.cluster.health.local_master_keys import LocalMasterKeys
 from sos.cluster.recovery.force_recover import listed_members, open_probed_catalog
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config
+from sos.host.filesystem import lookup
 from sos.host.filesystem.files import allocated_bytes
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.volumes import existing_parent, volume_of
@@ -101,7 +102,7 @@ def _check_catalog(config: Config, directory: DataDirectory, others: Sequence[st
 
 def check_space(directory: DataDirectory, blob_bytes: int, others: Sequence[str]) -> None:
     """Raise StartRefused unless the new drives can take their share. They need not exist yet."""
-    files = Path(directory.part("catalog")).rglob("*")
+    files = lookup.glob(Path(directory.part("catalog")), "**/*")
     catalog_bytes = sum(allocated_bytes(file.stat()) for file in files)
     pools = [volume_of(path).pool for path in others]
     rooms = [

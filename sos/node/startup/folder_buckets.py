@@ -28,7 +28,7 @@ from sos.cluster.bootstrap.identity import OWN_FOLDERS
 from sos.config.blob_dirs import home_directory
 from sos.config.drive_paths import STORE_NAME, has_store, store_of
 from sos.config.model import Config
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.filesystem.path_events import folder_events
 from sos.host.storage.disk import SystemDisk
 from sos.minio.volume.drives import is_ordinary_bucket
@@ -115,7 +115,7 @@ class _Volume:
         """Return the directory of the markers, or None if there is nothing to do."""
         store = self._other_store or store_of(str(self.path))
         markers = _markers(self.path, self._other_store, self._catalog.link.state.cluster_id)
-        if not has_store(store) or not (markers.exists() or self._folders()):
+        if not has_store(store) or not (lookup.exists(markers) or self._folders()):
             return None
         files.make_directories(markers)
         return markers
@@ -172,7 +172,7 @@ def first_scan_warnings(config: Config, cluster_id: bytes) -> list[str]:
         markers = _markers(volume, _other_store(volume, config), cluster_id)
         with suppress(OSError):
             names = sorted(_bucket_folders(volume, skipped))
-            new_folders = [volume / name for name in names if not (markers / name).exists()]
+            new_folders = [volume / name for name in names if not lookup.exists(markers / name)]
             warnings += filter(None, map(_unserved_files, new_folders))
     return warnings
 
@@ -202,6 +202,6 @@ def _bucket_folders(volume: Path, skipped: Set[str]) -> set[str]:
 
 
 def _unserved_files(folder: Path) -> str:
-    if not any(folder.glob("*")):
+    if not any(lookup.glob(folder, "*")):
         return ""
     return f"the files in {folder} are not served: upload them, or see `sos import --help`"

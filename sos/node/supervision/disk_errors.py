@@ -18,6 +18,7 @@ from typing import Final
 from sos.base.errors import EXIT_DISK, StartRefused
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
+from sos.host.filesystem import lookup
 from sos.host.storage.disk import free_bytes, preallocate
 from sos.host.storage.io_errors import is_no_space
 
@@ -76,7 +77,7 @@ def has_space_again(config: Config) -> bool:
 
 def inaccessible_path(data: Path, mode: int) -> Path | None:
     """A path needed at startup that fails ``os.access(path, mode)``, if any. Raises: OSError."""
-    paths = (path for pattern in _STARTUP_PATHS for path in data.glob(pattern))
+    paths = (path for pattern in _STARTUP_PATHS for path in lookup.glob(data, pattern))
     return next((path for path in paths if not os.access(path, mode)), None)
 
 

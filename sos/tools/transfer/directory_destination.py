@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from sos.base.errors import DISK_FAULT_ERRNOS
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.tools.transfer.destination import (
     TEMPORARY_FOLDER,
     DestinationDenied,
@@ -88,7 +88,7 @@ class DirectoryDestination:
         if folder in self._durable_folders or folder == folder.parent:  # Drive Q: may be missing.
             return
         is_inside = folder != self._root and folder.is_relative_to(self._root)
-        if is_inside or not folder.is_dir():
+        if is_inside or not lookup.is_dir(folder):
             self._make_folder(folder.parent)
             files.make_directories(folder)
             _sync_folder(folder.parent)

@@ -28,7 +28,7 @@ from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.scan import scan_copy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.environment import INCOMING, LmdbError
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.filesystem.anchor import anchored, ensure_directory, remove_file
 from sos.host.storage.disk import free_bytes, write_all
 from sos.host.storage.io_errors import is_disk_fault
@@ -140,7 +140,7 @@ class SnapshotServer:
             with exchange.reporting_progress(self._position):
                 # One snapshot at a time per node, because each relies on the free space it saw.
                 async with self._siblings.lock((b"copy of the catalog",)):
-                    if not path.exists():
+                    if not lookup.exists(path):
                         await self._write_snapshot(path, exchange.sender)
         try:
             descriptor = files.open_file(anchored(path), os.O_RDONLY)
@@ -167,7 +167,8 @@ class SnapshotServer:
         """
         written_bytes = 0
         with suppress(OSError):  # The writer may just have renamed its file.
-            written_bytes = sum(part.stat().st_size for part in self._directory.glob(f"*{_PART}"))
+            parts = lookup.glob(self._directory, f"*{_PART}")
+            written_bytes = sum(part.stat().st_size for part in parts)
         return self._checked_batches, written_bytes
 
     def _touch(self, descriptor: int) -> None:
@@ -220,7 +221,7 @@ class SnapshotServer:
         self._remove_old(_ABANDONED_S)
         # The member may have a new incarnation since its last fetch.
         name = name_of(member)
-        for path in self._directory.glob(f"{name}@*"):
+        for path in lookup.glob(self._directory, f"{name}@*"):
             remove_file(path)
         if len(list(self._directory.iterdir())) >= SNAPSHOT_COPIES_MAX:
             raise Unavailable("too many catalog snapshots are being served")
@@ -229,7 +230,7 @@ class SnapshotServer:
         # File times follow the wall clock, which can jump either way. At worst a snapshot is
         # written twice.
         now_s = self._clock.wall_ms() / 1000
-        for path in self._directory.glob("*"):
+        for path in lookup.glob(self._directory, "*"):
             with suppress(FileNotFoundError):
                 if abs(now_s - path.stat().st_mtime) > unread_s:
                     os.unlink(anchored(path))

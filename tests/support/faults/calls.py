@@ -14,3 +14,14 @@ def failing(number: int) -> Callable[..., NoReturn]:
         raise OSError(number, os.strerror(number))
 
     return call
+
+
+def failing_for[T](call: Callable[..., T], name: str, number: int) -> Callable[..., T]:
+    """Return ``call``, changed to raise errno ``number`` for each path that ends in ``name``."""
+
+    def changed(path: object, *arguments: object, **options: object) -> T:
+        if isinstance(path, str | os.PathLike) and os.path.basename(path) == name:
+            raise OSError(number, os.strerror(number), os.fspath(path))
+        return call(path, *arguments, **options)
+
+    return changed

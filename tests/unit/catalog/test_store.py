@@ -47,7 +47,7 @@ from sos.catalog.store.writer import RowWriter
 from sos.node.core.watchdogs import GatewayWatchdog
 from sos.workers.gc import _unreferenced
 from tests.support.faults import tmpfs
-from tests.support.faults.calls import failing
+from tests.support.faults.calls import failing, failing_for
 from tests.support.faults.capabilities import needs
 from tests.support.faults.corruption import overwrite_bytes
 from tests.support.faults.readers import reading
@@ -560,6 +560,15 @@ def test_a_damaged_record_stops_apply_with_its_exit_code(path: Path) -> None:
 def run_probe(path: Path) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "sos.catalog.integrity.probe", str(path)]
     return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize("number", [errno.EIO, errno.ENOMEM, errno.EACCES])
+def test_the_probe_does_not_report_an_unreadable_catalog_as_missing(path, monkeypatch, number):
+    CatalogStore.create(path, formation()).close()
+    monkeypatch.setattr(os, "stat", failing_for(os.stat, "data.mdb", number))
+
+    with pytest.raises(OSError, match=os.strerror(number)):
+        probe(path)
 
 
 def test_the_probe_passes_a_good_catalog_and_changes_nothing(path: Path) -> None:

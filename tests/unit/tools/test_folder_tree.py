@@ -1,5 +1,6 @@
 """A folder tree that changes between the steps of an import."""
 
+import errno
 import os
 
 import pytest
@@ -8,6 +9,8 @@ from sos.base.errors import SosError
 from sos.base.limits import MIB
 from sos.tools.movers.importer.folder_tree import FolderTree
 from sos.tools.movers.importer.listing import Unlisted
+from sos.tools.movers.importer.minio_iam import read_identities
+from tests.support.faults.calls import failing_for
 
 
 @pytest.fixture
@@ -87,3 +90,15 @@ def test_filesystem_mode_has_the_buckets_and_objects_that_minio_serves(tmp_path)
 
     assert tree.buckets() == ["backup"]
     assert [found.listed.key for found in tree.walk("backup")] == ["journal/incarnation"]
+
+
+@pytest.mark.parametrize(
+    ("number", "advice"), [(errno.EACCES, "a user who may read it"), (errno.EIO, "path and disk")]
+)
+def test_unreadable_identities_are_not_taken_for_none(tmp_path, monkeypatch, number, advice):
+    touch(tmp_path, ".minio.sys/config/iam/users/alice/identity.json")
+    tree = FolderTree(tmp_path, is_minio=True)
+    monkeypatch.setattr(os, "stat", failing_for(os.stat, "iam", number))
+
+    with pytest.raises(SosError, match=advice):
+        read_identities(tree.system_files)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 
 _FILLER = "not-ours"
 
@@ -36,7 +36,7 @@ def is_full(directory: Path) -> bool:
 def free(directory: Path) -> None:
     """Delete the filler file durably, so that a simulated power cut does not bring it back."""
     filler = directory / _FILLER
-    if not filler.exists():
+    if not lookup.exists(filler):
         return
     filler.unlink()
     files.sync_path(directory)

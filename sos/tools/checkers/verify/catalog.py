@@ -42,6 +42,7 @@ from sos.catalog.store.views import View
 from sos.cluster.bootstrap.identity import read_identity
 from sos.cluster.schedulers.snapshot_install import is_as_installed
 from sos.host.cpu.scheduling import lower_priority
+from sos.host.filesystem import lookup
 from sos.raft.messages import decode_members
 from sos.shared.redundancy import ListedMember
 from sos.tools.checkers.verify.findings import FINDINGS_MAX, Finding, shortage_message
@@ -124,7 +125,7 @@ def _verify(directory: Path, node: NodeId | None, reporter: Reporter) -> None:
         except Corruption as error:
             reporter.finding("catalog", "", str(error))
             verify_blobs_alone(directory, reporter)
-    elif any((directory / "blobs" / name).exists() for name in FAN_OUT):  # a gateway has run
+    elif any(lookup.exists(directory / "blobs" / name) for name in FAN_OUT):  # a gateway has run
         verify_blobs_alone(directory, reporter)
 
 
@@ -135,7 +136,7 @@ def _verify_catalog(directory: Path, node: NodeId, reporter: Reporter) -> None:
     """
     generation = read_pointer(directory / "catalog")
     path = generation_directory(directory / "catalog", generation) / DATA_FILE
-    if not path.exists():
+    if not lookup.exists(path):
         raise Corruption(f"{path.relative_to(directory)} is missing")
     ReadOnlyDisk().open(str(path)).close()  # evicts cached pages, so LMDB reads the disk
     with checked_copy(path) as environment:
@@ -337,7 +338,7 @@ def _files(root: Path, place: str, reporter: Reporter) -> Iterator[BlobId]:
             "corrupt replicas stay here until their blobs have enough intact replicas",
         ),
     ):
-        count = sum(1 for path in (root / name).rglob("*") if path.is_file())
+        count = sum(1 for path in lookup.glob(root / name, "**/*") if lookup.is_file(path))
         if count:
             reporter.finding("blobs", f"{place}/{name}", f"{count} files: {what}", is_damage=False)
 

@@ -35,7 +35,7 @@ from sos.cluster.bootstrap.identity import (
     read_identity,
     unfinished_restore_message,
 )
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.process.child import child_command
 from sos.host.process.signals import is_crash, is_killed
 from sos.node.supervision.disk_errors import inaccessible_path
@@ -105,7 +105,7 @@ def _permission_error(path: str | Path) -> NotVerifiable:
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
     """Hold the directory's lock through a read-only descriptor, so that no node can start."""
-    if not path.is_dir():
+    if not lookup.is_dir(path):
         raise NotVerifiable(f"{path}: no such directory")
     if os.path.lexists(path / RESTORING_NAME):
         raise NotVerifiable(unfinished_restore_message(str(path)))
@@ -264,7 +264,7 @@ class _Verification:
 
     def _boots(self) -> None:
         path = self._path / BOOTS_NAME
-        if path.exists() and decode_boots(path.read_bytes()) is None:
+        if lookup.exists(path) and decode_boots(path.read_bytes()) is None:
             what = "fails its checks: the highest boot numbers of the other nodes are lost"
             self._damage("identity", BOOTS_NAME, what)
 
@@ -274,10 +274,10 @@ class _Verification:
         Opening checks every live record, the vote, and that they are consistent.
         """
         directory = self._path / "journal"
-        if not directory.is_dir():
+        if not lookup.is_dir(directory):
             self._damage("journal", "journal", "the directory is missing")
             return None
-        total = sum(path.stat().st_size for path in directory.iterdir() if path.is_file())
+        total = sum(path.stat().st_size for path in directory.iterdir() if lookup.is_file(path))
         done = reported = 0
 
         def on_read(count: int) -> None:

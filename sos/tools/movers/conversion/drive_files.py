@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME
+from sos.host.filesystem import lookup
 from sos.host.filesystem.below import folder_below
 from sos.minio.volume.drives import is_filesystem_mode, is_listed_name
 from sos.minio.volume.files import sorted_union
@@ -99,7 +100,7 @@ def walk_data(drive: Path) -> Iterator[Item]:
     for name, kind in _listing(drive, ""):
         if name in (SYSTEM_BUCKET, STORE_NAME, CONVERTED_ELSEWHERE):
             continue
-        if name == "lost+found" and kind == _FOLDER and not any((drive / name).glob("*")):
+        if name == "lost+found" and kind == _FOLDER and not any(lookup.glob(drive / name, "*")):
             continue  # Every ext4 drive has this folder.
         if kind == _FOLDER and is_listed_name(name):
             yield from _walk(drive, name, plain)

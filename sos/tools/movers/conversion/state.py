@@ -25,7 +25,7 @@ from sos.config.drive_paths import (
     UNFINISHED_CONVERSION,
     has_store,
 )
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.storage.atomic_file import decode_document, encode_document, write_file
 from sos.host.storage.disk import SystemDisk
 from sos.minio.volume.model import SYSTEM_BUCKET
@@ -200,7 +200,7 @@ def mark_finished(volume: str) -> None:
         Path(volume, STORE_NAME, UNFINISHED_CONVERSION).unlink()
         SystemDisk().fsync_directory(str(own_files(volume)))
     readme = own_files(volume) / _README_NAME
-    if not readme.exists() or readme.read_bytes() != _README:
+    if not lookup.exists(readme) or readme.read_bytes() != _README:
         write_own_file(volume, _README_NAME, [_README])
 
 

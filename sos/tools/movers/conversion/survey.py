@@ -14,6 +14,7 @@ from sos.base.names.bucket_names import check_bucket_name
 from sos.base.names.kms_key import DEFAULT_KMS_KEY, KmsKey
 from sos.base.text.units import format_bytes, format_count
 from sos.config.model import Config
+from sos.host.filesystem import lookup
 from sos.node.gateway_wiring.s3_settings import s3_settings
 from sos.tools.movers.conversion.drive_files import (
     Foreign,
@@ -163,7 +164,7 @@ class Survey:
     async def _open_bucket(
         self, name: str, report: BucketReport, kms_key: KmsKey
     ) -> LocalBucket | None:
-        if all((drive / name).is_symlink() for drive in self._source.drives):
+        if all(lookup.is_symlink(drive / name) for drive in self._source.drives):
             return None  # The walk reports the link.
         store = self._source.selection([name], has_objects=True)
         try:

@@ -22,6 +22,7 @@ from sos.base.errors import StartRefused
 from sos.base.text.durations import approximate_duration, parse_duration_s
 from sos.base.timing.clock import SystemClock
 from sos.config.minio_settings import MinioSettings, Target
+from sos.host.filesystem import lookup
 from sos.host.filesystem.path_events import file_openings
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.tools.movers.conversion.request import Request, say
@@ -97,7 +98,7 @@ class MinioWatch:
         paths = [Path(drive, SYSTEM_BUCKET, "format.json") for drive in self._request.sources]
         with ExitStack() as stack:
             try:
-                was_read = stack.enter_context(_provoked_reads([*filter(Path.exists, paths)]))
+                was_read = stack.enter_context(_provoked_reads([*filter(lookup.exists, paths)]))
             except OSError as error:
                 say(f"cannot watch MinIO's reads ({error}), so only a write can reveal it")
                 self._wait(otherwise_s, self.check)

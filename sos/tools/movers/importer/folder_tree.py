@@ -24,6 +24,7 @@ import msgspec
 from sos.base.errors import SosError
 from sos.base.limits import KEY_BYTES_MAX, MIB
 from sos.config.drive_paths import STORE_NAME
+from sos.host.filesystem import lookup
 from sos.host.filesystem.below import folder_below, open_below, status_below
 from sos.host.filesystem.files import changed_ns
 from sos.minio.volume.drives import is_drive, is_listed_name
@@ -215,7 +216,7 @@ class FolderTree:
 
     def _system_keys(self, prefix: str) -> Iterator[str]:
         with _explained():
-            if not (self._root / SYSTEM_BUCKET / prefix).exists():
+            if not lookup.exists(self._root / SYSTEM_BUCKET / prefix):
                 return
         for found in self.walk(SYSTEM_BUCKET, prefix):
             if isinstance(found, Unlisted):  # An unreadable file could hold a restriction.

@@ -22,6 +22,7 @@ from sos.config.drive_paths import (
     has_store,
 )
 from sos.config.minio_settings import NO_VARIABLES
+from sos.host.filesystem import lookup
 from sos.host.process.running import Program, running_programs
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume
@@ -136,7 +137,7 @@ def unfinished_uploads(drives: Sequence[Path]) -> list[str]:
     note = "MinIO has unfinished multipart uploads, which are not copied: upload them again."
     for drive in drives:
         with suppress(OSError):
-            if any(drive.glob(f"{SYSTEM_BUCKET}/multipart/*/*/*")):
+            if any(lookup.glob(drive, f"{SYSTEM_BUCKET}/multipart/*/*/*")):
                 return [note]
     return []
 

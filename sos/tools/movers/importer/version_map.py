@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from sos.base.errors import SosError, StartRefused
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.storage.disk import SystemDisk
 from sos.service.ingest.messages import CHANGES_MAX
 from sos.tools.movers.importer.pairs import Pair
@@ -48,10 +48,10 @@ class VersionMap:
         """Read the earlier file, and check that a new one can be made. Raises: SosError."""
         await self._ingest.version_ids([])
         try:
-            if self._path.is_file():
+            if lookup.is_file(self._path):
                 with self._path.open("rb") as file:
                     self._insert(msgspec.json.decode(line, type=_Row) for line in file)
-            elif self._path.exists():
+            elif lookup.exists(self._path):
                 raise StartRefused(f"{self._path} is no regular file: name another version map")
             tempfile.TemporaryFile(dir=self._path.parent).close()
         except (OSError, ValueError, sqlite3.Error) as error:

@@ -22,7 +22,7 @@ from sos.cluster.disks.enrolment import DiskRefused, enrol, inspect, marker_if_r
 from sos.cluster.disks.lock import IN_USE, DiskLock, is_locked
 from sos.cluster.disks.probe import known_volume, measure
 from sos.config.blob_dirs import check_blob_dirs, home_directory, is_same_path
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.filesystem.trees import set_tree_owner, syncing_file_system
 from sos.host.storage.disk_usage import DiskState
 from sos.host.storage.volumes import volume_of
@@ -173,7 +173,7 @@ class BlobDisks:
                 blob = blob_id_of_name(file.name)
                 if blob is not None and not is_named(blob):
                     _move_aside(file)
-            if aside.exists():
+            if lookup.exists(aside):
                 warnings.append(
                     f"{aside} has the disk's blobs that are damaged or that this backup does not "
                     "name: the node ignores them, but they may be the only copy of newer objects"

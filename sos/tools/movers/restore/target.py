@@ -26,7 +26,7 @@ from sos.config import region_file, root_keys_file
 from sos.config.data_path import check_data_path
 from sos.config.disk_sizes import DiskSizes, sizes_for
 from sos.config.model import TestConfig
-from sos.host.filesystem import files
+from sos.host.filesystem import files, lookup
 from sos.host.filesystem.trees import syncing_file_system
 from sos.host.storage.atomic_file import write_file
 from sos.host.storage.disk import OwnerPreservingDisk, free_bytes, give_all_to_owner
@@ -79,7 +79,7 @@ class Target:
 
     def _read_marker(self) -> bytes:
         marker = self.path / RESTORING_NAME
-        return marker.read_bytes() if marker.is_file() else b""
+        return marker.read_bytes() if lookup.is_file(marker) else b""
 
     def _is_resumed(self) -> bool:
         """Whether the marker belongs to an earlier attempt to restore the same backup."""
@@ -138,14 +138,14 @@ class Target:
 
     def _remove(self, names: frozenset[str]) -> None:
         for path in (self.path / name for name in names):
-            if path.is_dir():
+            if lookup.is_dir(path):
                 shutil.rmtree(path)
             else:
                 path.unlink(missing_ok=True)
 
 
 def nearest_existing(path: Path) -> Path:
-    return next(ancestor for ancestor in (path, *path.parents) if ancestor.exists())
+    return next(ancestor for ancestor in (path, *path.parents) if lookup.exists(ancestor))
 
 
 def used_bytes(path: Path) -> int:

@@ -181,7 +181,7 @@ def test_unreadable_directory_size_does_not_fail_the_scrape(
         raise OSError(errno.EMFILE, "Too many open files")
 
     with monkeypatch.context() as patched:
-        patched.setattr(Path, "rglob", refuse)
+        patched.setattr("os.scandir", refuse)
         assert isnan(directory_bytes(tmp_path))
 
 
