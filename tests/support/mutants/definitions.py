@@ -1590,7 +1590,7 @@ MUTANTS: Final = (
             Edit("FragmentWriter._wait_for_all", "self._scheme.total", "self._scheme.data"),
             Edit(
                 "FragmentWriter.write",
-                "map(_confirmed, ..., ..., ...)",
+                "map(_confirmed, ..., ..., ..., strict=True)",
                 "map(lambda blob, one, size, crc: Fragment(blob, size, crc.to_bytes(8), one.node), "
                 "self._targets, streams, sizes, crcs)",
             ),

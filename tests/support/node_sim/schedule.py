@@ -332,7 +332,8 @@ def capturing_logs(cluster: Cluster) -> Iterator[None]:
         if event == "upkeep.orphan.swept":
             cluster.watch.swept(str(fields["blob"]))
         if event in BUG_EVENTS:
-            cluster.watch.fail("bug", f"{event} {fields}")
+            cause = traceback.format_exc() if fields.get("exc_info") else ""
+            cluster.watch.fail("bug", f"{event} {fields}\n{cause}")
 
     hook = sys.unraisablehook
     sys.unraisablehook = lambda _: None  # ignore errors from coroutines of dead processes
