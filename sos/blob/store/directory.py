@@ -10,6 +10,7 @@ import errno
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from typing import Final
 
 from sos.base.disk_health import BUSY_S
@@ -31,6 +32,7 @@ from sos.blob.store.layout import (
     blob_directory,
     blob_id_of_name,
     blob_path,
+    is_present,
 )
 from sos.blob.store.partial import PartialDownloads
 from sos.blob.store.quarantine import Quarantine, QuarantinedFile
@@ -83,7 +85,7 @@ class BlobDirectory:
         # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
         self._bulk = new_threads(BULK_THREADS, "blob-bulk")
         self._quarantine_directory = Quarantine(self._disk, directory)
-        self._pins = Pins(directory, clock or SystemClock(), self._disk.exists)
+        self._pins = Pins(directory, clock or SystemClock(), partial(is_present, self._disk))
         self._partials = PartialDownloads(self._disk, directory, has_room=self.has_room)
         self._token = self._new_name()
         try:
@@ -219,7 +221,7 @@ class BlobDirectory:
         return await self._threads.submit(self._exists, blob_id)
 
     def _exists(self, blob_id: BlobId) -> bool:
-        if not self._disk.exists(blob_path(self._directory, blob_id)):
+        if not is_present(self._disk, blob_path(self._directory, blob_id)):
             return False
         # Another gateway may have died between its rename and its directory fsync.
         self._sync_directory(blob_directory(self._directory, blob_id))
@@ -234,7 +236,7 @@ class BlobDirectory:
         return [
             blob_id
             for blob_id in blob_ids
-            if not self._disk.exists(blob_path(self._directory, blob_id))
+            if not is_present(self._disk, blob_path(self._directory, blob_id))
         ]
 
     async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
@@ -378,7 +380,7 @@ class BlobDirectory:
                 # There is no space for a new name, the temporary directory was removed, or the blob
                 # is already gone.
                 self._unlink(path)
-        if self._disk.exists(temporary):
+        if is_present(self._disk, temporary):
             self._unlink(temporary)
         return True
 
@@ -568,7 +570,7 @@ class BlobDirectory:
             raise write_error(error, directory) from error
 
     def _unlink_if_there(self, path: str) -> None:
-        if self._disk.exists(path):
+        if is_present(self._disk, path):
             self._disk.unlink(path)
 
     def free_bytes(self) -> int:

@@ -21,7 +21,7 @@ from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.disk_interface import Disk
-from sos.host.storage.io_errors import is_no_space
+from sos.host.storage.io_errors import is_disk_fault, is_no_space
 
 TEMPORARY: Final = "tmp"
 QUARANTINE: Final = "quarantine"
@@ -58,6 +58,20 @@ def write_test_file(disk: Disk, path: str) -> None:
     except (OSError, FatalStop) as error:
         if not is_no_space(error) and not is_no_space(error.__cause__):
             raise
+
+
+def is_present(disk: Disk, path: str) -> bool:
+    """Whether ``path`` in a blob directory exists. Raises: OSError for a resource shortage.
+
+    A file with a corrupt inode counts as missing, so that resync repairs the replica, and the other
+    blobs of a batch still get their answers.
+    """
+    try:
+        return disk.exists(path)
+    except OSError as error:
+        if is_disk_fault(error):
+            return False
+        raise
 
 
 def blob_directory(directory: str, blob_id: BlobId) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from sos.base.errors import Corruption
-from sos.blob.store.layout import BEGUN, TEMPORARY, blob_id_of_name, blob_path
+from sos.blob.store.layout import BEGUN, TEMPORARY, blob_id_of_name, blob_path, is_present
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk_interface import Disk
 
@@ -45,14 +45,14 @@ class PartialDownloads:
         kept = self._path(blob_id.hex())
         # The file is missing if no descriptor was available to create it.
         size_bytes = self._size(path)
-        has_replica = self._disk.exists(blob_path(self._directory, blob_id))
+        has_replica = is_present(self._disk, blob_path(self._directory, blob_id))
         if has_replica or not size_bytes or size_bytes < self._size(kept):
             return False
         return self._try_rename(path, kept)
 
     def has(self, blob_id: BlobId) -> bool:
         """Return whether ``blob_id`` has a partial download."""
-        return self._disk.exists(self._path(blob_id.hex()))
+        return is_present(self._disk, self._path(blob_id.hex()))
 
     def has_all(self, blob_id: BlobId, size_bytes: int) -> bool:
         """Return whether a download, kept here or in progress, has reached the blob's size.

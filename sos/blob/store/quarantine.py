@@ -11,10 +11,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import count, takewhile
 from typing import NamedTuple
 
-from sos.blob.store.layout import QUARANTINE, blob_id_of_name, blob_path
+from sos.blob.store.layout import QUARANTINE, blob_id_of_name, blob_path, is_present
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk_interface import Disk
 
@@ -39,17 +40,19 @@ class Quarantine:
     def take(self, blob_id: BlobId) -> None:
         """Move the file of ``blob_id`` here. Raises: FileNotFoundError, OSError, FatalStop."""
         # An operator may have moved or deleted the directory.
-        if not self._disk.exists(self._directory):
+        if not is_present(self._disk, self._directory):
             with suppress(FileExistsError):
                 self._disk.mkdir(self._directory)
             self._disk.fsync_directory(self._blobs)
-        unused_path = next(path for path in self._paths(blob_id) if not self._disk.exists(path))
+        unused_path = next(
+            path for path in self._paths(blob_id) if not is_present(self._disk, path)
+        )
         self._disk.rename(blob_path(self._blobs, blob_id), unused_path)
         self._disk.fsync_directory(self._directory)
 
     def of(self, blob_id: BlobId) -> Iterator[str]:
         """Iterate over the quarantined files of one blob."""
-        return takewhile(self._disk.exists, self._paths(blob_id))
+        return takewhile(partial(is_present, self._disk), self._paths(blob_id))
 
     def _paths(self, blob_id: BlobId) -> Iterator[str]:
         return (f"{self._directory}/{number:08d}.{blob_id.hex()}" for number in count(1))
@@ -57,7 +60,9 @@ class Quarantine:
     def list_files(self) -> list[QuarantinedFile]:
         """List all files, highest number first, so that deleting in this order leaves no gaps."""
         found = []
-        names = self._disk.listing(self._directory) if self._disk.exists(self._directory) else []
+        names = (
+            self._disk.listing(self._directory) if is_present(self._disk, self._directory) else []
+        )
         for name in reversed(names):
             blob = blob_id_of_name(name.rpartition(".")[2])
             if blob is not None:
@@ -73,7 +78,7 @@ class Quarantine:
         for blob, name, _ in reversed(self.list_files()):
             path = next(paths.setdefault(blob, self._paths(blob)))
             with suppress(OSError):
-                if not self._disk.exists(path):
+                if not is_present(self._disk, path):
                     self._disk.rename(f"{self._directory}/{name}", path)
 
     def remove(self, files: Sequence[QuarantinedFile]) -> None:

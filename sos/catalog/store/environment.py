@@ -597,7 +597,7 @@ def generation_directory(directory: Path, generation: int) -> Path:
 
 
 def has_pointer(directory: Path) -> bool:
-    """Return whether a catalog exists, even a damaged one. Raises: OSError for a shortage."""
+    """Return whether a catalog exists, even a damaged one. Raises: OSError."""
     return lookup.name_exists(directory / POINTER)
 
 

@@ -59,7 +59,7 @@ def survey_drives(paths: Sequence[str]) -> dict[str, Survey]:
         with closing(lock_stopped(disk, path)):
             try:
                 surveys[path] = survey_directory(disk, path, SystemClock())
-            except (StartRefused, FatalStop) as error:
+            except (StartRefused, FatalStop, OSError) as error:
                 if isinstance(error, NewerFormat) or is_shortage(error):
                     raise
                 warn(f"skipping {path}: {error}")

@@ -575,10 +575,10 @@ def read_identity(disk: Disk, path: str) -> FoundIdentity | None:
     exist; FatalStop.
     """
     file_path = os.path.join(path, IDENTITY_NAME)
-    if not disk.exists(file_path):
-        _refuse_parts_without_identity(disk, path)
-        return None
     try:
+        if not disk.exists(file_path):
+            _refuse_parts_without_identity(disk, path)
+            return None
         file = disk.open(file_path)
         try:
             data = file.pread(file.size(), 0)

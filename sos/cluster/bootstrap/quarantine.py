@@ -150,7 +150,7 @@ def move_to_quarantine(disk: Disk, path: str, *, name: str, part: str, why: str)
 def list_entries(disk: Disk, path: str) -> tuple[QuarantineEntry, ...]:
     """Return the quarantined directories, sorted by name. Raises: OSError."""
     quarantine = os.path.join(path, QUARANTINE_NAME)
-    try:  # ``exists`` is not used here, because it also returns False for a corrupt inode.
+    try:  # ``exists`` is not used here, because it also returns False if access is denied.
         names = disk.listing(quarantine)
     except FileNotFoundError:
         if disk.exists(quarantine):  # A dangling link, perhaps to a disk that is not mounted.

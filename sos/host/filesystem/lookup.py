@@ -16,7 +16,7 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Final
 
-from sos.base.errors import is_shortage
+from sos.base.errors import DISK_FAULT_ERRNOS, is_shortage
 from sos.host.filesystem.anchor import anchored
 
 # macOS can report EBADF for a missing name below /dev/fd.
@@ -45,15 +45,15 @@ def is_symlink(path: Path) -> bool:
 
 
 def name_exists(path: str | os.PathLike[str]) -> bool:
-    """Like ``os.path.lexists`` of the anchored path, but raises OSError for a resource shortage.
+    """Whether the anchored ``path`` exists. A link is not followed.
 
-    ``lexists`` would report an existing file as missing when the kernel is out of memory. Any other
-    error, such as that of a corrupt inode, counts as absence.
+    A disk fault or a resource shortage raises OSError. Any other error, such as denied access,
+    counts as absence.
     """
     try:
         os.lstat(anchored(path))
     except OSError as error:
-        if is_shortage(error):
+        if error.errno in DISK_FAULT_ERRNOS or is_shortage(error):
             raise
         return False
     return True

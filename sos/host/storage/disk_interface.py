@@ -138,8 +138,8 @@ class Disk(Protocol):
     def exists(self, path: str) -> bool:
         """Whether ``path`` exists.
 
-        The result is also False if the inode is corrupt or access is denied. Open or list the path
-        to distinguish those cases. Raises: OSError for a resource shortage.
+        The result is also False if access is denied. Open or list the path to distinguish that
+        case. Raises: OSError for a disk fault, such as a corrupt inode, or a resource shortage.
         """
         ...
 

@@ -127,7 +127,7 @@ def record_addresses(config: Config) -> None:
 def check_inodes(path: str) -> None:
     """Check that the inodes of the top-level files are readable. This must be the first check.
 
-    Later checks would treat a name with a corrupt inode as absent, and its data as lost.
+    Later checks look at only some of the names, and may change the directory before they fail.
 
     Raises: OSError, for a disk fault or a shortage. Other errors are reported by the code that
     meets them.

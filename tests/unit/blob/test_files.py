@@ -29,7 +29,7 @@ from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk, SystemFile
 from tests.support.blob_directory import Bed, blob
 from tests.support.clock import ManualClock
-from tests.support.faults.calls import failing
+from tests.support.faults.calls import failing, failing_for
 from tests.support.faults.threads import no_new_threads
 
 
@@ -843,6 +843,16 @@ def test_lookup_without_memory_does_not_report_absence(
         patch.setattr(os, "lstat", failing(errno.ENOMEM))
         with pytest.raises(Unavailable, match="out of memory"):
             asyncio.run(bed.files.absent([blob(1)]))
+
+
+def test_replica_with_a_corrupt_inode_counts_as_absent(bed, monkeypatch):
+    """Resync then repairs that replica, and the disk continues to serve the others."""
+    smalls = [SmallBlob(blob_id=blob(n), data=b"x", crc=crc64nvme(b"x")) for n in (1, 2)]
+    asyncio.run(bed.files.store_small(smalls))
+    monkeypatch.setattr(os, "lstat", failing_for(os.lstat, blob(1).hex(), errno.EBADMSG))
+
+    assert asyncio.run(bed.files.absent([blob(1), blob(2)])) == [blob(1)]
+    assert bed.fatal == []
 
 
 def test_partial_download_is_removed_if_it_cannot_be_kept(

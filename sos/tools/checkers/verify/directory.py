@@ -171,7 +171,14 @@ class _Verification:
         return self._report
 
     def _catalog(self, identity: Identity, journal: FileJournal | None) -> None:
-        if has_pointer(self._path / "catalog"):
+        try:
+            has_catalog = has_pointer(self._path / "catalog")
+        except OSError as error:
+            _raise_unless_damage(error)
+            self._damage("catalog", "catalog/current", f"cannot be read: {error.strerror}")
+            self._blobs_alone()
+            return
+        if has_catalog:
             how = self._run_child(identity.node)
             self._check_consistency(identity, journal)
             if how is None:
@@ -274,10 +281,15 @@ class _Verification:
         Opening checks every live record, the vote, and that they are consistent.
         """
         directory = self._path / "journal"
-        if not lookup.is_dir(directory):
-            self._damage("journal", "journal", "the directory is missing")
+        try:
+            if not lookup.is_dir(directory):
+                self._damage("journal", "journal", "the directory is missing")
+                return None
+            total = sum(path.stat().st_size for path in directory.iterdir() if lookup.is_file(path))
+        except OSError as error:
+            _raise_unless_damage(error)
+            self._damage("journal", "journal", f"cannot be read: {error}")
             return None
-        total = sum(path.stat().st_size for path in directory.iterdir() if lookup.is_file(path))
         done = reported = 0
 
         def on_read(count: int) -> None:

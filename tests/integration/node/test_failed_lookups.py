@@ -1,0 +1,75 @@
+"""A disk error in the lookup of the catalog or the journal is reported as such, never as a loss."""
+
+import os
+
+import pytest
+
+from sos.base.errors import EXIT_DISK
+from tests.support.cluster.membership import run_sos
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import MIB, check_all, content, make_bucket, put_ok
+from tests.support.faults.capabilities import needs
+from tests.support.faults.strace import only_path
+
+pytestmark = needs("strace")
+NAMES = ["catalog/current", "journal/vote", "identity"]
+KEPT = content("kept", 2 * MIB)
+
+
+@pytest.fixture
+def stopped(tmp_path):
+    """A stopped single node, whose object must still be there after the test."""
+    with Cluster(tmp_path, count=1) as cluster:
+        cluster.start()
+        (node,) = cluster.nodes
+        make_bucket(node)
+        put_ok(node, "kept", KEPT)
+        assert cluster.stop_node(node) == 0
+        yield cluster
+        node.process = None
+        node.prefix = ()
+        cluster.start()
+        check_all(cluster, {"kept": KEPT})
+
+
+def failing_lookups(node, name, *, first=1):
+    """Return a command prefix under which each process fails its lookups from the ``first`` on."""
+    only = ("--seccomp-bpf", "-o", os.devnull, *only_path(node.data, name))
+    rule = ("-e", "trace=%%stat", "-e", f"inject=%%stat:error=EIO:when={first}+")
+    return ("strace", "-D", "-f", *only, *rule)
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_start_reports_a_disk_that_fails_after_the_check_of_the_inodes(stopped, name):
+    (node,) = stopped.nodes
+    node.prefix = failing_lookups(node, name, first=2)
+
+    stopped.start_node(node)
+
+    assert node.process.wait(timeout=30) == EXIT_DISK, node.log_tail()
+    assert "Traceback" not in node.log_path.read_text()
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_recover_changes_nothing_after_a_disk_error(stopped, name):
+    (node,) = stopped.nodes
+    prefix = failing_lookups(node, name)
+
+    done = run_sos("recover", str(node.data), "--only", node.name, "--yes", prefix=prefix)
+
+    assert done.returncode != 0, done.stdout
+    assert "Input/output error" in done.stderr
+    assert "Traceback" not in done.stderr
+    assert not (node.data / "quarantine").exists()
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_verify_names_the_disk_error(stopped, name):
+    (node,) = stopped.nodes
+
+    done = run_sos("verify", str(node.data), prefix=failing_lookups(node, name))
+
+    assert done.returncode != 0
+    assert "Input/output error" in done.stdout + done.stderr
+    assert "missing" not in done.stdout
+    assert "Traceback" not in done.stderr
