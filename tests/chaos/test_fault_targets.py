@@ -60,5 +60,6 @@ def test_probe_counts_slow_writes_and_does_not_wait_for_stalled_ones(delays_s) -
                 return await probe.recovery_s(monotonic(), timeout_s=10.0)
             finally:
                 await probe.stop()
+                server.abort_clients()  # Closing the server would wait for the stalled ones.
 
     assert 1.0 <= asyncio.run(first_write_s()) < 10.0
