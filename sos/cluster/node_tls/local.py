@@ -86,6 +86,25 @@ class CertificateFiles:
         self._begin, self._end = period
 
 
+def open_key_file(
+    config: Config, disk: Disk, key_memory: memoryview | None = None
+) -> tuple[KeyFile, KeyState]:
+    """Return the node's key file and its state, if the settings allow a start with that state.
+
+    Nothing is written. Raises: StartRefused, NewerFormat, OSError.
+    """
+    wrapper = MasterKeys.of(config.secrets, key_memory)
+    file = KeyFile(disk, config.node.data, given=config.secrets.cluster_key, wrapper=wrapper)
+    state = file.load()
+    _check_opt_out(state, is_enabled=config.node.tls == "on")
+    return file, state
+
+
+def _check_opt_out(state: KeyState, *, is_enabled: bool) -> None:
+    if state.is_required and not is_enabled:
+        raise tls_off_refusal()
+
+
 class LocalTls:
     """This node's key state, and the ``credentials`` that follow from it."""
 
@@ -108,15 +127,12 @@ class LocalTls:
         self._random_key = b"" if secrets.cluster_key else ids.random_bytes(32)
         self._seldom = RateLimitedLog(clock)
         self.certificates = CertificateFiles(node, clock) if node.tls_cert else None
-        wrapper = MasterKeys.of(secrets, key_memory)
-        self._file = KeyFile(disk, node.data, given=secrets.cluster_key, wrapper=wrapper)
-        self.state = self._file.load()
+        self._file, self.state = open_key_file(config, disk, key_memory)
         self.stored = self.state  # A restart would find this state.
         self.saving: Final = SerialTask()
         # This follows ``state`` once the attempt to store it has ended.
         self.is_required = self.state.is_required
         self.credentials = NodeCredentials(self._tls_state(), local_ports)
-        self._check_opt_out()
         self._warn_of_outdated_settings()
 
     def cluster_key(self) -> str:
@@ -147,7 +163,7 @@ class LocalTls:
         """
         old = self.state
         self.state = state
-        self._check_opt_out()
+        _check_opt_out(state, is_enabled=self._is_enabled)
         self.saving.request(self._save)
         if self.certificates is not None:
             self.certificates.reload()
@@ -183,10 +199,6 @@ class LocalTls:
             is_required=self.state.is_required,
             certificates=None if self.certificates is None else self.certificates.current,
         )
-
-    def _check_opt_out(self) -> None:
-        if self.state.is_required and not self._is_enabled:
-            raise tls_off_refusal()
 
     def _warn_of_outdated_settings(self) -> None:
         if self.are_settings_outdated:

@@ -44,6 +44,13 @@ def _check_distinct(paths: Sequence[tuple[str, str]]) -> None:
             raise ConfigProblems([f"{first} and {second} overlap: give each drive once"])
 
 
+def with_recorded_cluster_key(config: Config, layout: Layout | None) -> Config:
+    """Give ``config`` the key that the store has generated, unless the settings name one."""
+    if layout is None or config.secrets.cluster_key:
+        return config
+    return replace(config, secrets=replace(config.secrets, cluster_key=layout.cluster_key))
+
+
 def with_recorded_listen(config: Config, layout: Layout | None) -> Config:
     """Replace the default --listen with the one that the drives were set up with."""
     node = config.node
@@ -176,13 +183,11 @@ def drive_config(
     admin = config.admin
     generated = HttpsFiles.of(config.node.data).server
     own = HttpsFiles.of(path).server
-    key = config.secrets.cluster_key or layout.cluster_key
     return replace(
-        config,
+        with_recorded_cluster_key(config, layout),
         node=node,
         s3=replace(s3, tls_cert=own, tls_key=own) if s3.tls_cert == generated else s3,
         admin=replace(admin, tls_cert=own, tls_key=own) if admin.tls_cert == generated else admin,
-        secrets=replace(config.secrets, cluster_key=key),
         warnings=(),
         drive=DriveConfig(
             index=index, count=count, admin=_address(config, index, 2), has_banner=has_banner

@@ -32,6 +32,7 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.cluster.disks.enrolment import check_new_flags
 from sos.cluster.health.local_master_keys import LocalMasterKeys
+from sos.cluster.node_tls.local import open_key_file
 from sos.cluster.recovery.directory_checks import check_parts
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config
@@ -46,7 +47,12 @@ from sos.node.drives import growth, returning
 from sos.node.drives import layout as rules
 from sos.node.drives.files import Inspector, as_created
 from sos.node.drives.layout import Finding, Layout, UnusableDrive
-from sos.node.drives.settings import check_settings, drive_addresses, with_recorded_listen
+from sos.node.drives.settings import (
+    check_settings,
+    drive_addresses,
+    with_recorded_cluster_key,
+    with_recorded_listen,
+)
 from sos.node.startup import launcher
 from sos.node.startup.folder_buckets import first_scan_warnings
 from sos.node.startup.objections import Objections
@@ -194,6 +200,8 @@ class Preflight:
                 cluster_id = directory.identity.formation.cluster_id
                 with found.noting():
                     check_formed_settings(config, directory)
+                with found.noting():
+                    open_key_file(with_recorded_cluster_key(config, self._layout), SystemDisk())
                 with closing(_Catalog.open(path)) as catalog:
                     self._examine_members(config, directory, catalog, usable, found)
                     _examine_catalog(config, directory, catalog, bool(self._findings), found)

@@ -213,6 +213,22 @@ def test_a_plan_names_writes_of_minio_before_what_the_node_would_refuse(tmp_path
     assert ("MinIO has written" in writes, "needs master key" in key) == (True, True)
 
 
+def test_a_plan_reads_the_cluster_key_as_the_start_does(tmp_path):
+    start = PlannedStart(tmp_path)
+    two_hosts(start)
+    start.compare(setting(MINIO_KMS_SECRET_KEY=f"key:{KMS_KEY}"))
+    assert "cannot read the cluster key" in start.compare()["obstacles"][0]
+
+
+def test_a_plan_refuses_to_turn_off_the_tls_that_the_drives_require(tmp_path):
+    start = PlannedStart(tmp_path)
+    empty_drives(start)
+    with start.process():
+        until(lambda: len([*start.root.glob("*/node-tls")]) == 3, "the drives require TLS", 120)
+    (obstacle,) = start.compare(setting(SOS_NODE_TLS="off"))["obstacles"]
+    assert "--node-tls off" in obstacle
+
+
 def test_a_plan_refuses_the_store_of_an_interrupted_conversion_as_a_drive(tmp_path):
     start = PlannedStart(tmp_path)
     interrupted_conversion(start)
