@@ -36,6 +36,11 @@ def wait_for_uploads(console, count):
     return until(complete_report, f"{count} uploads in the report", WAIT_S)
 
 
+def wait_for_requests(console, count):
+    """Wait for exactly ``count`` requests. A request counts when it ends, after its bytes."""
+    until(lambda: usage(console)["totals"]["requests"] == count, f"{count} requests", WAIT_S)
+
+
 def last_known(column):
     return next((value for value in reversed(column) if value is not None), None)
 
@@ -48,6 +53,7 @@ def test_report_covers_all_members_and_names_one_that_is_down(tmp_path):
         s3_client(first).create_bucket(Bucket="photos")
         for count, node in enumerate(cluster.nodes, 1):
             upload(s3_client(node), count)
+        wait_for_requests(console, 7)
         report = wait_for_uploads(console, 6)
         assert (report["totals"]["requests"], report["missing"]) == (7, [])
         assert 0 < report["totals"]["p50_ms"] <= report["totals"]["p99_ms"]
@@ -140,11 +146,12 @@ def test_restarted_gateway_neither_repeats_nor_hides_requests(tmp_path):
         console = ConsoleClient(node).sign_in()
         s3_client(node).create_bucket(Bucket="photos")
         upload(s3_client(node), 3)
-        wait_for_uploads(console, 3)
+        wait_for_requests(console, 4)
         [gateway] = [pid for name, pid in node.children().items() if "gateway" in name]
         os.kill(gateway, signal.SIGKILL)
         until(lambda: node.log_path.read_text().count("gateway.ready") == 2, "a restart", WAIT_S)
         upload(s3_client(node), 2)
+        wait_for_requests(console, 6)
         assert wait_for_uploads(console, 5)["totals"]["requests"] == 6
 
 
