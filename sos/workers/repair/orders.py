@@ -120,9 +120,14 @@ class Orders:
         except DecodeError as error:
             await exchange.answer(Status.BAD_REQUEST, f"invalid order: {error}")
             return
+        async with aclosing(self._encoded_replies(order)) as pieces:
+            await exchange.answer_body(pieces)
+
+    async def _encoded_replies(self, order: Order) -> AsyncGenerator[tuple[bytes, int]]:
         async with aclosing(self._carry_out(order, self._own_files())) as replies:
-            pieces = (msgpack.encode(reply) async for reply in replies)
-            await exchange.answer_body((piece, crc64nvme(piece)) async for piece in pieces)
+            async for reply in replies:
+                piece = msgpack.encode(reply)
+                yield piece, crc64nvme(piece)
 
     async def _carry_out(self, order: Order, member: MemberFiles) -> AsyncGenerator[_Reply]:
         counts = Counts()
