@@ -9,6 +9,7 @@ import random
 import signal
 import subprocess
 import sys
+import threading
 from contextlib import suppress
 from pathlib import Path
 
@@ -328,12 +329,21 @@ def test_resync_syncs_each_block_as_it_writes() -> None:
     assert crc64nvme(inode.durable) == crc64nvme(block)
 
 
-def test_disk_bound_resync_skips_intermediate_syncs() -> None:
+def test_disk_bound_resync_skips_intermediate_syncs(monkeypatch) -> None:
     """Intermediate syncs would limit a resync on a slow disk. Here all blocks arrive at once."""
     disk = _simulated()
+    files = _files(disk)
+    create = disk.create
+    is_writer_waiting = threading.Event()
+
+    def slow_create(path):
+        assert is_writer_waiting.wait(60)
+        return create(path)
 
     async def copy() -> None:
-        async with _files(disk).create(BLOB, is_resync=True) as sink:
+        async with files.create(BLOB, is_resync=True) as sink:
+            monkeypatch.setattr(disk, "create", slow_create)
+            asyncio.get_running_loop().call_soon(is_writer_waiting.set)
             for _ in range(12):
                 await sink.write(bytes(MIB))
             await sink.commit()
