@@ -522,13 +522,7 @@ histories = given(
 
 
 @pytest.mark.timeout(240)
-@settings(
-    max_examples=14,
-    deadline=None,
-    derandomize=True,
-    phases=[Phase.generate],
-    report_multiple_bugs=False,
-)
+@settings(max_examples=14, deadline=None, phases=[Phase.generate], report_multiple_bugs=False)
 @histories
 def test_snapshots_diffs_forks_and_rollbacks_equal_the_model(first, seeds):
     """P13, P14, P25, P29, P30. Shrinking is slow, so only the long test does it."""

@@ -63,7 +63,7 @@ def volume_of(files):
         yield Volume([drive])
 
 
-@settings(deadline=None, derandomize=True, max_examples=50)
+@settings(deadline=None, max_examples=50)
 @given(st.sets(KEYS, max_size=12), st.text("-aZé/", max_size=2), st.text("-aZé/", max_size=4))
 def test_walk_is_in_key_order(keys, prefix, after):
     with volume_of(dict.fromkeys(keys, FILE)) as volume:
@@ -80,7 +80,7 @@ def test_sorting_a_large_folder_costs_little_more_than_its_names():
             assert int(name) == number
 
 
-@settings(deadline=None, derandomize=True)
+@settings(deadline=None)
 @given(st.dictionaries(st.sampled_from(sorted(FIELDS)), VALUES, max_size=2))
 def test_any_field_value_is_read_or_named(changes):
     record = msgpack.packb({"V2Obj": {**FIELDS, "EcM": 1, "EcIndex": 1, **changes}})
