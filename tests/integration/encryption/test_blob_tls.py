@@ -56,7 +56,10 @@ async def relay_to(node: Node, *, cuts_tls: bool = False) -> AsyncIterator[Relay
     async with await asyncio.start_server(relay.forward, sock=listener()) as server:
         port = server.sockets[0].getsockname()[1]
         relay.address = replace(node.address, address=f"127.0.0.1:{port}")
-        yield relay
+        try:
+            yield relay
+        finally:
+            server.abort_clients()  # Closing the server would wait for the pooled connections.
 
 
 async def copy_both_ways(client: Node, address, number: int) -> None:
