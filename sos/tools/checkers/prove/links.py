@@ -178,6 +178,8 @@ class LinkProxy:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
+            # ``gather`` does not yield if all tasks have ended, and their callbacks then wait.
+            self._tasks.difference_update(tasks)
         for writer in list(self._open):
             self._drop(writer)
 
