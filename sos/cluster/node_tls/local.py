@@ -96,11 +96,12 @@ def open_key_file(
     wrapper = MasterKeys.of(config.secrets, key_memory)
     file = KeyFile(disk, config.node.data, given=config.secrets.cluster_key, wrapper=wrapper)
     state = file.load()
-    _check_opt_out(state, is_enabled=config.node.tls == "on")
+    check_opt_out(state, is_enabled=config.node.tls == "on")
     return file, state
 
 
-def _check_opt_out(state: KeyState, *, is_enabled: bool) -> None:
+def check_opt_out(state: KeyState, *, is_enabled: bool) -> None:
+    """Raise StartRefused if the node has turned off the TLS that ``state`` requires."""
     if state.is_required and not is_enabled:
         raise tls_off_refusal()
 
@@ -163,7 +164,7 @@ class LocalTls:
         """
         old = self.state
         self.state = state
-        _check_opt_out(state, is_enabled=self._is_enabled)
+        check_opt_out(state, is_enabled=self._is_enabled)
         self.saving.request(self._save)
         if self.certificates is not None:
             self.certificates.reload()

@@ -20,6 +20,7 @@ from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.names.roles import Role
 from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.codec import decode_formation
+from sos.catalog.schema.tables import NODE_TLS
 from sos.catalog.store.environment import Environment, begin, open_for_inspection, open_untouched
 from sos.catalog.store.views import View
 from sos.cluster.bootstrap import single_node
@@ -32,7 +33,7 @@ from sos.cluster.bootstrap.identity import (
 )
 from sos.cluster.disks.enrolment import check_new_flags
 from sos.cluster.health.local_master_keys import LocalMasterKeys
-from sos.cluster.node_tls.local import open_key_file
+from sos.cluster.node_tls.local import check_opt_out, open_key_file
 from sos.cluster.recovery.directory_checks import check_parts
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config
@@ -200,9 +201,9 @@ class Preflight:
                 cluster_id = directory.identity.formation.cluster_id
                 with found.noting():
                     check_formed_settings(config, directory)
-                with found.noting():
-                    open_key_file(with_recorded_cluster_key(config, self._layout), SystemDisk())
                 with closing(_Catalog.open(path)) as catalog:
+                    with found.noting():
+                        self._check_node_tls(config, cluster_id, catalog)
                     self._examine_members(config, directory, catalog, usable, found)
                     _examine_catalog(config, directory, catalog, bool(self._findings), found)
         found.warnings += first_scan_warnings(config, cluster_id)
@@ -227,6 +228,13 @@ class Preflight:
                 return None
             raise
         return directory
+
+    def _check_node_tls(self, config: Config, cluster_id: bytes, catalog: _Catalog) -> None:
+        """The key file can be behind the catalog, so both are read. Raises: StartRefused."""
+        _, stored = open_key_file(with_recorded_cluster_key(config, self._layout), SystemDisk())
+        with catalog.view() as view:
+            state = stored.following(cluster_id.hex(), view.get(NODE_TLS, None))
+        check_opt_out(state, is_enabled=config.node.tls == "on")
 
     def _examine_members(
         self,

@@ -228,6 +228,10 @@ def test_a_plan_refuses_to_turn_off_the_tls_that_the_drives_require(tmp_path):
     (obstacle,) = start.compare(setting(SOS_NODE_TLS="off"))["obstacles"]
     assert "--node-tls off" in obstacle
 
+    for path in start.root.glob("*/node-tls"):  # A node writes this file after the catalog.
+        path.unlink()
+    assert start.plan(setting(SOS_NODE_TLS="off"))["obstacles"] == [obstacle]
+
 
 def test_a_plan_refuses_the_store_of_an_interrupted_conversion_as_a_drive(tmp_path):
     start = PlannedStart(tmp_path)
