@@ -9,6 +9,7 @@ from datetime import datetime
 from pathlib import Path
 
 from sos.base.crypto.certificate_authority import CertifiedKey, new_authority
+from sos.host.filesystem.lookup import name_exists
 from sos.host.storage.atomic_file import write_file
 from sos.host.storage.disk import OwnerPreservingDisk
 
@@ -26,7 +27,7 @@ class Authority:
         Raises: ValueError. An unusable authority is never replaced, because clients trust it.
         """
         self._now = now
-        if not os.path.lexists(path):
+        if not name_exists(path):
             write_pem(path, new_authority(now, hosts).secret_pem())
         self._pair = CertifiedKey.parse(Path(path).read_bytes(), path)
         if not self._pair.is_valid(now, now):

@@ -1,10 +1,11 @@
-"""A disk error in the lookup of the catalog or the journal is reported as such, never as a loss."""
+"""A disk error in the lookup of a node's file is reported as such, never as the file's absence."""
 
 import os
 
 import pytest
 
 from sos.base.errors import EXIT_DISK
+from sos.config.drive_paths import UNFINISHED_CONVERSION
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import MIB, check_all, content, make_bucket, put_ok
@@ -26,6 +27,8 @@ def stopped(tmp_path):
         put_ok(node, "kept", KEPT)
         assert cluster.stop_node(node) == 0
         yield cluster
+        if node.process is not None and node.process.poll() is None:  # It has not refused.
+            cluster.stop_node(node)
         node.process = None
         node.prefix = ()
         cluster.start()
@@ -48,6 +51,20 @@ def test_start_reports_a_disk_that_fails_after_the_check_of_the_inodes(stopped, 
 
     assert node.process.wait(timeout=30) == EXIT_DISK, node.log_tail()
     assert "Traceback" not in node.log_path.read_text()
+
+
+def test_start_does_not_overlook_an_unfinished_conversion(stopped):
+    (node,) = stopped.nodes
+    marker = node.data / UNFINISHED_CONVERSION
+    marker.parent.mkdir()
+    marker.touch()
+    node.prefix = failing_lookups(node, UNFINISHED_CONVERSION)
+
+    stopped.start_node(node)
+
+    assert node.process.wait(timeout=30) == EXIT_DISK, node.log_tail()
+    assert "Traceback" not in node.log_path.read_text()
+    marker.unlink()
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import ssl
@@ -46,6 +47,20 @@ def is_accepted(files, host, ca=None):
     except ssl.SSLCertVerificationError:
         return False
     return True
+
+
+def test_a_disk_error_in_the_lookup_of_the_authority_does_not_replace_it(tmp_path, monkeypatch):
+    trusted = Path(start(tmp_path).ca).read_text()
+    lstat = os.lstat
+
+    def failing_lstat(path, **options):
+        if os.fspath(path).endswith("ca.key"):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return lstat(path, **options)
+
+    monkeypatch.setattr(os, "lstat", failing_lstat)
+
+    assert is_accepted(start(tmp_path), "localhost", trusted)
 
 
 def test_certificate_covers_the_configured_names_and_no_others(tmp_path):
