@@ -264,7 +264,9 @@ def measure(figures: Figures, options: Options) -> None:
     """Measure speed against rclone, the size of an incremental backup, and memory."""
     directory, scale = options.directory, options.scale
     if not PROGRAM.exists():
-        say("backup: left out, it needs MinIO and rclone: run python3 scripts/clients.py --install")
+        figures.problems.append(
+            "backup needs MinIO and rclone: run python3 scripts/clients.py --install"
+        )
         return
     for _ in range(options.runs):
         _compare_with_rclone(figures, directory, max(50, int(5000 * scale)), 4 * KIB)

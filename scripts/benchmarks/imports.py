@@ -88,5 +88,7 @@ def measure(figures: Figures, options: Options) -> None:
     if PROGRAM.exists():
         _measure_time(figures, options)
     else:
-        say("imports: the times are left out, they need MinIO: run scripts/clients.py --install")
+        figures.problems.append(
+            "timing the imports needs MinIO: run python3 scripts/clients.py --install"
+        )
     _measure_memory(figures, options)

@@ -112,7 +112,9 @@ def measure(figures: Figures, options: Options) -> None:
             for run in range(options.runs):
                 _measure_first_copies(figures, options, is_rclone_first=run % 2 == 1)
         else:
-            say("mirror: the first copy needs rclone: run python3 scripts/clients.py --install")
+            figures.problems.append(
+                "the mirror's first copy needs rclone: run python3 scripts/clients.py --install"
+            )
         sites.settle()
         nodes = {"source": sites.source, "target": sites.target}
         start, before = time.monotonic(), {name: _log_index(nodes[name]) for name in nodes}
