@@ -22,6 +22,7 @@ from sos.admin.client import AdminUnreachable
 from sos.host.memory.allocator import reuse_large_buffers
 from sos.tools.checkers.bench.client import RequestFailed, WrongResponse
 from sos.tools.checkers.prove.processes import free_ports
+from tests.support.ports import REFUSED_BY_MINIO
 
 _NAMES: Final = {
     "sos": "SOS",
@@ -43,8 +44,15 @@ def created(kinds: Sequence[str], parent: Path, layout: Layout) -> Iterator[dict
     if enter_private_network() is None:
         say("cannot create a network namespace, so the stores run on this machine's loopback")
     reuse_large_buffers()
-    count = _PORTS_PER_NODE * layout.nodes * len(kinds)
-    ports = iter(free_ports(count, in_a_row=3 * layout.drives, first=_PORT_FIRST, last=_PORT_LAST))
+    ports = iter(
+        free_ports(
+            _PORTS_PER_NODE * layout.nodes * len(kinds),
+            in_a_row=3 * layout.drives,
+            beside=(REFUSED_BY_MINIO,),
+            first=_PORT_FIRST,
+            last=_PORT_LAST,
+        )
+    )
     with ExitStack() as stack:
         # The children of a killed node can still create files for a moment.
         home = stack.enter_context(

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import os
 
+# With MINIO_BROWSER=off, MinIO takes this port for that of its console, and refuses to start.
+REFUSED_BY_MINIO = 13333
+
 
 def own_ports() -> tuple[int, int]:
     """Return the first and last port that this test run may use.

@@ -31,7 +31,7 @@ from sos.tools.checkers.prove import processes
 from tests.support.check.cpu_meter import CPU_METER
 from tests.support.cluster.fork_server import FORK_SERVERS, ForkedProcess
 from tests.support.faults.points import armed
-from tests.support.ports import own_ports
+from tests.support.ports import REFUSED_BY_MINIO, own_ports
 from tests.support.unreached import Unreached
 
 __all__ = [
@@ -66,7 +66,7 @@ _recent_ports: deque[int] = deque(maxlen=32)
 def free_ports(count: int, *, in_a_row: int = 1, beside: Sequence[int] = ()) -> list[int]:
     """Like ``processes.free_ports``, but limited to the port range of this test run."""
     first, last = own_ports()
-    taken = [*beside, *_recent_ports]
+    taken = [*beside, *_recent_ports, REFUSED_BY_MINIO]
     found = processes.free_ports(count, in_a_row=in_a_row, beside=taken, first=first, last=last)
     _recent_ports.extend(port + step for port in found for step in range(0, in_a_row, 2))
     return found
