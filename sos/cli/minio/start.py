@@ -140,7 +140,9 @@ class _Reader:
         else:
             request = make_request(paths, convert_from, variables, **switches)
             if paths:
-                route = choose_route(paths, request, self._inspector, self._objections)
+                with self._objections.noting():
+                    route = choose_route(paths, request, self._inspector, self._objections)
+            if route is not None:
                 data = self._choose_data_directory(route)
                 request = self._carry_settings(route, request, flags, data)
                 self._note_authority(route, request)

@@ -68,12 +68,13 @@ def start_refusal(path: str, error: OSError) -> StartRefused | None:
     """The startup error for data directory ``path`` if its disk is full or failing, else None."""
     if is_no_space(error):
         reason = "no space is left on its disk; free some, then start again: nothing is lost"
-    elif is_disk_fault(error):
-        reason = (
-            "its disk fails with I/O errors (see `dmesg`); repair or replace it, then start again"
-        )
-    else:
-        return None
+        return StartRefused(f"--data {path}: {reason}", exit_code=EXIT_DISK)
+    return disk_fault_refusal(path) if is_disk_fault(error) else None
+
+
+def disk_fault_refusal(path: str) -> StartRefused:
+    """The startup error for data directory ``path``, whose disk is failing."""
+    reason = "its disk fails with I/O errors (see `dmesg`); repair or replace it, then start again"
     return StartRefused(f"--data {path}: {reason}", exit_code=EXIT_DISK)
 
 

@@ -30,6 +30,7 @@ class Server:
         self.admin_port, self._node_port = self.port + 1, self.port + 2
         self.store = Store(port=self.port)
         self.tree = REPOSITORY
+        self.prefix = ()  # A command that runs the server.
 
     @property
     def log(self):
@@ -68,8 +69,8 @@ class Server:
     @contextmanager
     def process(self, *flags, **variables):
         environment = self._environment(variables)
-        command = [sys.executable, "-m", "sos", "minio", "server", *self.drives, *flags]
-        command += self._address_flags
+        command = [*self.prefix, sys.executable, "-m", "sos", "minio", "server", *self.drives]
+        command += [*flags, *self._address_flags]
         with (
             self._log.open("w") as log,
             subprocess.Popen(

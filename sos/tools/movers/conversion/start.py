@@ -16,6 +16,7 @@ from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME, create_inner
 from sos.config.minio_settings import REGION_VARIABLES, MinioSettings
 from sos.config.model import Config, OverlookedAuthority
 from sos.host.platform import require_linux
+from sos.host.storage.io_errors import disk_fault_refusal
 from sos.minio.volume.files import find_object
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, as_created
@@ -54,11 +55,15 @@ class Route:
 def choose_route(
     paths: Sequence[str], request: Request, inspector: Inspector, objections: Objections
 ) -> Route:
-    """Read the drives, and write nothing. ``paths`` are the volumes as the user wrote them."""
+    """Read the drives, and write nothing. ``paths`` are the volumes as the user wrote them.
+
+    Raises: StartRefused if a disk fault may hide a store.
+    """
     states = state.read_states(request.volumes, inspector)
     if request.is_in_place and not _uses_inner_store(states.values()):
         if any(drive.has_own_store for drive in states.values()):
             return Route(action=Action.SERVE, stores=tuple(paths), states=states)
+        _refuse_failing_drives(states)
         with objections.noting():
             _refuse_cleaned_drives(states)
         with objections.noting():
@@ -70,6 +75,7 @@ def choose_route(
         for volume in request.volumes
     )
     if needs_conversion(states):
+        _refuse_failing_drives(states)
         action = Action.CONVERT
         objections.add(Objections(refusals=list(_unsuitable_drives(request))))
     else:
@@ -253,6 +259,13 @@ def _read_volume(
                     say(f"cannot update the conversion's record on {volume}: {error}")
 
         run_behind_probes(convert if needs_conversion(states) else review, config, port_flags)
+
+
+def _refuse_failing_drives(states: Mapping[str, DriveState]) -> None:
+    """Refuse to create or convert a store on a drive whose disk fault may hide an existing one."""
+    for volume, drive in states.items():
+        if drive.has_disk_fault:
+            raise disk_fault_refusal(volume)
 
 
 def _refuse_cleaned_drives(states: Mapping[str, DriveState]) -> None:

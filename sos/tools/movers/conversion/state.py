@@ -28,6 +28,7 @@ from sos.config.drive_paths import (
 from sos.host.filesystem import files, lookup
 from sos.host.storage.atomic_file import decode_document, encode_document, write_file
 from sos.host.storage.disk import SystemDisk
+from sos.host.storage.io_errors import is_disk_fault
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, read_record
 
@@ -85,6 +86,7 @@ class DriveState:
     # on other drives, so ``finished_drives`` decides.
     is_unfinished: bool = False
     has_seen_end: bool = False  # This drive records that the conversion has finished.
+    has_disk_fault: bool = False  # The drive may hold a store that the other fields do not show.
     activity_ns: int = 0
     record: Record = field(default_factory=Record)
     results: tuple[str, ...] = ()  # The names of the files that the conversion leaves.
@@ -99,10 +101,13 @@ def read_state(volume: str) -> DriveState:
     record = Record()
     names = []
     drive = None
-    with suppress(OSError, ValueError, msgspec.ValidationError):
+    has_disk_fault = False
+    try:
         names = os.listdir(own_files(volume))
         content = (own_files(volume) / _RECORD_NAME).read_bytes()
         record = msgspec.convert(decode_document(content), Record)
+    except (OSError, ValueError, msgspec.ValidationError) as error:
+        has_disk_fault = is_disk_fault(error)
     with suppress(OSError, FatalStop):
         drive = read_record(store)
     is_unfinished = Path(UNFINISHED_CONVERSION).name in names
@@ -116,6 +121,7 @@ def read_state(volume: str) -> DriveState:
         # that it has finished. The README proves the same even beside a marker, which release 0.7.0
         # could write again after the end.
         has_seen_end=_README_NAME in names or (record.revision > 0 and not is_unfinished),
+        has_disk_fault=has_disk_fault,
         activity_ns=last_activity_ns(volume),
         record=record,
         results=tuple(filter(_is_result, names)),
