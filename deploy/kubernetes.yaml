@@ -74,7 +74,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: sos}
       containers:
         - name: sos
-          image: registry.example.com/sos:0.9.0  # Build the Dockerfile and push it.
+          image: registry.example.com/sos:0.10.0  # Build the Dockerfile and push it.
           # The volume's root is writable by the group. SOS creates this subdirectory with mode 0700.
           args: [serve, --data, /var/lib/sos/data]
           env:

@@ -48,9 +48,10 @@ LEVEL_CHECKPOINTS: Final = 18  # On rotating or slower disks, the catalog syncs 
 LEVEL_LARGE_STORES: Final = 19  # Background work whose cost follows change, not the store's size.
 # Website releases and redirects, options of issuers, creators of keys, and a mirror's rights.
 LEVEL_TEAMS: Final = 20
-# A trusted time, which a wrong clock does not move. All new formats of 0.9.0 share this level.
+# A trusted time, which a wrong clock does not move. Also aws:kms, queues and undo.
 LEVEL_TRUSTED_TIME: Final = 21
-LEVEL: Final = LEVEL_TRUSTED_TIME  # The highest level that this build can apply.
+LEVEL_SAFE_DEFAULTS: Final = 22  # All new formats of 0.10.0 share this level.
+LEVEL: Final = LEVEL_SAFE_DEFAULTS  # The highest level that this build can apply.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 # What an upgraded cluster lacks while it is below a level, beyond the actions that raise the level.

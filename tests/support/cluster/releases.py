@@ -19,6 +19,7 @@ RELEASE_0_5_0 = "6bad05ac"
 RELEASE_0_6_0 = "e08a5bfc"
 RELEASE_0_7_0 = "2cc16654"
 RELEASE_0_8_0 = "62dc7bf5"
+RELEASE_0_9_0 = "c99c1826"
 # Releases run on the Python of the tests. These calls of theirs fail there, and get an equivalent.
 _REPLACEMENTS = {
     # Since Python 3.13, ``issubclass`` refuses ``dict[str, Any]``.
